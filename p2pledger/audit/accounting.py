@@ -17,14 +17,20 @@ from p2pledger.primitives.json_text import read_json
 
 YEARS_BACK = 6
 ORAL_MS_MAX = 30 * 86_400_000
-"""A suspension that an agency asked for orally ends after 30 days, 164.528(a)(2)(ii)."""
+"""The longest suspension of an accounting of disclosures that an agency may request orally: 30 days.
+
+See 45 CFR 164.528(a)(2)(ii).
+"""
 _SUSPENSION = "p2pledger/accounting-suspension/1"
 _TEXT_MAX = 2_000
 
 
 @dataclass(frozen=True, slots=True)
 class Suspension:
-    """An agency's statement that an accounting would impede its activities, 164.528(a)(2)."""
+    """An agency's statement that listing its disclosures to the patient would impede its activities.
+
+    Those disclosures are then left out of the accounting for a time, under 45 CFR 164.528(a)(2).
+    """
 
     agency: bytes
     """The organisation whose disclosures are left out."""
@@ -36,7 +42,9 @@ class Suspension:
 
     @staticmethod
     def load(text: str) -> "Suspension":
-        """Parse a suspension from JSON. Raises InvalidInput, naming the rule that it breaks."""
+        """Parse an agency's suspension of an accounting from JSON. Raises InvalidInput, naming the rule
+        that it breaks.
+        """
         try:
             parts: Mapping[str, Any] = read_json(text, "a suspension of an accounting")
             if parts["format"] != _SUSPENSION:
@@ -60,16 +68,19 @@ class Suspension:
         return Suspension(agency, stated, until, is_oral, document)
 
     def holds(self, row: DescribedLine, now_ms: int) -> bool:
-        """Return whether this suspension currently excludes the line from the accounting."""
+        """Return whether this suspension currently excludes an access log entry from the accounting of disclosures."""
         return row.line.organisation == self.agency and self.stated_ms <= now_ms < self.until_ms
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """Disclosures to one recipient for one purpose: one, or the summary of several, 164.528(b)(2) and (3)."""
+    """One disclosure in an accounting, or the summary of several to the same recipient for the same purpose.
+
+    See 45 CFR 164.528(b)(2) and (3).
+    """
 
     rows: tuple[DescribedLine, ...]
-    """Oldest first."""
+    """The access log entries for these disclosures, oldest first."""
     address: str | None
     exemption: Exemption | None
 
@@ -121,7 +132,7 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Accounting:
-    """One patient's accounting over a period."""
+    """One patient's accounting of disclosures for a period."""
 
     pid: bytes
     custodian: str
@@ -142,7 +153,7 @@ class Accounting:
 
 @dataclass(frozen=True, slots=True)
 class ProvenLog:
-    """The log that an accounting is made from."""
+    """The proven access log from which an accounting of disclosures is made."""
 
     pid: bytes
     custodian: str
@@ -160,9 +171,9 @@ def account(
     addresses: Mapping[str, str] | None = None,
     suspensions: Sequence[Suspension] = (),
 ) -> Accounting:
-    """Build the accounting from `from_ms` (by default six years back) to `made_ms`.
+    """Build the accounting of disclosures for the period from `from_ms` (by default six years back) to `made_ms`.
 
-    Raises InvalidInput if that is empty.
+    Raises InvalidInput if the period is empty.
     """
     start = years_before(made_ms, YEARS_BACK) if from_ms is None else from_ms
     if start >= made_ms:

@@ -33,7 +33,7 @@ _OK, _DENIED = "0", "8"
 
 
 def audit_bundle(rows: Sequence[DescribedLine], chain: ChainId) -> bytes:
-    """Return all events of a log, oldest first, as a JSON collection Bundle."""
+    """Return the FHIR AuditEvents for a whole access log, oldest first, as a JSON collection Bundle."""
     entries = [
         {"fullUrl": f"{_URN}audit-event:{event['id']}", "resource": event}
         for row in rows
@@ -46,7 +46,7 @@ def audit_bundle(rows: Sequence[DescribedLine], chain: ChainId) -> bytes:
 
 
 def audit_events(row: DescribedLine, chain: ChainId) -> list[Resource]:
-    """Return the AuditEvents for one line of the log."""
+    """Return the FHIR AuditEvents for one entry of the access log."""
     events = [_decision(row, chain)]
     if row.is_open:
         events.append(_read(row, chain))

@@ -27,7 +27,7 @@ def exceptions(terms: ConsentGrant, card: ConsentCard | None) -> str:
 
 
 def opens_sensitive(terms: ConsentGrant, card: ConsentCard | None) -> bool:
-    """Return whether a permitting consent's labels cover any sensitive record, as far as its card shows."""
+    """Return whether a permitting consent's labels cover any sensitive record, as far as its consent card shows."""
     document = _document(card)
     return document is None or _opened(document.whole, [terms.labels]).labels != ()
 

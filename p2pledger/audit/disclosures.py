@@ -31,7 +31,10 @@ PART2_NOTICE = "42 CFR part 2 prohibits unauthorized use or disclosure of these 
 PART2_NOTICE_REFERENCE = "42 CFR 2.32(a)(2)"
 
 Exemption = Literal["individual", "treatment, payment or operations", "authorised", "use by the custodian itself"]
-"""Why a disclosure need not be accounted for (45 CFR 164.528(a)(1)). The last is not a disclosure at all."""
+"""Why an access may be left out of an accounting of disclosures (45 CFR 164.528(a)(1)).
+
+The last value is for an access that is not a disclosure at all.
+"""
 
 _TPO: frozenset[str] = frozenset(
     {"TREAT", "ETREAT", "ERTREAT", "BTG", "COC", "POPHLTH"}
@@ -105,7 +108,7 @@ def _ref(text: str) -> RecordRef:
 
 @dataclass(frozen=True, slots=True)
 class LogContext:
-    """The off-chain information that is available for explaining a log."""
+    """The off-chain information that is available for explaining an access log to people."""
 
     names: Mapping[bytes, str] = field(default_factory=dict)
     """The names of compartments and labels, by handle."""
@@ -139,7 +142,7 @@ class LogContext:
 
 @dataclass(frozen=True, slots=True)
 class DescribedLine:
-    """A line of the access log with all readable details that are known about it."""
+    """An entry of the access log, with all readable details that are known about it."""
 
     line: LogLine
     recipient: str
@@ -157,11 +160,11 @@ class DescribedLine:
     consent_commit: bytes | None
     """The commitment to the document of the consent that was used."""
     consent_copy: str | None
-    """That document, if its consent card is available."""
+    """The document of the consent that was used, if its consent card is available."""
     released: str
     """Whether validators report that the keys were released, in words."""
     release: Release | None
-    """The same as numbers, or None if the access was denied."""
+    """The validators' key release reports as numbers, or None if the access was denied."""
     reader: str | None = None
     """The person's name or role, where it is known."""
     parts: tuple[str, ...] = field(default=(), kw_only=True)
@@ -198,7 +201,7 @@ class DescribedLine:
 
     @property
     def basis(self) -> str:
-        """The basis of the access, in words."""
+        """The basis of the access in words, such as a consent, the default policy or an emergency."""
         return document_terms.basis(self.language, self.line.basis, self.line.consent_id)
 
     @property
@@ -212,7 +215,7 @@ class DescribedLine:
 
     @property
     def exemption(self) -> Exemption | None:
-        """Why the access need not be accounted for, or None if it must be."""
+        """Why the access may be left out of an accounting of disclosures, or None if it must be listed."""
         if self.line.basis in ("owner", "proxy") or self.line.purpose in _INDIVIDUAL:
             return "individual"
         if not self.is_outside:

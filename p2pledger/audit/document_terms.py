@@ -15,7 +15,7 @@ def purpose(language: Language, code: Purpose) -> str:
 
 
 def basis(language: Language, kind: BasisKind, consent_id: bytes | None) -> str:
-    """Describe the basis of an access."""
+    """Describe the basis of an access, such as a consent, the default policy or an emergency."""
     if consent_id is None:
         return language.say(f"terms.bases.{kind}")
     return f"{language.say('terms.bases.consent')} {consent_id.hex()}"

@@ -37,7 +37,7 @@ _Line: TypeAlias = tuple[int, int, str, str]
 
 
 class ExtractProofs(Record, frozen=True):
-    """The raw proofs of an extract, exactly as nodes returned them."""
+    """The raw proofs about a study, medicine package or vitals collector, exactly as nodes returned them."""
 
     subject: Subject
     identifier: Bytes16
@@ -49,7 +49,7 @@ class ExtractProofs(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class ChainExtract:
-    """A verified extract: its subject, its readable lines and the contents of its file."""
+    """A verified export of the chain's data on one subject, with its readable text and the contents of its file."""
 
     about: str
     lines: list[dict[str, object]]
@@ -59,9 +59,9 @@ class ChainExtract:
 async def ask_extract(
     ledger: LedgerClient, subject: Subject, identifier: bytes, receipts: Sequence[ReceiptEvidence] = ()
 ) -> ExtractProofs:
-    """Fetch the proofs for an extract at the last checkpoint. Raises Rejected or Unavailable.
+    """Fetch the last checkpoint's proofs about a study, a medicine package or a vitals collector.
 
-    For a vitals collector, pass the `receipts` of its anchors.
+    For a vitals collector, pass the `receipts` of its `VitalsAnchor` operations. Raises Rejected or Unavailable.
     """
     if subject == "study":
         values = (await fetch_study_history(ledger, identifier)).values
@@ -91,7 +91,10 @@ async def _ask_package(ledger: LedgerClient, handle: bytes) -> tuple[StateReply,
 
 
 def extract_of(proofs: ExtractProofs, chain: ChainId) -> ChainExtract:
-    """Verify the proofs and build the extract. Raises ProofError, or InvalidInput if it is too large."""
+    """Verify the proofs about one subject, and build the file in which they can be verified offline.
+
+    Raises ProofError, or InvalidInput if the file would be too large.
+    """
     if len(data := encode(proofs)) > PROOFS_BYTES_MAX:
         raise InvalidInput(f"the proofs have {len(data)} bytes, the limit is {PROOFS_BYTES_MAX}: use --since")
     charters = EpochConfigs(verify_genesis_for_chain(proofs.genesis, chain))
@@ -107,12 +110,15 @@ def extract_of(proofs: ExtractProofs, chain: ChainId) -> ChainExtract:
 
 
 def is_extract(data: bytes) -> bool:
-    """Return whether a file claims to be an extract."""
+    """Return whether a file claims to be a chain extract: proofs about a study, medicine package or collector."""
     return f'"{FORMAT}"'.encode() in data[:100]
 
 
 def verify_extract(data: bytes, chain: ChainId, known: EpochConfigs | None = None) -> ChainExtract:
-    """Verify an extract file. `known` has the epochs that you already trust. Raises ProofError, naming the step."""
+    """Verify a file with the chain's data on a study, a medicine package or a vitals collector.
+
+    `known` has the epochs that you already trust. Raises ProofError, naming the step that failed.
+    """
     try:
         written = bytes.fromhex(read_json(data.decode(), "an extract")["proofs"])
         proofs = decode(ExtractProofs, written, PROOFS_BYTES_MAX)

@@ -37,7 +37,10 @@ def readers_in(cards: Iterable[ConsentCard]) -> Mapping[bytes, str]:
 
 
 async def roles_of(ledger: "LedgerClient", lines: Iterable[LogLine]) -> Mapping[bytes, str]:
-    """Return the roles (such as `physician`) of the readers in these lines, by id. Failed lookups are skipped."""
+    """Return the roles, such as `physician`, of the readers in these access log entries, by reader id.
+
+    Failed lookups are skipped.
+    """
     found: dict[bytes, list[str]] = {}
     at_once = trio.CapacityLimiter(_AT_ONCE)
 

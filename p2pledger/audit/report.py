@@ -44,17 +44,17 @@ class _Section:
 
 
 def to_html(accounting: Accounting) -> bytes:
-    """Render a self-contained HTML page in English."""
+    """Render an accounting of disclosures as a self-contained HTML page in English."""
     return html_in(ENGLISH, accounting)
 
 
 def to_pdf(accounting: Accounting, font: Path | None = None) -> bytes:
-    """Render a PDF in English. Raises InvalidInput like `pdf_in`."""
+    """Render an accounting of disclosures as a PDF in English. Raises InvalidInput like `pdf_in`."""
     return pdf_in(ENGLISH, accounting, font)
 
 
 def html_in(language: Language, accounting: Accounting) -> bytes:
-    """Render a self-contained HTML page in the given language."""
+    """Render an accounting of disclosures as a self-contained HTML page in the given language."""
     title = escape(language.say("accounting.title"))
     facts = "".join(f"<dt>{escape(name)}</dt><dd>{escape(value)}</dd>" for name, value in _facts(language, accounting))
     body = "".join(_html_section(section, _columns(language)) for section in _sections(language, accounting))

@@ -57,7 +57,9 @@ class Explainer:
     # Visits
 
     def visit(self, line: LogLine, release: Release | None, name: str | None) -> dict[str, str]:
-        """Describe a log line as `who`, `what` and `why`. `name` is the reader's name, if known."""
+        """Describe an access log entry in phrases for `who`, `what` and `why`. `name` is the reader's name,
+        if known.
+        """
         return {"who": self._reader(line, name), "what": self._deed(line, release), "why": self._purpose(line.purpose)}
 
     def roles(self, listed: str) -> str:
@@ -107,7 +109,10 @@ class Explainer:
     # Permissions
 
     def permission(self, found: Consent, card: ConsentCard | None) -> dict[str, str]:
-        """Describe a consent as `who`, `what`, `why` and `now`. Names are only available with its card."""
+        """Describe a consent in phrases for `who`, `what`, `why` and its status `now`.
+
+        Names are available only with the consent card.
+        """
         given = found.terms
         purposes = dict.fromkeys(self._purpose(code) for code in given.purposes)
         return {

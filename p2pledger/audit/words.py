@@ -62,7 +62,7 @@ def decision(code: int) -> str:
 
 
 def basis(kind: BasisKind, consent_id: bytes | None) -> str:
-    """Describe the basis of an access."""
+    """Describe the basis of an access, such as a consent, the default policy or an emergency."""
     return document_terms.basis(ENGLISH, kind, consent_id)
 
 
@@ -182,7 +182,10 @@ def limits(terms: ConsentGrant) -> str:
 
 
 def consent(found: Consent, card: ConsentCard | None, cards: Sequence[NamedMember], now_ms: int) -> dict[str, str]:
-    """Describe a consent as `who`, `what`, `why`, `until` and `now`. Names are only available with its card."""
+    """Describe a consent in phrases for `who`, `what`, `why`, `until` and its status `now`.
+
+    Names are available only with the consent card.
+    """
     terms = found.terms
     if card is not None:
         who = actor(card.actor if terms.actor_commits else None, cards, readers_in([card]))
@@ -206,7 +209,7 @@ def extent(terms: ConsentGrant, card: ConsentCard | None, what: str) -> str:
 
 
 def log_line(line: LogLine, cards: Sequence[NamedMember], names: Mapping[bytes, str] = NO_NAMES) -> dict[str, object]:
-    """Describe a log line as `who`, `why`, `answer`, `because` and `records`."""
+    """Describe an access log entry in phrases for `who`, `why`, `answer`, `because` and `records`."""
     name = organisation(line.organisation, cards)
     if line.actor == line.organisation:
         return _new_versions(line, name)

@@ -57,7 +57,7 @@ _SET_BYTES_MAX = 64 * 1024 * 1024
 
 
 class BackupSet(Record, frozen=True):
-    """One backup: its key, where its file was put, and which manifests are in it."""
+    """One backup of a vault: its encryption key, the location of its file, and the manifests that it contains."""
 
     set_id: Bytes16
     key: Bytes32
@@ -83,19 +83,19 @@ class Backups:
         make_private_folder(root)
 
     def sets(self) -> list[BackupSet]:
-        """Return all sets whose key still exists, oldest first."""
+        """Return all backups whose encryption key still exists, oldest first."""
         found = [self._read(path) for path in self._root.iterdir() if len(path.name) == 32]
         return sorted(found, key=lambda one: (one.created_ms, one.set_id))
 
     def set_of(self, set_id: bytes) -> BackupSet:
-        """Return a set by id. Raises Rejected(E_NOT_FOUND) if its key is not here."""
+        """Return the backup with this id. Raises Rejected(E_NOT_FOUND) if its key is not in the home directory."""
         try:
             return self._read(self._key(set_id))
         except FileNotFoundError as error:
             raise Rejected(Code.E_NOT_FOUND, f"no key of a backup {set_id.hex()} in {self._root}") from error
 
     def moved(self, one: BackupSet, folder: Path) -> BackupSet:
-        """Durably record that a set's file has moved to `folder`. Raises InvalidInput if it is not there."""
+        """Durably record that a backup's file has moved to `folder`. Raises InvalidInput if the file is not there."""
         one = replace(one, folder=str(folder.absolute()))
         if not one.path.is_file():
             raise InvalidInput(f"{one.path} does not exist")
@@ -104,9 +104,10 @@ class Backups:
         return one
 
     def make(self, store: ObjectStore, folder: Path, now_ms: int) -> BackupSet:
-        """Back up the whole store as a new set, make it durable, and verify it by reading it back.
+        """Write a durable, encrypted backup of the whole object store, and verify it by reading it back.
 
-        The key is saved last, so a crash leaves either a complete set or an unreadable file. Raises StoreError.
+        The backup's key is saved last, so a crash leaves either a complete backup or an unreadable file. Raises
+        StoreError.
         """
         one = BackupSet(secrets.token_bytes(16), secrets.token_bytes(32), Millis(now_ms), str(folder.absolute()), ())
         partial = one.path.with_suffix(".partial")
@@ -129,11 +130,11 @@ class Backups:
         return one
 
     def check(self, one: BackupSet) -> int:
-        """Verify a set and return the number of files in it. Raises ProofError if it is damaged, or StoreError."""
+        """Verify a backup and return the number of files in it. Raises ProofError if it is damaged, or StoreError."""
         return sum(1 for _ in _members(one.path, one))
 
     def restore(self, one: BackupSet, store: ObjectStore) -> int:
-        """Restore a set into a store, objects first, and return the file count.
+        """Restore a backup into an object store, objects before manifests, and return the number of files.
 
         Raises ProofError, Rejected or StoreError.
         """
@@ -147,7 +148,7 @@ class Backups:
         return count
 
     def affected(self, store: ObjectStore, batches: Collection[bytes]) -> list[BackupSet]:
-        """Return the sets that contain an outdated manifest of one of these batches."""
+        """Return the backups that contain an outdated manifest of one of these record batches."""
         now = {batch: sha256(store.get(batch)) for batch in batches if store.has(batch)}
 
         def is_old(batch: bytes, manifest: bytes) -> bool:
@@ -156,9 +157,10 @@ class Backups:
         return [one for one in self.sets() if any(is_old(batch, manifest) for batch, manifest in one.manifests)]
 
     def drop(self, one: BackupSet) -> bool:
-        """Destroy a set: overwrite and delete its key, then delete its file. Return whether the file could be deleted.
+        """Destroy a backup: overwrite and delete its key, then delete its file.
 
-        Other copies of the file become unreadable. Whether an overwritten sector can be recovered depends on the disk.
+        Return whether the file could be deleted. Other copies of the file become unreadable. Whether an overwritten
+        sector can be recovered depends on the disk.
         """
         path = self._key(one.set_id)
         with suppress(FileNotFoundError):

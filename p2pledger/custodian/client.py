@@ -92,7 +92,7 @@ class RequestableRecords:
 
     @staticmethod
     def of(pid: bytes, custodian: bytes, part: AllowedPart) -> "RequestableRecords":
-        """Convert one part of the custodian service's reply."""
+        """Build a group of requestable records from one `AllowedPart` of the custodian service's reply."""
         index = ChartIndex(pid, custodian, tuple(map(_entry, part.records)))
         card = None if part.card is None else ConsentCard.load(part.card)
         return RequestableRecords(index, card, part.declared, part.by_name, part.records)
@@ -109,7 +109,7 @@ class DescribedChart:
     """The consents and consent cards that govern access to a patient's records."""
 
     pid: bytes | None
-    """None if this is not one of the organisation's patients."""
+    """The patient id, or None if this is not one of the organisation's patients."""
     consents: Sequence[Consent]
     cards: Sequence[ConsentCard]
 
@@ -131,7 +131,10 @@ class CustodianClient:
     """The organisation that runs the service."""
 
     async def allowed(self, reader: Persona, pid: bytes, purpose: Purpose) -> list[RequestableRecords]:
-        """Return the parts of a chart that the reader would be allowed now. This is a preview, and grants nothing."""
+        """Return the groups of a chart's records that the reader would be allowed to read now.
+
+        This is a preview, and grants nothing.
+        """
         question = ListAllowed(Bytes16(reader.organisation), Bytes16(pid), purpose)
         reply = await self.links.ask(self.address, question, AllowedReply, reader.signing)
         return [RequestableRecords.of(pid, self.organisation, part) for part in reply.parts]
@@ -139,7 +142,10 @@ class CustodianClient:
     async def versions(
         self, reader: Persona, pid: bytes, purpose: Purpose, record: RecordRef
     ) -> tuple[list[RequestableRecords], tuple[RecordRef, ...]]:
-        """Return the same as `allowed` for all versions of one record, and those versions, newest first."""
+        """Preview which versions of one record the reader would be allowed to read now.
+
+        Return the requestable groups, as `allowed` does, and the versions themselves, newest first.
+        """
         question = ListVersions(Bytes16(reader.organisation), Bytes16(pid), purpose, record)
         reply = await self.links.ask(self.address, question, VersionsReply, reader.signing)
         return [RequestableRecords.of(pid, self.organisation, part) for part in reply.parts], reply.newest_first
@@ -154,11 +160,11 @@ class CustodianClient:
         return [ConsentCard.load(text) for text in reply.cards]
 
     async def chart(self, pid: bytes) -> DescribedChart:
-        """Return the consents and cards of one of the organisation's patients. The result is empty for anybody else."""
+        """Return the consents and consent cards of one of the organisation's patients, or nothing for anybody else."""
         return DescribedChart.of(await self.links.ask(self.address, DescribeChart(Bytes16(pid)), ChartReply))
 
     async def chart_of(self, system: str, value: str) -> DescribedChart:
-        """Return the same as `chart` for the patient with this identifier."""
+        """Return the consents and consent cards of the patient with this hospital identifier, like `chart`."""
         return DescribedChart.of(await self.links.ask(self.address, DescribeChartOf(system, value), ChartReply))
 
     async def propose(self, pid: bytes, patient: str, document: str, replaces: bytes | None = None) -> bytes:
@@ -168,15 +174,18 @@ class CustodianClient:
         return (await self.links.ask(self.address, question, ProposedReply)).consent_id
 
     async def propose_end(self, pid: bytes, consent_id: bytes) -> bool:
-        """Queue a revocation for the patient's signature. Return False if an unsigned proposal was deleted instead."""
+        """Queue the revocation of a consent for the patient's signature.
+
+        Return False if the consent was itself still an unsigned proposal, which is deleted instead.
+        """
         return (await self.links.ask(self.address, ProposeEnd(Bytes16(pid), Bytes16(consent_id)), EndReply)).waits
 
     async def proposed(self, pid: bytes) -> tuple[ProposedConsent, ...]:
-        """Return the proposals that await a patient's signature, with their drafts."""
+        """Return the consents and revocations that await a patient's signature, with their draft transactions."""
         return (await self.links.ask(self.address, ListProposed(Bytes16(pid)), ProposalsReply)).proposals
 
     async def person(self, system: str, value: str) -> tuple[bytes, bytes] | None:
-        """Return (custodian, pid) for the patient with this identifier, or None."""
+        """Return the custodian and the patient id for this hospital identifier, or None if it is unknown."""
         reply = await self.links.ask(self.address, FindPerson(system, value), PersonReply)
         return None if reply.custodian is None or reply.pid is None else (reply.custodian, reply.pid)
 
@@ -189,11 +198,14 @@ class CustodianClient:
         return await self.links.ask(self.address, DescribeReader(account), ReaderReply)
 
     async def access(self, access_id: bytes, reader: AccountKey) -> AccessReply:
-        """Return a reader's access request and whether it is still allowed. Raises Rejected(E_ROLE) for another's."""
+        """Return a reader's access request, and whether it is still allowed.
+
+        Raises Rejected(E_ROLE) if the access belongs to another reader.
+        """
         return await self.links.ask(self.address, ShowAccess(Bytes16(access_id), reader), AccessReply)
 
     async def identifiers(self, system: str, value: str) -> tuple[tuple[str, str], ...]:
-        """Return every (system, value) identifier of the patient who has this one."""
+        """Given one identifier of a patient, return all of that patient's identifiers as (system, value)."""
         return (await self.links.ask(self.address, ListIdentifiers(system, value), IdentifiersReply)).identifiers
 
     async def take_in(
@@ -204,7 +216,7 @@ class CustodianClient:
         return (await self.links.ask(self.address, TakeIn(data, named, source), TakenReply)).records
 
     async def revise(self, data: bytes, patient: tuple[str, bytes], earlier: RecordRef) -> TakenRecord:
-        """Ingest a record as the next version of `earlier`. Raises Rejected(E_STATE) if that has a newer version."""
+        """Ingest a record as the next version of `earlier`. Raises Rejected(E_STATE) if `earlier` is superseded."""
         question = ReviseRecord(data, (patient[0], Bytes16(patient[1])), earlier)
         (taken,) = (await self.links.ask(self.address, question, TakenReply)).records
         return taken
@@ -239,7 +251,10 @@ class CustodianClient:
         return Draft.load(reply.draft)
 
     async def keep_slip(self, access_id: bytes, slip: str) -> None:
-        """Store another organisation's reader's reason for breaking the glass. Raises Rejected if it does not match."""
+        """Store the written reason for which a reader from another organisation broke the glass.
+
+        Raises Rejected if the reason does not match its commitment on the chain.
+        """
         await self.links.ask(self.address, KeepSlip(Bytes16(access_id), slip), Done)
 
     async def slips(self, pid: bytes) -> tuple[str, ...]:
@@ -265,7 +280,7 @@ class CustodianClient:
         return decode(_REPLY, reply.reply, limits.CLIENT_REPLY_BYTES_MAX)
 
     async def handles(self, pid: bytes, names: Sequence[tuple[HandleKind, str]]) -> tuple[bytes, ...]:
-        """Return the handles that these names have in a patient's chart, in order."""
+        """Return the handles for these classes, labels, records and the like in a patient's chart, in order."""
         found: list[bytes] = []
         for start in range(0, len(names), HANDLES_MAX):
             question = NameHandles(Bytes16(pid), tuple(names[start : start + HANDLES_MAX]))

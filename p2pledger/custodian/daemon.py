@@ -72,7 +72,7 @@ log = structlog.get_logger()
 
 
 def own_store(home: Home) -> ObjectStore:
-    """Return the store for this home's own records. Raises ConfigError."""
+    """Return the object store for the organisation's own records, as its settings configure it. Raises ConfigError."""
     vault = home.config.vault
     if vault.store:
         return BucketStore.at(vault.store, vault.s3_endpoint, vault.s3_region)
@@ -80,7 +80,10 @@ def own_store(home: Home) -> ObjectStore:
 
 
 def copies_of(home: Home, owner: Bytes16) -> ObjectStore:
-    """Return the store for the replica that this home keeps for another custodian. Raises ConfigError."""
+    """Return the object store for the replica that this organisation keeps for another custodian.
+
+    Raises ConfigError.
+    """
     vault = home.config.vault
     if vault.store:
         url = f"{vault.store.rstrip('/')}/copies/{owner.hex()}"
@@ -89,7 +92,7 @@ def copies_of(home: Home, owner: Bytes16) -> ObjectStore:
 
 
 def holders_of(home: Home) -> list[VaultAddress]:
-    """Return the addresses of the vaults that keep replicas for this home. Raises ConfigError."""
+    """Return the addresses of the vaults that keep replicas of this organisation's vault. Raises ConfigError."""
     names, organisations = home.founding.names, _founders(home)
     members = custodians(home)
     present = {organisation: node for node, organisation in members.items()}
@@ -102,7 +105,7 @@ def holders_of(home: Home) -> list[VaultAddress]:
 
 
 def failover_replicas_of(home: Home) -> list[int]:
-    """Return the indices in `holders_of` of this home's failover replicas. Raises ConfigError."""
+    """Return the positions of the failover replicas in the list from `holders_of`. Raises ConfigError."""
     vault = home.config.vault
     for name, address in vault.stand_ins.items():
         if vault.replicas.get(name) != address:
@@ -111,7 +114,10 @@ def failover_replicas_of(home: Home) -> list[int]:
 
 
 def custodians(home: Home) -> dict[NodeId, Bytes16]:
-    """Return organisations by node key: the current validators known to this home, and founders that have none."""
+    """Return the consortium's organisations by node key, as far as this home directory knows them.
+
+    These are the organisations of the current validators, and the founders that have no validator.
+    """
     seats = Epochs(home.founding, home.layout.passages).charters.newest.validators.members
     seated = {seat.organisation for seat in seats}
     others = {node: organisation for node, organisation in _founders(home).items() if organisation not in seated}
@@ -146,7 +152,7 @@ def gateways_of(setting: str, named: Mapping[str, str]) -> frozenset[AccountKey]
 
 
 def replicas_of(home: Home, vault: Vault) -> Replicas:
-    """Return this home's own store together with its remote replicas. Raises ConfigError."""
+    """Return the organisation's own object store together with its remote replicas. Raises ConfigError."""
     return Replicas(
         vault.store,
         holders_of(home),
@@ -158,7 +164,7 @@ def replicas_of(home: Home, vault: Vault) -> Replicas:
 
 
 class VaultProcess:
-    """The vault service of one home."""
+    """The vault service process for one home directory."""
 
     def __init__(self, home: Home, vault: Vault, node: OwnNode) -> None:
         """Raises ConfigError."""
@@ -255,7 +261,7 @@ class VaultProcess:
             self.look_at_members()
 
     def look_at_members(self) -> None:
-        """Reload the custodians and our replica holders' keys from the home's epoch cache."""
+        """Reload the custodians' and our replica holders' keys from the epoch cache in the home directory."""
         self.members.clear()
         self.members.update((node, one) for node, one in custodians(self.home).items() if node != self.home.node)
         self.replicas.holders = tuple(holders_of(self.home))
@@ -367,7 +373,10 @@ class VaultMetrics(Collector):
 
 
 def committed_batches(home: Home) -> list[bytes] | None:
-    """Return the ids of this organisation's batches at the last checkpoint, or None if the home has no node state."""
+    """Return the ids of this organisation's record batches at the last checkpoint.
+
+    Return None if the home directory has no node state.
+    """
     if not home.state.is_dir():
         return None
     state = LmdbStateStore(home.state, home.founding.chain, home.map_size)
@@ -389,7 +398,10 @@ def note_audit(home: Home, findings: Sequence[Finding], now_ms: int) -> None:
 
 
 def last_audit(path: Path) -> tuple[float, int]:
-    """Return the last audit's (time in seconds, failed holders), or zeros if its file is missing or damaged."""
+    """Return the time of the last replica audit, in seconds, and the number of replica holders that failed it.
+
+    Both are zero if the file with the audit's result is missing or damaged.
+    """
     try:
         parts = json.loads(path.read_text())
         return parts["time_ms"] / 1000, int(parts["failed"])
@@ -408,7 +420,10 @@ def _replace(path: Path, document: Mapping[str, int]) -> None:
 
 
 async def serve_vault(home: Home, vault: Vault, node: OwnNode) -> None:
-    """Run the vault service until SIGTERM or SIGINT. Only one can run per home. Raises ConfigError or StoreError."""
+    """Run the vault service until SIGTERM or SIGINT.
+
+    Only one vault service can run per home directory. Raises ConfigError or StoreError.
+    """
     with exclusive_lock(home.layout.vault_lock), trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async with node.reached(), trio.open_nursery() as nursery:
             await node.refresh_members()

@@ -77,12 +77,15 @@ class EraseLetter(Record, frozen=True):
         return EraseRequest(self.erase_id, self.pid, asker, scope_commit(self.salt, self.refs), len(self.refs))
 
     def sealed(self, custodian_box: bytes) -> bytes:
-        """Encrypt the letter to the custodian."""
+        """Encrypt the list of records to erase, so that only the custodian can read it."""
         return seal_to(custodian_box, encode(self))
 
     @staticmethod
     def of(pid: bytes, refs: Collection[RecordRef]) -> "EraseLetter":
-        """Create a letter for these records. Raises InvalidInput if there are none, too many, or duplicates."""
+        """Create the private list of records for an erasure request.
+
+        Raises InvalidInput if there are no records, too many, or duplicates.
+        """
         named = tuple(sorted(refs, key=lambda ref: (ref.batch_id, ref.index)))
         if not 1 <= len(named) <= limits.FHIR_ENTRIES_MAX or len(set(named)) < len(named):
             raise InvalidInput(f"{len(named)} records to erase; give 1 to {limits.FHIR_ENTRIES_MAX} distinct ones")
@@ -90,7 +93,10 @@ class EraseLetter(Record, frozen=True):
 
     @staticmethod
     def opened(sealed: bytes, box: BoxKey, asked: EraseRequest) -> "EraseLetter":
-        """Decrypt a letter and check it against its request. Raises InvalidInput if either step fails."""
+        """Decrypt the list of records to erase, and check it against the erasure request on the chain.
+
+        Raises InvalidInput if either step fails.
+        """
         letter = decode(EraseLetter, box.open(sealed), _FILE_BYTES_MAX)
         if letter.request(asked.asker) != asked:
             raise InvalidInput(f"the letter is not about the records of request {asked.erase_id.hex()}")
@@ -98,7 +104,7 @@ class EraseLetter(Record, frozen=True):
 
 
 def letters_of(pid: bytes, refs: Collection[RecordRef]) -> list[EraseLetter]:
-    """Split the records into letters that are each small enough for one decision."""
+    """Split the records to erase into lists that are each small enough for one erasure decision."""
     portions: list[list[RecordRef]] = []
     batches = set[bytes]()
     for ref in sorted(refs, key=lambda ref: (ref.batch_id, ref.index)):
@@ -132,7 +138,7 @@ def further_copies(vault: Vault, pid: bytes, refs: Collection[RecordRef]) -> lis
 
 
 def parts_of(refs: Collection[RecordRef], sizes: Callable[[bytes], int]) -> tuple[ErasedPart, ...]:
-    """Group records by batch, as a decision lists them. A batch that is erased completely has no indices."""
+    """Group records by batch, as an erasure decision lists them. A batch that is erased whole gets no indices."""
     by_batch: dict[bytes, list[int]] = {}
     for ref in sorted(refs, key=lambda ref: (ref.batch_id, ref.index)):
         by_batch.setdefault(ref.batch_id, []).append(ref.index)
@@ -146,9 +152,9 @@ def parts_of(refs: Collection[RecordRef], sizes: Callable[[bytes], int]) -> tupl
 
 
 async def proven_erasure(ledger: LedgerClient, erase_id: bytes) -> Erasure:
-    """Return a decided erasure, verified by proof: nothing is destroyed on one node's word. Members only.
+    """Fetch a decided erasure request with its proof, so that nothing is destroyed on an unverified reply.
 
-    Raises Unavailable if the last checkpoint does not include the decision yet.
+    Only members may call this. Raises Unavailable if the last checkpoint does not include the decision yet.
     """
     height, data = await ledger.state(state_keys.erasure(erase_id))
     found = None if data is None else decode_erasure(data)
@@ -161,9 +167,10 @@ async def proven_erasure(ledger: LedgerClient, erase_id: bytes) -> Erasure:
 
 
 async def certify(ledger: LedgerClient, papers: "ErasureFiles", erase_id: bytes) -> Receipt | None:
-    """Submit the certificate for an erasure's report and delete the order. Return None if the chain already had it.
+    """Certify on the chain that an erasure is complete, and delete the local list of objects to erase.
 
-    Raises Rejected(E_NOT_FOUND) if there is no report, and the errors of `LedgerClient.submit`.
+    Return None if the chain already had the certificate. Raises Rejected(E_NOT_FOUND) if there is no erasure report
+    yet, and the errors of `LedgerClient.submit`.
     """
     report = papers.report(erase_id)
     if report is None:
@@ -182,7 +189,7 @@ async def certify(ledger: LedgerClient, papers: "ErasureFiles", erase_id: bytes)
 
 
 class EraseOrder(Record, frozen=True):
-    """The names of the objects to delete. It contains no salts, keys or record content."""
+    """An erasure order: the names of the vault objects to delete. It contains no salts, keys or record content."""
 
     erase_id: Bytes16
     pid: Bytes16
@@ -197,7 +204,7 @@ class EraseOrder(Record, frozen=True):
 
 
 class SignedOrder(Record, frozen=True):
-    """An order that the custodian has signed. A replica holder deletes nothing without one."""
+    """An erasure order that the custodian has signed. A replica holder deletes nothing without a signed order."""
 
     order: EraseOrder
     manifests: Annotated[tuple[tuple[Bytes16, Bytes32], ...], Meta(max_length=limits.ERASED_BATCHES_MAX)]
@@ -206,7 +213,7 @@ class SignedOrder(Record, frozen=True):
 
 
 def sign_order(order: EraseOrder, store: ObjectStore, chain: ChainId, custodian: SigningKey) -> SignedOrder:
-    """Sign an order as the custodian. Call this after erasing from the custodian's own store."""
+    """Sign an erasure order as the custodian. Call this after erasing from the custodian's own store."""
     there = [batch for batch in order.batches if store.has(batch)]
     manifests = tuple((Bytes16(batch), Bytes32(sha256(store.get(batch)))) for batch in there)
     signature = custodian.sign(signed_bytes(Domain.ERASE_ORDER, chain, encode((order, manifests))))
@@ -214,7 +221,7 @@ def sign_order(order: EraseOrder, store: ObjectStore, chain: ChainId, custodian:
 
 
 async def account_of(ledger: LedgerClient, organisation: bytes) -> bytes:
-    """Return an organisation's proven account key. Members only. Raises Rejected(E_NOT_FOUND)."""
+    """Return an organisation's proven account key. Only members may call this. Raises Rejected(E_NOT_FOUND)."""
     height, data = await ledger.state(state_keys.organisation(organisation))
     if data is None:
         raise Rejected(Code.E_NOT_FOUND, f"no organisation {organisation.hex()} at checkpoint {height}")
@@ -222,7 +229,10 @@ async def account_of(ledger: LedgerClient, organisation: bytes) -> bytes:
 
 
 def check_order(data: bytes, chain: ChainId, account: bytes, asked: Erasure) -> SignedOrder:
-    """Parse a signed order and check its signature and that it matches the chain's decision. Raises InvalidInput."""
+    """Parse a signed erasure order, and check its signature and that it matches the decision on the chain.
+
+    Raises InvalidInput.
+    """
     signed = decode(SignedOrder, data, _FILE_BYTES_MAX)
     order = signed.order
     if not verify(
@@ -236,7 +246,10 @@ def check_order(data: bytes, chain: ChainId, account: bytes, asked: Erasure) -> 
 
 
 def make_order(vault: Vault, box: BoxKey, chain: ChainId, asked: Erasure) -> EraseOrder:
-    """Build the order for a decided erasure from the custodian's vault. Raises Rejected if the vault is corrupt."""
+    """Build the erasure order: look up in the custodian's vault which objects a decided erasure must delete.
+
+    Raises Rejected if the vault is corrupt.
+    """
     assert asked.decided is not None, "an order follows a decision"
     parts, request = asked.decided.terms.parts, asked.request
     return EraseOrder(request.erase_id, request.pid, asked.custodian, parts, _names_in(vault, box, chain, parts))
@@ -261,7 +274,7 @@ def _names_in(vault: Vault, box: BoxKey, chain: ChainId, parts: Collection[Erase
 
 
 def indices_of(part: ErasedPart, manifest: Manifest) -> frozenset[int]:
-    """Return the indices of the records that one part of a decision covers."""
+    """Return the indices of the records that an erasure decision covers in one batch."""
     return frozenset(part.indices or range(len(manifest.entries) + len(manifest.erased)))
 
 
@@ -329,7 +342,10 @@ def erase_in_replica(signed: SignedOrder, store: ObjectStore) -> Iterator[str]:
 
 
 def erase_in_backups(order: EraseOrder, store: ObjectStore, backups: Backups, now_ms: int) -> Iterator[str]:
-    """Make a new backup, then destroy every set that has the records. Yields each step's name. Raises StoreError."""
+    """Make a new backup, then destroy every backup that contains the erased records.
+
+    Yields the name of each step. Raises StoreError.
+    """
     affected = backups.affected(store, order.batches)
     if affected and not _is_newest_clean(affected, backups):
         fresh = backups.make(store, Path(affected[-1].folder), now_ms)
@@ -345,7 +361,7 @@ def _is_newest_clean(affected: Sequence[object], backups: Backups) -> bool:
 
 
 def remains(order: EraseOrder, stores: Sequence[ObjectStore]) -> list[bytes]:
-    """Return the order's objects that still exist in any of the stores."""
+    """Return the objects of an erasure order that still exist in any of the stores."""
     return [name for name in order.names if any(store.has(name) for store in stores)]
 
 
@@ -353,7 +369,7 @@ def remains(order: EraseOrder, stores: Sequence[ObjectStore]) -> list[bytes]:
 
 
 async def erased_parts(ledger: LedgerClient, batches: Collection[bytes]) -> list[ErasedPart]:
-    """Return the erased parts of these batches, verified by proof. Members only."""
+    """Return which records of these batches are erased, verified by proof. Only members may call this."""
     found = []
     for batch_id in batches:
         _, data = await ledger.state(state_keys.erased(batch_id))
@@ -397,7 +413,7 @@ class EraseReport(Record, frozen=True):
 
 
 class ErasureFiles:
-    """The erasure orders in progress and the finished reports, in a directory of the home."""
+    """The erasure orders in progress and the reports of finished erasures, stored in the home directory."""
 
     def __init__(self, root: Path) -> None:
         """Raises ConfigError if the directory is not private."""
@@ -405,11 +421,11 @@ class ErasureFiles:
         make_private_folder(root)
 
     def order(self, erase_id: bytes) -> EraseOrder | None:
-        """Return an erasure's order if it is in progress. Raises StoreError."""
+        """Return the list of objects to delete for an erasure, if the erasure is in progress. Raises StoreError."""
         return self._read(EraseOrder, self._path(erase_id, "order"))
 
     def begin(self, order: EraseOrder) -> None:
-        """Store an order durably. Raises InvalidInput if another erasure is unfinished."""
+        """Store an erasure order durably. Raises InvalidInput if another erasure is unfinished."""
         others = [path.stem for path in self._root.glob("*.order") if path.stem != order.erase_id.hex()]
         if others:
             raise InvalidInput(f"erasure {others[0]} is not finished here: run and certify it first")
@@ -420,11 +436,11 @@ class ErasureFiles:
         return self._read(EraseReport, self._path(erase_id, "report"))
 
     def keep(self, report: EraseReport) -> None:
-        """Store a report durably."""
+        """Durably store the report of a completed erasure."""
         create_private(self._path(report.erase_id, "report"), encode(report))
 
     def finish(self, erase_id: bytes) -> None:
-        """Delete an order, which is no longer needed once the chain has the certificate."""
+        """Delete an erasure order, which is no longer needed once the chain has the deletion certificate."""
         with suppress(FileNotFoundError):
             self._path(erase_id, "order").unlink()
         sync_folder(self._root)

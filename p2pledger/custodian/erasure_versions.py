@@ -23,7 +23,10 @@ class _Planned(Record, frozen=True):
 
 
 class ErasurePlans:
-    """The extra requests of the decisions in progress, in a directory of the home."""
+    """The extra erasure requests that unfinished decisions need in order to cover all versions of their records.
+
+    They are stored in the home directory.
+    """
 
     def __init__(self, root: Path) -> None:
         """Raises ConfigError if the directory is not private."""
@@ -31,7 +34,7 @@ class ErasurePlans:
         self._root = root
 
     def of(self, erase_id: bytes) -> tuple[EraseLetter, ...]:
-        """Return a decision's extra requests, or none if it has not been started. Raises StoreError."""
+        """Return the extra requests that an erasure decision needs, if it has been started. Raises StoreError."""
         path = self._path(erase_id)
         try:
             return decode(_Planned, read_private(path, _BYTES_MAX), _BYTES_MAX).letters
@@ -41,12 +44,12 @@ class ErasurePlans:
             raise StoreError(f"{path} is damaged: {error}") from error
 
     def keep(self, erase_id: bytes, letters: tuple[EraseLetter, ...]) -> None:
-        """Store a decision's extra requests durably."""
+        """Durably store the extra requests that an erasure decision needs to cover all versions of its records."""
         put_private(self._path(erase_id), encode(_Planned(letters)))
         sync_folder(self._root)
 
     def finish(self, erase_id: bytes) -> None:
-        """Delete a decision's plan once all its requests have been sent."""
+        """Delete the stored extra requests of an erasure decision, once all of them have been sent."""
         self._path(erase_id).unlink(missing_ok=True)
         sync_folder(self._root)
 

@@ -76,11 +76,14 @@ class OwnNode:
             raise Unavailable(f"our own {address} refuses {what}: {error.detail}") from error
 
     async def judge(self, request: ReleaseRequest, reader: AccountKey) -> Code:
-        """Return the code with which the node would answer this reader's request for shares. Raises like `ask`."""
+        """Return the code with which our own node would answer this reader's request for key shares.
+
+        Raises like `ask`.
+        """
         reply = await self.ask(Judge(0, request, reader), JudgeReply)
         return Code(reply.code) if reply.code in Code.__members__.values() else Code.E_INTERNAL
 
     async def refresh_members(self) -> None:
-        """Update the home's epoch cache with the current validators. On failure, the cache stays as it is."""
+        """Update the epoch cache in the home directory with the current validators. A failure leaves it unchanged."""
         with trio.move_on_after(JUDGE_S_MAX), suppress(P2PLedgerError, PeerFault):
             await self.ledger.update_epochs()

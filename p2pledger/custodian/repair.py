@@ -22,11 +22,14 @@ from p2pledger.vault.replicas import RepairResult, Replicas
 from p2pledger.wallet.keyring import Custodian, Patient
 
 ErasedOf = Callable[[Sequence[Manifest]], Awaitable[Sequence[tuple[ErasedPart, Patient]]]]
-"""A function that returns the proven erased parts of these batches, each with its patient."""
+"""A function that returns the proven erased records of the given batches, with the patient of each batch."""
 
 
 async def proven_erased(ledger: LedgerClient, manifests: Sequence[Manifest]) -> list[tuple[ErasedPart, Patient]]:
-    """Return the erased parts of these batches with their patients. Members only. Raises like `LedgerClient.state`."""
+    """Return which records of these batches are erased, with the patient of each batch.
+
+    Only members may call this. Raises like `LedgerClient.state`.
+    """
     pids = {manifest.batch_id: manifest.pid for manifest in manifests}
     parts = await erased_parts(ledger, list(pids))
     return [(part, await patient_of(ledger, pids[part.batch_id])) for part in parts]
@@ -46,7 +49,7 @@ class VaultRepairReport:
     erased: set[bytes] = field(default_factory=set)
     """The objects and capsules of erased records that some store still has. They were not restored."""
     unnamed: int = 0
-    """The number of objects at replicas that no manifest lists. They were not restored."""
+    """The number of objects at replicas that no manifest lists, and that were therefore not restored."""
 
 
 async def repair_vault(

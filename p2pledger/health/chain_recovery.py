@@ -35,7 +35,7 @@ _ENDED = (
 
 @dataclass(frozen=True, slots=True)
 class UnreadableRecords:
-    """Counts of what readers cannot decrypt on the new chain until the custodians have re-encrypted it."""
+    """Counts of what readers cannot decrypt after a chain recovery, until the custodians have re-encrypted it."""
 
     records: int
     batches: int
@@ -54,7 +54,10 @@ def unreadable_after_recovery(state: StateView) -> UnreadableRecords:
 
 
 def continuing_writes(founding: VerifiedGenesis, state: StateView) -> Writes:
-    """Return the writes that add new members, set the new genesis parameters, and delete all shared keys."""
+    """Return the writes that prepare the old state for the new chain in a chain recovery.
+
+    They add new members, set the new genesis parameters, and delete all threshold keys and deposit tables.
+    """
     changed = Overlay(state)
     for card in founding.genesis.cards:
         changed.apply(_member(card, founding.header.height, changed))

@@ -10,7 +10,7 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x12   | account key (32)                  | KeyOwner: whose key it is or was                  |
 | 0x13   | did (16)                          | Identity                                          |
 | 0x14   | did (16) ‖ role, padded to 16     | Credential                                        |
-| 0x15   | –                                 | Rules: the health parameters of the chain         |
+| 0x15   | –                                 | HealthParameters                                  |
 | 0x16   | did or organisation (16) ‖ number (4, BE) | KeyPeriod: one key of its history          |
 | 0x20   | batch (16)                        | RecordedBatch                                     |
 | 0x22   | pid (16) ‖ batch (16) ‖ index (8, BE) ‖ account key (32) | Alert: a report of an altered record |
@@ -18,21 +18,21 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x24   | record handle (16)                | the handle of its first version                   |
 | 0x30   | pid (16) ‖ consent (16)           | Consent                                           |
 | 0x31   | consent (16)                      | its pid                                           |
-| 0x32   | pid (16)                          | Holdings: number and total size of its consents   |
+| 0x32   | pid (16)                          | ConsentTotals: number and size of its consents    |
 | 0x33   | pid (16) ‖ did (16)               | Proxy                                             |
 | 0x34   | did (16) ‖ pid (16)               | empty: index of the patients of a proxy           |
 | 0x35   | pid (16)                          | Deceased                                          |
 | 0x40   | access (16)                       | Access: the request with its decision             |
 | 0x41   | access (16)                       | EmergencyAccess: an emergency access and its review   |
 | 0x42   | due (8, BE) ‖ access (16)         | empty: index of open reviews                      |
-| 0x43   | organisation (16)                 | Rate: allowed accesses in a window                |
-| 0x44   | did (16)                          | Rate                                              |
+| 0x43   | organisation (16)                 | AccessCounts: allowed accesses in a time window   |
+| 0x44   | did (16)                          | AccessCounts                                      |
 | 0x45   | account key (32)                  | Refusals in a window                              |
 | 0x46   | organisation (16)                 | OfflineHead: its anchored emergency openings      |
 | 0x50   | pid (16)                          | LogHead: counts and hashes of the last lines      |
 | 0x51   | pid (16) ‖ sequence (8, BE)       | LogLine, as hashed                                |
 | 0x52   | pid (16) ‖ sequence (8, BE)       | ReleaseLine, as hashed                            |
-| 0x60   | number (8, BE)                    | Approved: a pruning                               |
+| 0x60   | number (8, BE)                    | ApprovedPruning                                   |
 | 0x61   | –                                 | how many prunings were approved                   |
 | 0x70   | key epoch (8) ‖ share epoch (8)   | Ceremony: the newest attempt at this sharing      |
 | 0x71   | the same ‖ dealer (1)             | Deal                                              |
@@ -40,8 +40,8 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x73   | the same                          | ThresholdKey: the result of the ceremony              |
 | 0x74   | key epoch (8)                     | ActiveKey: the newest sharing of a threshold key  |
 | 0x75   | –                                 | the newest key epoch                              |
-| 0x76   | access (16) ‖ validator (32)      | Reported: how many shares it has released         |
-| 0x77   | validator (32)                    | Announced: its deposit key                        |
+| 0x76   | access (16) ‖ validator (32)      | ReportedReleases: how many shares it released     |
+| 0x77   | validator (32)                    | AnnouncedDepositKey                               |
 | 0x78   | table number (8)                  | DepositTable: a snapshot of the deposit keys      |
 | 0x79   | –                                 | the newest table's number                         |
 | 0x7A   | batch (16) ‖ validator (32)       | AcknowledgedBatch: the records it acknowledged    |
@@ -191,6 +191,7 @@ def version(batch_id: bytes, index: int) -> bytes:
 
 
 def first_version(handle: bytes) -> bytes:
+    """Return the state key that maps a record handle to the handle of the record's first version."""
     return FIRST_VERSION + handle
 
 
@@ -204,10 +205,12 @@ def consent(pid: bytes, identifier: bytes) -> bytes:
 
 
 def consent_pid(identifier: bytes) -> bytes:
+    """Return the state key that maps a consent id to its patient's id."""
     return CONSENT_PID + identifier
 
 
 def consent_count(pid: bytes) -> bytes:
+    """Return the state key of the number and total size of a patient's consents."""
     return CONSENT_COUNT + pid
 
 
@@ -221,6 +224,7 @@ def proxy(pid: bytes, did: bytes) -> bytes:
 
 
 def proxy_for(did: bytes, pid: bytes) -> bytes:
+    """Return the state key of an entry in the index of the patients for whom a proxy acts."""
     return PROXY_FOR + did + pid
 
 
@@ -233,18 +237,22 @@ def access(identifier: bytes) -> bytes:
 
 
 def broken_glass(access_id: bytes) -> bytes:
+    """Return the state key of an emergency access and its review."""
     return BROKEN_GLASS + access_id
 
 
 def review_due(due_ms: int, access_id: bytes) -> bytes:
+    """Return the state key of an entry in the index of open emergency access reviews, which is sorted by deadline."""
     return REVIEW_DUE + due_ms.to_bytes(8, "big") + access_id
 
 
 def organisation_rate(identifier: bytes) -> bytes:
+    """Return the state key of an organisation's counts of allowed and emergency accesses."""
     return ORGANISATION_RATE + identifier
 
 
 def person_rate(did: bytes) -> bytes:
+    """Return the state key of a person's counts of allowed and emergency accesses."""
     return PERSON_RATE + did
 
 
@@ -253,6 +261,7 @@ def refusals(account: bytes) -> bytes:
 
 
 def offline_head(organisation: bytes) -> bytes:
+    """Return the state key of the count and last hash of an organisation's offline emergency openings."""
     return OFFLINE_HEAD + organisation
 
 
@@ -295,7 +304,7 @@ def ceremony(identifier: CeremonyId) -> bytes:
 
 
 def deals(identifier: CeremonyId) -> bytes:
-    """Return the prefix of all deals of a sharing."""
+    """Return the state key prefix of all deals in one DKG or resharing."""
     return DEAL + _sharing(identifier)
 
 
@@ -304,28 +313,32 @@ def deal(identifier: CeremonyId, dealer: int) -> bytes:
 
 
 def shown_shares(identifier: CeremonyId) -> bytes:
-    """Return the prefix of all sub-shares that dealers revealed in a sharing."""
+    """Return the state key prefix of all sub-shares that dealers revealed in one DKG or resharing."""
     return SHOWN_SHARE + _sharing(identifier)
 
 
 def shown_share(identifier: CeremonyId, dealer: int, receiver: int) -> bytes:
+    """Return the state key of a sub-share that a dealer revealed in answer to a complaint."""
     return shown_shares(identifier) + bytes([dealer, receiver])
 
 
 def outcome(identifier: CeremonyId) -> bytes:
+    """Return the state key of the threshold key that a DKG or resharing produced."""
     return OUTCOME + _sharing(identifier)
 
 
 def joint_key(key_epoch: int) -> bytes:
+    """Return the state key of an active threshold key, with its newest set of share holders."""
     return JOINT_KEY + key_epoch.to_bytes(8, "big")
 
 
 def releases(access_id: bytes) -> bytes:
-    """Return the prefix of all release reports for an access."""
+    """Return the state key prefix of all key release reports for an access."""
     return RELEASED + access_id
 
 
 def released(access_id: bytes, validator: bytes) -> bytes:
+    """Return the state key of one validator's key release report for an access."""
     return releases(access_id) + validator
 
 
@@ -343,10 +356,12 @@ def deposits(batch_id: bytes) -> bytes:
 
 
 def deposited(batch_id: bytes, validator: bytes) -> bytes:
+    """Return the state key of one validator's deposit acknowledgements for a batch."""
     return deposits(batch_id) + validator
 
 
 def table_use(custodian: bytes) -> bytes:
+    """Return the state key of a custodian's number of records per deposit table."""
     return TABLE_USE + custodian
 
 
@@ -363,10 +378,12 @@ def erasure(identifier: bytes) -> bytes:
 
 
 def erasure_due(due_ms: int, identifier: bytes) -> bytes:
+    """Return the state key of an entry in the index of unfinished erasure requests, which is sorted by deadline."""
     return ERASURE_DUE + due_ms.to_bytes(8, "big") + identifier
 
 
 def erased(batch_id: bytes) -> bytes:
+    """Return the state key of the set of a batch's records that are erased."""
     return ERASED + batch_id
 
 
@@ -393,6 +410,7 @@ def trade_key(account: bytes) -> bytes:
 
 
 def trade_tag(tag: bytes) -> bytes:
+    """Return the state key that marks a ring signature's tag as used."""
     return TRADE_TAG + tag
 
 
@@ -414,6 +432,7 @@ def contents(pack: bytes) -> bytes:
 
 
 def content(pack: bytes, lot: bytes) -> bytes:
+    """Return the state key of the number of a lot's units in a pack."""
     return contents(pack) + lot
 
 

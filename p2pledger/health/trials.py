@@ -40,11 +40,11 @@ class Endpoint(Record, frozen=True):
     """The outcome's handle, which stays the same in all versions."""
     role: OutcomeRole
     terms: Bytes32
-    """Salted commitment to its name, measure, time frame and population."""
+    """Salted commitment to the outcome's name, measure, time frame and population."""
 
 
 Endpoints = Annotated[tuple[Endpoint, ...], Meta(min_length=1, max_length=OUTCOMES_MAX)]
-"""In ascending order of `outcome`."""
+"""The outcomes that a study measures, in ascending order of their handles."""
 
 
 class Design(Record, frozen=True):
@@ -159,7 +159,7 @@ class StudyVersion(Record, frozen=True):
 
     design: Design
     phase: Phase
-    """The study's phase at the time."""
+    """The study's phase when this version of the design was recorded."""
     height: Height
     time_ms: Millis
     reason: Bytes32 | None = None
@@ -167,7 +167,7 @@ class StudyVersion(Record, frozen=True):
 
 
 class RecordedCut(Record, frozen=True):
-    """A data cut, and when it was recorded."""
+    """The commitment to a snapshot of a study's data (a data cut), and when it was recorded."""
 
     cut: DataCut
     phase: Phase
@@ -176,7 +176,7 @@ class RecordedCut(Record, frozen=True):
 
 
 class RecordedRun(Record, frozen=True):
-    """An analysis, and when it was recorded."""
+    """An analysis of a study's data, and when it was recorded."""
 
     run: AnalysisRun
     phase: Phase

@@ -22,7 +22,7 @@ _NO_OPERATION = 127
 
 @lru_cache(maxsize=8)
 def marker(chain: ChainId, rules: int) -> Prune:
-    """Return the `Prune` that marks an upgrade to protocol version `rules`.
+    """Return the special `Prune` operation that marks an upgrade to protocol version `rules`.
 
     A majority of the organisations approves it. A node signs it to promise that it will not go on voting under an older
     version.
@@ -42,16 +42,16 @@ def _approvals(wanted: Prune, state: StateView) -> tuple[ApprovedPruning, ...]:
 
 
 def quoted(state: StateView) -> frozenset[Height]:
-    """Return the heights of the blocks that contain approved upgrade markers."""
+    """Return the heights of the blocks that contain approved markers for a protocol upgrade (see `marker`)."""
     found = (pruning.approved(number, state) for number in range(1, pruning.count(state) + 1))
     return frozenset(one.height for one in found if one is not None and one.kinds == (_NO_OPERATION,))
 
 
 def next_charter(state: StateView, past: LedgerHistory) -> NextEpochConfig | None:
-    """Return the epoch configuration for the next protocol version, or None if too few nodes have signed.
+    """Return the epoch configuration for the next protocol version, or None if too few nodes have signed for it.
 
-    It takes effect just over two windows after the approval with which the signing nodes reached a quorum of
-    validators.
+    The new epoch starts 2 * `window` + 1 blocks after the approval that brought the signing nodes to a quorum of
+    validators. `window` is a chain parameter.
     """
     present = past.charter
     rules, validators = present.rules + 1, present.validators

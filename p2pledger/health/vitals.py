@@ -18,9 +18,9 @@ from p2pledger.primitives.ids import U64, Bytes16, Bytes32, Height, Millis
 from p2pledger.state.view import StateView
 
 AHEAD_MS_MAX = 120_000
-"""How far a gateway's clock may be ahead of block time."""
+"""How far a vitals collector's clock may be ahead of block time."""
 SENDER_KINDS = frozenset({"device", "service"})
-"""The kinds of identity that may send anchors for their organisation."""
+"""The kinds of identity that may commit to vital signs (send `VitalsAnchor`) for their organisation."""
 
 
 class VitalsAnchor(Record, frozen=True, tag=110):
@@ -38,13 +38,13 @@ class VitalsAnchor(Record, frozen=True, tag=110):
     """
 
     gateway: Bytes16
-    """A random id, chosen by the gateway's organisation."""
+    """The vitals collector's id, chosen at random by its organisation."""
     number: U64
-    """Counted from 1."""
+    """The position of this commitment in the vitals collector's hash chain, counted from 1."""
     previous: Bytes32
-    """Hash of the previous anchor; zeros for the first."""
+    """The hash of the collector's previous `VitalsAnchor`; zeros for the first."""
     root: Bytes32
-    """Merkle root over each stream's salted minute of samples."""
+    """The Merkle root over the salted batches of samples, each of which holds one minute of one stream."""
     streams: U64
     samples: U64
     missing: U64
@@ -54,18 +54,18 @@ class VitalsAnchor(Record, frozen=True, tag=110):
 
 
 class VitalsAnchored(Record, frozen=True, tag=110):
-    """A gateway anchored its samples. With the receipt, each of those samples can be proven."""
+    """A vitals collector committed to its latest samples. With the receipt, each of those samples can be proven."""
 
     gateway: Bytes16
     organisation: Bytes16
     number: U64
     root: Bytes32
     skipped: U64
-    """The number of anchors that were left out just before this one."""
+    """How many of the collector's numbered commitments are missing just before this one."""
 
 
 class VitalsGateway(Record, frozen=True):
-    """The state value of a gateway: the head of its chain of anchors."""
+    """The state value of a vitals collector: the head of its hash chain of commitments to samples."""
 
     organisation: Bytes16
     count: U64
@@ -74,18 +74,18 @@ class VitalsGateway(Record, frozen=True):
 
 
 def gateway_of(identifier: bytes, state: StateView) -> VitalsGateway | None:
-    """Return a gateway's state, or None if it has never sent an anchor."""
+    """Return a vitals collector's state value, or None if it has never committed to any samples."""
     data = state.get(state_keys.vitals_gateway(identifier))
     return None if data is None else decode_gateway(data)
 
 
 def decode_gateway(data: bytes) -> VitalsGateway:
-    """Decode the state value of a gateway. Raises InvalidInput."""
+    """Decode the state value of a vitals collector. Raises InvalidInput."""
     return decode(VitalsGateway, data, 128)
 
 
 def anchor_hash(operation: VitalsAnchor) -> Bytes32:
-    """Return the hash that the next anchor carries in `previous`."""
+    """Return the hash of a `VitalsAnchor`, which the collector's next one carries in `previous`."""
     return Bytes32(tagged_hash(Domain.VITALS, encode(operation)))
 
 

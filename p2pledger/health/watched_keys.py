@@ -16,7 +16,7 @@ from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.state.view import StateView
 
 DUE_MAX = 5_000
-"""How many of the consortium's open reviews, and how many open erasures, are searched for one organisation's."""
+"""The most open emergency reviews, and the most open erasure requests, that `of_organisation` searches."""
 
 
 def of_patient(pid: bytes, state: StateView) -> Iterator[bytes]:

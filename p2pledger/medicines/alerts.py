@@ -30,7 +30,10 @@ class MedicineAlert:
 
 
 def alert_heights(reader: BlockReader, since_ms: int) -> Iterator[int]:
-    """Yield the heights of the blocks that may contain an alert, including those whose batches were pruned."""
+    """Yield the heights of the blocks that may contain a recall or a report of a suspect package.
+
+    Blocks whose transaction batches were pruned are included.
+    """
     for header in reader.headers(since_ms, 2**63):
         if any(batch is None or any(map(_raises_alert, batch.transactions)) for batch in reader.batches(header)):
             yield header.height

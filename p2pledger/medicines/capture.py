@@ -54,12 +54,12 @@ _KEEP_ONLY = "To store it without changing the ledger, capture it with --keep-on
 
 @dataclass(frozen=True, slots=True)
 class CaptureOptions:
-    """The options of a capture: what the ledger needs to know but documents may leave out."""
+    """The options for capturing an EPCIS document: what the ledger needs to know but documents may leave out."""
 
     pack: str | None = None
-    """The SSCC of the case for new packages that no event packs."""
+    """The SSCC of the case that holds newly commissioned packages if no event says where they are packed."""
     to: AccountKey | None = None
-    """The receiver's address. Documents name a receiver by its GLN, which the ledger does not know."""
+    """The receiver's ledger address. Documents name a receiver by its GLN, which the ledger does not know."""
     units: int | None = None
     """The number of packages that were counted in a received pack."""
     contacts: tuple[Contact, ...] = ()
@@ -98,11 +98,11 @@ class Repacking:
 
 @dataclass(frozen=True, slots=True)
 class Unpacking:
-    """An order to take packages out of a pack, so that they no longer share its fate."""
+    """An order to take packages out of a pack, so that later events about the pack no longer affect them."""
 
     pack: str
     units: tuple[Handle, ...] | None
-    """None means everything that is directly inside, including other packs."""
+    """The packages to take out. None means everything that is directly inside, including other packs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +115,7 @@ class PackOrder:
 
 @dataclass(frozen=True, slots=True)
 class ContentsOrder:
-    """An order to give every package inside a pack, at any depth, a fate. `Fate.THERE` clears a hold."""
+    """An order to set the status of every package inside a pack, at any depth. `Fate.THERE` clears a hold."""
 
     pack: str
     fate: Fate
@@ -126,7 +126,7 @@ Order = UnitsCommission | Repacking | Unpacking | PackOrder | ContentsOrder | Fa
 
 
 def fate_operations(units: Iterable[Handle], fate: Fate) -> list[FateOperation]:
-    """Return the operations that give these packages a fate."""
+    """Return the operations that set these packages' status, such as dispensed, destroyed or on hold."""
     ordered = tuple(sorted(set(units)))
     if fate is Fate.DISPENSED:
         return [UnitsDispense(ordered[at : at + DISPENSED_MAX], None) for at in range(0, len(ordered), DISPENSED_MAX)]
@@ -146,14 +146,14 @@ class Containment:
 
 @dataclass(frozen=True, slots=True)
 class EventPlan:
-    """What to do for one event."""
+    """What the ledger has to do for one EPCIS event."""
 
     orders: tuple[Order, ...] = ()
     containment: Containment | None = None
     note: str | None = None
-    """Why the ledger does not follow the event, or a part of it."""
+    """Why the EPCIS event, or a part of it, has no effect on the ledger."""
     may_repeat: bool = False
-    """Whether it is normal for us to have done this before, as with a second dose from an opened package."""
+    """Whether the action may legitimately have happened before, as with a second dose from an opened package."""
     labels: tuple[Gs1Code, ...] = ()
     """The packages to dispense whose identifiers also state a lot or expiry date, which the ledger must confirm."""
     is_on_ledger: bool = False
@@ -180,7 +180,7 @@ class CaptureHistory:
 def orders(
     events: Sequence[Event], are_known: Sequence[bool], names: PackageNames, unsaid: CaptureOptions
 ) -> list[tuple[Order, ...]]:
-    """Return the orders of each event of a document by itself; see `plan_capture`."""
+    """Return the ledger actions for each event of an EPCIS document: `plan_capture` with an empty capture history."""
     return [plan.orders for plan in plan_capture(events, are_known, names, unsaid, CaptureHistory())]
 
 
@@ -191,9 +191,9 @@ def plan_capture(
     unsaid: CaptureOptions,
     history: CaptureHistory,
 ) -> list[EventPlan]:
-    """Return a plan for each event, which is empty for those that were captured before.
+    """Return the ledger actions for each EPCIS event. The plan is empty for an event that was captured before.
 
-    Raises InvalidInput that names the first event that the ledger cannot follow, or that does not say enough.
+    Raises InvalidInput, naming the first event that the ledger cannot record or that lacks necessary information.
     """
     errors = _Errors(events, history)
     valid = {at: event for at, event in enumerate(events) if not errors.covers(event)}
@@ -233,7 +233,7 @@ def possible_cases(events: Iterable[Event]) -> set[str]:
 
 
 def event_label(at: int, event: Event) -> str:
-    """Return how messages refer to the event at this index of a document."""
+    """Return the phrase by which error messages refer to the event at this index of an EPCIS document."""
     return f"event {at + 1}, {event.biz_step or type(event).__name__}"
 
 

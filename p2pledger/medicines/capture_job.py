@@ -26,7 +26,7 @@ from p2pledger.primitives.ids import U64
 
 @dataclass(frozen=True, slots=True)
 class CaptureOutcome:
-    """What became of one event."""
+    """The result of capturing one EPCIS event."""
 
     event: Event
     result: str | OrderRefused
@@ -35,7 +35,7 @@ class CaptureOutcome:
 
 
 class CaptureJob:
-    """The capture of one document. Its methods block. Without `ledger`, the events are only stored."""
+    """The capture of one EPCIS document. Its methods block. Without `ledger`, the events are only stored."""
 
     def __init__(
         self,
@@ -55,7 +55,7 @@ class CaptureJob:
         self._events, self._store, self._ledger, self._now = [*map(HashedEvent.of, events)], store, ledger, now
 
     def plan(self) -> list[EventPlan]:
-        """Return what each event would do now. Raises InvalidInput if the ledger cannot follow one."""
+        """Return the ledger actions for each EPCIS event. Raises InvalidInput if the ledger cannot record an event."""
         if self._ledger is None:
             return [EventPlan() for _ in self._events]
         (executor, unsaid), are_known = self._ledger, self._store.known(self._events)
@@ -67,7 +67,7 @@ class CaptureJob:
         return plan_capture([one.event for one in self._events], are_known, executor.names, unsaid, history)
 
     def run(self) -> Iterator[CaptureOutcome]:
-        """Plan the document, then capture one event for each item that the caller takes."""
+        """Plan the capture of the document, then lazily capture one event and yield its outcome on each iteration."""
         plans = self.plan()
         for at in sorted(range(len(plans)), key=lambda at: _turn(self._events[at].event, plans[at])):
             hashed, plan = self._events[at], plans[at]

@@ -47,7 +47,7 @@ _PERIODS_MIN = 24
 
 @dataclass(frozen=True, slots=True)
 class PackageNames:
-    """The naming key, which turns printed codes into the ledger's handles."""
+    """The consortium's secret naming key, which turns the codes printed on medicines into the ledger's handles."""
 
     key: bytes
 
@@ -72,7 +72,7 @@ class PackageNames:
 
 
 def batches(units: Iterable[Handle]) -> Iterator[tuple[Handle, ...]]:
-    """Yield the distinct units in ascending order, in groups that each fit into one operation."""
+    """Yield the distinct medicine units in ascending order, in groups that each fit into one operation."""
     ordered = iter(sorted(set(units)))
     while batch := tuple(islice(ordered, UNITS_MAX)):
         yield batch
@@ -113,7 +113,7 @@ class Trader:
     wallet: OrganisationWallet
 
     def key(self, period: int, number: int) -> SigningKey:
-        """Return the trade key with this number in a period."""
+        """Return the member's anonymous trade key with this number in a thirty-day period."""
         halves = (self.wallet.custodian.derived(encode(("trade key", period, number, half))) for half in (0, 1))
         return SigningKey(b"".join(halves))
 
@@ -144,7 +144,10 @@ async def next_key(ledger: LedgerClient, trader: Trader, time_ms: int) -> tuple[
 
 
 async def active_members(ledger: LedgerClient) -> list[Organisation]:
-    """Return the active organisations in order of id. The reply is not proven, but the ledger refuses a wrong ring."""
+    """Return the active organisations in order of id, from which the ring for a ring signature is chosen.
+
+    The node's reply is not proven, but the ledger refuses a ring with wrong members.
+    """
     found = []
     for identifier in sorted(await ledger.organisations()):
         data = await ledger.current(keys.organisation(identifier))
@@ -192,7 +195,10 @@ def contact(organisation: bytes, box: bytes) -> bytes:
 
 
 def opened_contact(contacts: Iterable[bytes], box: BoxKey) -> Bytes16 | None:
-    """Return the organisation id in the contact that is encrypted for us, or None if there is no valid one."""
+    """Decrypt the identity that a pack's holder left for us in case of a recall, and return its organisation id.
+
+    Return None if none of the contacts is valid and encrypted for us.
+    """
     for one in contacts:
         try:
             found = box.open(one)
@@ -203,7 +209,7 @@ def opened_contact(contacts: Iterable[bytes], box: BoxKey) -> Bytes16 | None:
 
 
 async def holders(ledger: LedgerClient, lot: ShortHandle) -> list[LotHolder]:
-    """Return the current holders of a lot, as f + 1 nodes agree on them."""
+    """Return the current holders of a medicine lot, once f + 1 nodes have given the same answer."""
     found: list[LotHolder] = []
     while True:
         after = found[-1].pack if found else None
@@ -253,7 +259,7 @@ async def is_with_us(ledger: LedgerClient, unit: Handle, trader: Trader, time_ms
 
 
 async def unit_of(ledger: LedgerClient, unit: Handle) -> Unit | None:
-    """Return a unit, or None if it was never commissioned."""
+    """Fetch a medicine unit's state, or return None if it was never commissioned."""
     data = await ledger.current(keys.unit(unit))
     return None if data is None else stock.decode_unit(data)
 

@@ -18,23 +18,23 @@ from p2pledger.primitives.ids import U64
 
 TABLE = "medicine events"
 BEGUN = "medicine events begun"
-"""The table that records whether each event has reached the ledger."""
+"""The name of the database table that records whether each EPCIS event has reached the ledger."""
 DECLARED = "medicine events declared errors"
-"""An index of the IDs that stored events declare errors."""
+"""The name of the database table that indexes the event IDs which stored error declarations refer to."""
 _IS_COMPLETE = b""
 """The row of DECLARED that says that the events stored by release 0.2.0, which had no such index, were added."""
 
 
 class CapturedEvent(Record, frozen=True):
-    """A stored event, as a document of its own."""
+    """A stored EPCIS event, serialised as a document of its own."""
 
     names: tuple[Annotated[str, Meta(max_length=64)], ...]
-    """The names of the packages and packs that it mentions."""
+    """The SSCCs, or GTINs with serial numbers, of the packs and packages that the event mentions."""
     document: bytes
 
 
 class EventProgress(Record, frozen=True):
-    """How far an event was carried out."""
+    """How much of an EPCIS event has been recorded on the ledger."""
 
     orders: U64
     """Above zero if the ledger has some or all of the event."""
@@ -61,7 +61,10 @@ class HashedEvent:
 
     @property
     def row(self) -> bytes:
-        """The name of its row. An error declaration has the ID of the original event, but a row of its own."""
+        """The key of the event's database row.
+
+        An error declaration has the same hash ID as the original event, but a row of its own.
+        """
         declaration = self.event.error_declaration
         return _row(self.id, "" if declaration is None else declaration.declaration_time)
 
@@ -93,12 +96,12 @@ class CapturedEvents:
     # Progress
 
     def begun(self, row: bytes) -> EventProgress:
-        """Return how far the event of this row was carried out."""
+        """Return how much of the EPCIS event in this database row has been recorded on the ledger."""
         data = self._tables.get(BEGUN, row)
         return EventProgress(U64(0), False) if data is None else decode(EventProgress, data, 16)
 
     def note(self, row: bytes, progress: EventProgress) -> None:
-        """Record how far an event was carried out, so that the next attempt can resume."""
+        """Store how much of an EPCIS event has been recorded on the ledger, so that the next attempt can resume."""
         self._tables.put(BEGUN, {row: encode(progress)})
 
     def note_undone(self, hash_id: str) -> None:
@@ -108,7 +111,7 @@ class CapturedEvents:
     # Error declarations
 
     def declared_errors(self, events: Sequence[HashedEvent]) -> set[str]:
-        """Return those hash IDs and eventIDs of these events that a stored event declares an error."""
+        """Return the hash IDs and eventIDs of these events for which an error declaration is already stored."""
         if self._tables.get(DECLARED, _IS_COMPLETE) is None:
             for name, data in self._tables.all(TABLE):
                 if not name.endswith(b" "):
@@ -137,7 +140,7 @@ class CapturedEvents:
     # Reading
 
     def all(self, mentioning: Collection[str] | None = None) -> Iterator[tuple[bytes, str, Event]]:
-        """Yield (row name, hash ID, event) for all events, or for those that mention one of some names."""
+        """Yield (row key, hash ID, event) for all stored events, or for those that mention given packages or packs."""
         for name, data in self._tables.all(TABLE):
             captured = decode(CapturedEvent, data, ROW_BYTES_MAX)
             if mentioning is None or any(one in captured.names for one in mentioning):

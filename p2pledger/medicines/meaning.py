@@ -51,24 +51,27 @@ _IN_CBV = re.compile(r"cbv:|urn:epcglobal:cbv:|https?://(?:ref|ns)\.gs1\.org/cbv
 
 @dataclass(frozen=True, slots=True)
 class EventMeaning:
-    """What an event asks of the ledger. With the defaults it asks nothing, like a sensor report."""
+    """The changes that an EPCIS event asks of the ledger. The defaults mean no change, as for a sensor report."""
 
     commissions: bool = False
     packs: bool = False
     unpacks: bool = False
     handover: Handover | None = None
     fate: Fate | None = None
-    """What becomes of the packages, including those inside the packs that the event names."""
+    """The new status of the packages, including those inside the packs that the event names."""
     dispositions: frozenset[str] = frozenset()
 
     @property
     def changes_ledger(self) -> bool:
-        """Whether the event asks for anything."""
+        """Whether the EPCIS event asks for any change on the ledger."""
         return self.commissions or self.packs or self.unpacks or self.handover is not None or self.fate is not None
 
 
 def meaning_of(event: Event) -> EventMeaning:
-    """Return what an event means, ignoring any error declaration. Raises InvalidInput if it contradicts itself."""
+    """Return the changes that an EPCIS event asks of the ledger, ignoring any error declaration.
+
+    Raises InvalidInput if the event's fields contradict each other.
+    """
     step, dispositions = _word(event.biz_step, STEPS, event), _dispositions(event)
     action = None if isinstance(event, TransformationEvent) else event.action
     handover, fate = _HANDOVERS.get(step), _fate(event, step, dispositions)

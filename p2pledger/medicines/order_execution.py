@@ -85,7 +85,10 @@ class _Step:
 
 @dataclass(slots=True)
 class OrderExecutor:
-    """Carries out orders for one organisation. Its methods block, and raise Refused and Unavailable."""
+    """Turns the planned actions for EPCIS events into one organisation's transactions, and submits them.
+
+    Its methods block, and raise Refused and Unavailable.
+    """
 
     names: PackageNames
     trader: Trader
@@ -98,7 +101,7 @@ class OrderExecutor:
     """The packs of the packages that we have just commissioned, which saves looking each one up to pack it."""
 
     def packs_among(self, names: Iterable[str]) -> set[str]:
-        """Return those of these names that the ledger knows as packs."""
+        """Return the identifiers among these that the ledger knows as packs rather than single packages."""
 
         async def work(ledger: LedgerClient) -> set[str]:
             return {name for name in names if await ledger.current(state_keys.pack(self.names.pack(name))) is not None}
@@ -479,9 +482,9 @@ async def moves(ledger: LedgerClient, repacking: Repacking) -> list[UnitsMove]:
 
 
 async def is_carried_out(ledger: LedgerClient, order: Order, trader: Trader, time_ms: int) -> bool:
-    """Return whether the ledger shows that we have carried out an order whose receipt we never got.
+    """Return whether the ledger shows the effect of a planned action whose receipt we never received.
 
-    The answer is False for the kinds of order that can safely be repeated.
+    The result is False for the kinds of action that can safely be repeated.
     """
 
     def is_ours(pack: Pack) -> bool:

@@ -24,15 +24,15 @@ _REF = re.compile(r"([0-9a-f]{32})/(0|[1-9][0-9]{0,8})")
 
 @dataclass(frozen=True, slots=True)
 class IndexEntry:
-    """One record as its leaf describes it."""
+    """One record in a chart index, described by the handles in its Merkle leaf."""
 
     ref: RecordRef
     resource_class: str
-    """The class's name. Its handle is `class_handle`."""
+    """The readable name of the record's class, such as `allergy`. The handle for this name is `class_handle`."""
     class_handle: bytes
     compartments: tuple[bytes, ...]
     labels: tuple[bytes, ...]
-    """The handles of its sensitive labels."""
+    """The handles of the record's sensitive labels."""
     authors: tuple[bytes, ...]
     encounter: bytes | None
     month: int
@@ -48,9 +48,10 @@ class ChartIndex:
 
     @staticmethod
     def of(manifests: Sequence[Manifest], *, with_earlier: bool = False) -> "ChartIndex":
-        """Index the records of these batches that have capsules: their latest versions, or all with `with_earlier`.
+        """Build the chart index from these manifests, listing the records that have a key capsule.
 
-        Raises InvalidInput unless all batches belong to one chart.
+        Only the latest version of each record is listed, unless `with_earlier` is set. Raises InvalidInput unless all
+        manifests belong to one chart.
         """
         owners = {(manifest.pid, manifest.custodian) for manifest in manifests}
         if len(owners) != 1:
@@ -63,7 +64,7 @@ class ChartIndex:
         )
 
     def of_classes(self, *classes: str) -> "ChartIndex":
-        """Return an index of only these classes. Raises InvalidInput if one of them has no records."""
+        """Return an index of only the records of these classes. Raises InvalidInput if a class has no records."""
         found = {entry.resource_class for entry in self.entries}
         missing = sorted(set(classes) - found)
         if missing:
@@ -97,7 +98,7 @@ class ChartIndex:
 
     @staticmethod
     def load(text: str) -> "ChartIndex":
-        """Parse an index. Raises InvalidInput."""
+        """Parse a chart index from its JSON text. Raises InvalidInput."""
         if len(text) > CHARACTERS_MAX:
             raise InvalidInput(f"chart index of {len(text)} characters, the limit is {CHARACTERS_MAX}")
         try:

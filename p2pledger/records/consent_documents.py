@@ -39,7 +39,7 @@ class PreparedConsent:
     operation: ConsentGrant
     cards: tuple[ConsentCard, ...]
     name: str | None = None
-    """The name that all versions of the document share."""
+    """The identifier that all versions of this FHIR Consent share."""
     unopened: tuple[str, ...] = ()
     """Warnings about sensitive labels that the consent names but does not actually give access to."""
 
@@ -49,7 +49,7 @@ class ConsentingPatient:
     """The patient of a consent document, as identified in FHIR and on the chain."""
 
     reference: str
-    """The reference by which the resource names the patient."""
+    """The reference by which the FHIR Consent names the patient, such as `Patient/7`."""
     pid: bytes
     custodian: bytes
 

@@ -35,7 +35,7 @@ from p2pledger.records.version_history import Lineage
 from p2pledger.wallet.keyring import Custodian
 
 SEVERAL = "several/"
-"""The prefix of a name that several source servers use for different things, which makes a reference ambiguous."""
+"""The prefix that marks a FHIR reference as ambiguous, because several source servers use it for different things."""
 _EVERYWHERE = re.compile(r"/[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$", re.IGNORECASE)
 """Matches a UUID, which identifies the same thing on every server."""
 _FORMAT = "p2pledger/names/1"
@@ -49,27 +49,33 @@ class Names:
     actors: Mapping[str, bytes]
     """The did, organisation id or group handle for each FHIR reference."""
     handles: Mapping[str, bytes]
-    """The handle for each `kind/name`. The kinds are label, class, record, author and encounter."""
+    """The handle for each key of the form `kind/name`. The kinds are label, class, record, author and encounter."""
     others: Mapping[str, tuple[bytes, ...]] = field(default_factory=dict)
-    """Additional handles of a name, for example of a record that was ingested several times."""
+    """Further handles for keys that have more than one, such as a record that was ingested several times."""
     lasting: tuple[MultiMonthRecord, ...] = ()
     """The records that span more than one month."""
 
     def actor(self, named: NamedReference) -> bytes:
-        """Return an actor's id. Raises Rejected(E_UNENFORCEABLE), naming the element, if it is unknown."""
+        """Return the on-chain id for an actor's FHIR reference.
+
+        Raises Rejected(E_UNENFORCEABLE), naming the element of the Consent, if the reference is unknown.
+        """
         if named.reference not in self.actors:
             raise _unnamed(named.element, named.reference)
         return self.actors[named.reference]
 
     def handle(self, kind: str, name: str, element: str) -> bytes:
-        """Return a name's first handle. Raises Rejected(E_UNENFORCEABLE), naming the element, if it is unknown."""
+        """Return the first handle for a label, class, record, author or encounter that a consent refers to.
+
+        Raises Rejected(E_UNENFORCEABLE), naming the element of the Consent, if there is no such handle.
+        """
         key = f"{kind}/{name}"
         if key not in self.handles:
             raise _unnamed(element, key)
         return self.handles[key]
 
     def every(self, kind: str, name: str, element: str) -> tuple[bytes, ...]:
-        """Return all handles of a name. Raises like `handle`."""
+        """Return all handles for a label, class, record, author or encounter. Raises like `handle`."""
         return (self.handle(kind, name, element), *self.others.get(f"{kind}/{name}", ()))
 
     def labels(self, codes: Iterable[str], element: str, *, is_denied: bool) -> tuple[bytes, ...]:
@@ -82,7 +88,7 @@ class Names:
         return tuple(sorted(self.handle("label", name, element) for name in meant))
 
     def dump(self) -> str:
-        """Serialise the names file as canonical JSON."""
+        """Serialise this mapping from FHIR references to ids and handles as canonical JSON (the names file)."""
         actors = {name: value.hex() for name, value in sorted(self.actors.items())}
         handles: dict[str, Any] = {name: value.hex() for name, value in sorted(self.handles.items())}
         handles |= {name: [handles[name], *(one.hex() for one in more)] for name, more in self.others.items() if more}
@@ -93,7 +99,7 @@ class Names:
 
     @staticmethod
     def load(text: str) -> "Names":
-        """Parse a names file. Raises InvalidInput."""
+        """Parse a names file, which maps FHIR references to on-chain ids and handles. Raises InvalidInput."""
         if len(text) > NAMES_CHARACTERS_MAX:
             raise InvalidInput(f"names file of {len(text)} characters, the limit is {NAMES_CHARACTERS_MAX}")
         parts = read_json(text, "a names file")
@@ -120,7 +126,7 @@ def names_of(
     *,
     tells_reasons: bool = False,
 ) -> Names:
-    """Build the names of a chart's labels, classes, records, authors and encounters.
+    """Build the mapping from a chart's labels, classes, records, authors and encounters to their handles.
 
     `lasting` is the result of `multi_month.lasting`. Set `tells_reasons` if the chain's protocol version distinguishes
     the labels that a record has only as a consequence of its other labels.

@@ -60,7 +60,7 @@ class EmergencyCapsule(Record, frozen=True):
 
     @property
     def hash(self) -> Bytes32:
-        """The hash by which a journal entry refers to this capsule."""
+        """The hash by which an entry in the journal of emergency openings refers to this encrypted summary."""
         return Bytes32(sha256(encode(self)))
 
 
@@ -93,7 +93,10 @@ def _context(capsule: EmergencyCapsule) -> bytes:
 def seal_summary(
     patient: Persona, organisation: bytes, chain: ChainId, box: bytes, content: bytes, made_ms: int
 ) -> bytes:
-    """Sign a summary and encrypt it to an organisation's `box` key. Raises InvalidInput if it is empty or too long."""
+    """Sign an emergency summary and encrypt it to an organisation's `box` key.
+
+    Raises InvalidInput if the summary is empty or too long.
+    """
     if not 0 < len(content) <= SUMMARY_BYTES_MAX:
         raise InvalidInput(f"a summary of {len(content)} bytes; it must have 1 to {SUMMARY_BYTES_MAX}")
     key = new_key()
@@ -116,13 +119,13 @@ def seal_summary(
 
 
 def read_capsule(data: bytes) -> EmergencyCapsule:
-    """Parse a capsule without decrypting it. Raises InvalidInput."""
+    """Parse an encrypted emergency summary without decrypting it. Raises InvalidInput."""
     return decode(EmergencyCapsule, data, _FILE_BYTES_MAX)
 
 
 @dataclass(frozen=True, slots=True)
 class PreparedOpening:
-    """A journal entry that the reader must sign before the summary is decrypted."""
+    """A journal entry that the reader must sign before an emergency summary is decrypted."""
 
     opening: OfflineOpening
     salt: bytes
@@ -131,7 +134,7 @@ class PreparedOpening:
 
 @dataclass(frozen=True, slots=True)
 class OpenedSummary:
-    """A decrypted summary, with the journal entry that records its opening."""
+    """A decrypted emergency summary, with the journal entry that records who opened it."""
 
     content: bytes
     made_ms: int
@@ -158,10 +161,11 @@ class EmergencyStore:
     # Storing
 
     async def keep(self, ledger: LedgerClient, data: bytes) -> EmergencyCapsule:
-        """Store a capsule, replacing the patient's older one, after verifying the patient's key against the chain.
+        """Store an encrypted emergency summary, after verifying the patient's key against the chain.
 
-        Raises InvalidInput if it is for another organisation or chain, is older than the stored one, or cannot be
-        decrypted. Raises ProofError if the chain has another key for the patient.
+        It replaces the patient's older summary. Raises InvalidInput if the summary is for another organisation or
+        chain, is older than the stored one, or cannot be decrypted. Raises ProofError if the chain has another key for
+        the patient.
         """
         capsule = read_capsule(data)
         self._content(capsule)
@@ -179,7 +183,7 @@ class EmergencyStore:
         return capsule
 
     def kept(self) -> list[EmergencyCapsule]:
-        """Return all stored capsules, ordered by pid."""
+        """Return all stored emergency summaries, still encrypted, ordered by patient id."""
         folder = self._folder / "capsules"
         names = sorted(path.name for path in folder.iterdir() if len(path.name) == 32)
         return [read_capsule(read_private(folder / name, _FILE_BYTES_MAX)) for name in names]
@@ -187,10 +191,11 @@ class EmergencyStore:
     # Opening
 
     def open(self, pid: bytes, reader: Persona, reason: str, now_ms: int | None = None) -> OpenedSummary:
-        """Durably journal an opening, and then decrypt the patient's summary.
+        """Write a durable journal entry for an emergency access, and then decrypt the patient's emergency summary.
 
-        Raises Rejected(E_NOT_FOUND) if there is no capsule, Rejected(E_OFFLINE_UNANCHORED) if an entry is overdue for
-        anchoring, InvalidInput if the reason is empty or the reader is from another organisation, or StoreError.
+        Raises Rejected(E_NOT_FOUND) if the patient has no summary, Rejected(E_OFFLINE_UNANCHORED) if an earlier entry
+        is overdue for submission to the chain, InvalidInput if the reason is empty or the reader is from another
+        organisation, or StoreError.
         """
         if reader.organisation != self._organisation:
             raise InvalidInput(f"reader {reader.did.hex()} is not from organisation {self._organisation.hex()}")
@@ -198,7 +203,10 @@ class EmergencyStore:
         return self.open_signed(prepared, sign_opening(reader.signing, self._chain, prepared.opening))
 
     def prepare(self, pid: bytes, reader: AccountKey, reason: str, now_ms: int) -> PreparedOpening:
-        """Build the journal entry that the reader must sign, without writing anything. Raises like `open`."""
+        """Build the journal entry that a reader must sign to open an emergency summary, without writing anything.
+
+        Raises like `open`.
+        """
         if not reason.strip():
             raise InvalidInput("an emergency opening needs a written reason")
         self._require_anchored(now_ms)
@@ -217,7 +225,10 @@ class EmergencyStore:
         return PreparedOpening(opening, salt, reason)
 
     def open_signed(self, prepared: PreparedOpening, signature: Signature) -> OpenedSummary:
-        """Journal a signed entry, then decrypt. Raises InvalidInput if it is out of sequence or wrongly signed."""
+        """Store a journal entry that the reader has signed, and then decrypt the emergency summary.
+
+        Raises InvalidInput if the entry is out of sequence or wrongly signed.
+        """
         opening, entries = prepared.opening, self._entries()
         capsule, previous = self._capsule(opening.pid), entries[-1].opening.hash if entries else bytes(32)
         follows = (opening.number, opening.previous, opening.capsule) == (len(entries) + 1, previous, capsule.hash)
@@ -228,7 +239,10 @@ class EmergencyStore:
         return OpenedSummary(self._content(capsule), capsule.made_ms, opening)
 
     def content(self, pid: bytes) -> bytes:
-        """Decrypt a summary without journalling, for an access that the chain allowed. Raises Rejected(E_NOT_FOUND)."""
+        """Decrypt an emergency summary for an access that the chain allowed, which needs no journal entry.
+
+        Raises Rejected(E_NOT_FOUND) if the patient has no summary.
+        """
         return self._content(self._capsule(pid))
 
     def _capsule(self, pid: bytes) -> EmergencyCapsule:
@@ -251,18 +265,18 @@ class EmergencyStore:
     # Anchoring
 
     def openings(self) -> list[OfflineOpening]:
-        """Return all journal entries in order. Raises InvalidInput if one is missing or was altered."""
+        """Return the journal of emergency openings in order. Raises InvalidInput if an entry is missing or altered."""
         return [entry.opening for entry in self._entries()]
 
     def unanchored(self) -> list[OfflineOpening]:
-        """Return the entries that are not on the chain yet."""
+        """Return the journal entries of emergency openings that have not been submitted to the chain yet."""
         return self.openings()[self._anchored() :]
 
     async def anchor(self, ledger: LedgerClient, done: Callable[[OfflineOpening], None] = lambda _: None) -> int:
-        """Submit all unanchored entries as the organisation, oldest first, and return how many there were.
+        """Submit the emergency openings that are not on the chain yet, oldest first, and return their number.
 
-        This is safe to repeat after a crash: entries that the chain already has (E_DUP) are skipped. Raises the errors
-        of `LedgerClient.submit`.
+        The organisation sends them. This is safe to repeat after a crash: journal entries that the chain already has
+        (E_DUP) are skipped. Raises the errors of `LedgerClient.submit`.
         """
         entries = self._entries()
         anchored = self._anchored()

@@ -12,6 +12,9 @@ def alert(ref: RecordRef, expected: bytes, found: bytes, access_id: bytes | None
 
 
 async def alerts_about(ledger: LedgerClient, pid: bytes) -> list[Alert]:
-    """Return the alerts about a patient's records. The reply is not verified; the feed delivers them with proofs."""
+    """Return the integrity alerts about a patient's records, as the node reports them.
+
+    The reply is not verified. To get the alerts with proofs, subscribe to the event feed.
+    """
     reply = await ledger.ask_unverified(GetAlerts(0, pid), AlertsReply)
     return [decode_alert(data) for data in reply.alerts]

@@ -25,7 +25,7 @@ from p2pledger.primitives.json_text import read_json
 _FORMAT = "p2pledger/record-proofs/1"
 _PROOF_BYTES_MAX = 8 * 1024
 CHARACTERS_MAX = 256 * 1024 * 1024
-"""The size limit of a proofs file, enough for a large export."""
+"""The most characters in a file of record proofs, enough for a large export."""
 
 Held = tuple[RecordRef, RecordProof]
 """A record with the proof of its position in its batch's Merkle tree."""
@@ -38,13 +38,16 @@ class VersionComparison:
     earlier: RecordRef
     later: RecordRef
     lost: frozenset[bytes]
-    """The sensitive labels that the later one lacks."""
+    """The sensitive labels that the earlier version has and the later version lacks."""
     unsaid: frozenset[bytes]
-    """The lost labels that are not declared in the patient's log."""
+    """The removed labels that the custodian did not declare in the patient's access log."""
 
 
 def dump(held: Sequence[Held]) -> str:
-    """Serialise record proofs as a file, which anybody with access to the patient's log can check."""
+    """Serialise records' Merkle proofs as a file, so that the labels of their versions can be compared later.
+
+    Anybody with access to the patient's log can check the file.
+    """
     rows = [{"batch": ref.batch_id.hex(), "proof": encode(proof).hex()} for ref, proof in held]
     return json.dumps({"format": _FORMAT, "records": rows}, indent=1) + "\n"
 
@@ -77,9 +80,10 @@ def _bytes(text: str) -> bytes:
 
 
 async def compare(ledger: LedgerClient, held: Sequence[Held]) -> list[VersionComparison]:
-    """Compare each pair of successive versions among these records. Only the patient and members may ask.
+    """Compare the sensitive labels of each pair of successive versions among these records.
 
-    Raises ProofError if a record is not in its batch, and Rejected(E_NOT_FOUND) if the chain does not have the batch.
+    Only the patient and members may query the chain for this. Raises ProofError if a record is not in its batch, and
+    Rejected(E_NOT_FOUND) if the chain does not have the batch.
     """
     chain = _Chain(ledger)
     histories: dict[tuple[bytes, int], dict[int, Held]] = {}

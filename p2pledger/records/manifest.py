@@ -33,7 +33,7 @@ _MANIFEST_BYTES_MAX = 1024 * limits.FHIR_ENTRIES_MAX
 
 
 class ManifestEntry(Record, frozen=True):
-    """The private description of one record."""
+    """A manifest's description of one record, which only the custodian and the patient can read."""
 
     index: U64
     object: Bytes32
@@ -51,7 +51,9 @@ class ManifestEntry(Record, frozen=True):
     labels: tuple[str, ...]
     compartment: Bytes16
     encounter: str | None
-    """The encounter's id, or a placeholder from `fhir.origins`. In 0.1.0 batches, None if there is no encounter."""
+    """The FHIR id of the record's encounter. If there is none: a placeholder from `fhir.origins`, or None in batches of
+    release 0.1.0.
+    """
     organisations: tuple[str, ...]
     """Ids of the organisations the resource refers to, as the resource writes them."""
     capsule: Bytes32 | None = None
@@ -115,27 +117,33 @@ def copies_of(entry: ManifestEntry) -> str:
 
 
 def copies_name(reference: str) -> str:
-    """Return the name for all copies of a resource, such as `copies/Observation/9`."""
+    """Return the string from which the handle for all copies of a resource is derived: `copies/Observation/9`."""
     return f"copies/{reference}"
 
 
 LASTING = "lasting"
-"""The name from which the key for multi-month marks is derived (see `multi_month.py`)."""
+"""The string from which a patient's key for marking multi-month records is derived (see `multi_month.py`)."""
 _LASTING = re.compile(rf"{LASTING}/(?P<index>\d+)/(?P<first>\d+)")
 
 
 def lasting_name(index: int, first: int) -> str:
-    """Return the name of a record's mark for the excluded period that starts in month `first` (0: every period)."""
+    """Return the string by which a manifest notes that the record at `index` lasted into an excluded period.
+
+    `first` is the first month of the period that a consent excludes, or 0 for every period.
+    """
     return f"{LASTING}/{index}/{first}"
 
 
 def revision_name(index: int, earlier: RecordRef, change: Change) -> str:
-    """Return the name that marks the record at `index` as a new version of `earlier`."""
+    """Return the string by which a manifest notes that the record at `index` is a new version of `earlier`."""
     return f"{next(name for name, made in _REVISIONS.items() if made == change)}/{index}/{earlier.index}"
 
 
 def source_names(sources: Sequence[str]) -> Iterator[str]:
-    """Yield the names that record each run of records' source server. Unknown sources are skipped."""
+    """Yield the strings by which a manifest notes the FHIR server that its records came from.
+
+    There is one string for each range of consecutive records from the same server. Unknown servers are skipped.
+    """
     first = 0
     for source, alike in groupby(sources):
         last = first + sum(1 for _ in alike) - 1
@@ -145,11 +153,11 @@ def source_names(sources: Sequence[str]) -> Iterator[str]:
 
 
 class ErasedEntry(Record, frozen=True):
-    """The remnant of an erased record. It keeps the batch's other records provable, and reveals nothing."""
+    """What a manifest keeps of an erased record: enough to prove the batch's other records, and nothing else."""
 
     index: U64
     leaf: Bytes32
-    """The hash of its Merkle leaf. The random salts and keys behind that hash have been destroyed."""
+    """The hash of the erased record's Merkle leaf. The random salts and keys behind that hash have been destroyed."""
 
 
 HandleKind: TypeAlias = Literal["class", "label", "compartment", "author", "encounter"]
@@ -161,7 +169,7 @@ class HandleName(Record, frozen=True):
     handle: Bytes16
     kind: HandleKind
     name: str
-    """For a compartment `class` or `class/label+label`; for an encounter `Encounter/ID`."""
+    """The readable name: `class` or `class/label+label` for a compartment, `Encounter/ID` for an encounter."""
 
 
 class Manifest(Record, frozen=True):
@@ -227,7 +235,7 @@ class Manifest(Record, frozen=True):
         return lambda index: RecordProof(leaves[index], tree.size, tree.path(index))
 
     def entry(self, index: int) -> ManifestEntry:
-        """Return the entry at an index. Raises Rejected with E_ERASED or E_NOT_FOUND."""
+        """Return the description of the record at `index`. Raises Rejected with E_ERASED or E_NOT_FOUND."""
         found = next((entry for entry in self.entries if entry.index == index), None)
         if found is not None:
             return found
@@ -273,7 +281,10 @@ class Manifest(Record, frozen=True):
 
     @property
     def lasting(self) -> Mapping[int, Mapping[int, bytes]]:
-        """The marks of records that lasted into an excluded period, by record index and the period's first month."""
+        """For each record index, the first months of the excluded periods that the record lasted into.
+
+        A period is excluded by a consent. See `multi_month.py`.
+        """
         found: dict[int, dict[int, bytes]] = {}
         for one in self.handles:
             if (name := _LASTING.fullmatch(one.name)) is not None:
@@ -288,7 +299,7 @@ class Manifest(Record, frozen=True):
 
     @property
     def change(self) -> Change:
-        """The kind of change that produced this batch's new versions."""
+        """Why this batch's new versions of records were made: the source revised them, or they were relabelled."""
         names = (_REVISION.fullmatch(one.name) for one in self.handles)
         return next((_REVISIONS[name["kind"]] for name in names if name is not None), "revised")
 
@@ -361,9 +372,10 @@ def _record_context(ref: RecordRef, pid: bytes, custodian: bytes) -> bytes:
 def seal_record(
     data: bytes, ref: RecordRef, custodian: Custodian, patient: Patient, key: bytes | None = None
 ) -> tuple[bytes, bytes]:
-    """Encrypt a record to its custodian and patient, and return (name, object). Raises InvalidInput for a bad key.
+    """Encrypt a record to its custodian and patient, and return its object name in the vault and the ciphertext.
 
-    Pass a fresh content `key` if it also goes into a capsule. Otherwise one is generated.
+    Pass a fresh content `key` if that key also goes into a capsule; otherwise a key is generated. Raises InvalidInput
+    for an unusable key.
     """
     context = _record_context(ref, patient.pid, custodian.organisation)
     sealed = _seal(data, context, (custodian.box.public, patient.box), custodian.algorithm, key or new_key())
@@ -403,7 +415,7 @@ def key_of_manifest(sealed: bytes, batch_id: bytes, reader: BoxKey) -> bytes:
 
 
 def open_manifest_with_key(sealed: bytes, batch_id: bytes, key: bytes) -> Manifest:
-    """Decrypt a manifest with its content key. Raises like `open_manifest`."""
+    """Decrypt a manifest with the content key that `key_of_manifest` returned. Raises like `open_manifest`."""
     data = _decrypted(decode(_Sealed, sealed, _MANIFEST_BYTES_MAX + 4096), _MANIFEST_CONTEXT + batch_id, key)
     return decode(Manifest, data, _MANIFEST_BYTES_MAX)
 

@@ -30,24 +30,26 @@ class MultiMonthRecord:
     """A record that spans several months, described by the handles in its leaf."""
 
     months: Months
-    """The first and last month."""
+    """The months in which the record began and ended."""
     record: bytes
     resource_class: bytes | None
     labels: tuple[bytes, ...]
     authors: tuple[bytes, ...]
     encounter: bytes | None
     marked: tuple[int, ...] = ()
-    """The first months of the periods that it has a mark for. 0 means every period."""
+    """The first months of the excluded periods that the record is marked as lasting into. 0 means every period."""
 
     @staticmethod
     def of(months: Months, record: bytes, leaf: RecordLeaf, marked: Collection[int]) -> "MultiMonthRecord":
-        """Describe a record from its leaf."""
+        """Build the description of a multi-month record from its Merkle leaf."""
         return MultiMonthRecord(
             months, record, leaf.resource_class, leaf.labels, leaf.authors, leaf.encounter, tuple(sorted(marked))
         )
 
     def written(self) -> dict[str, Any]:
-        """Return the JSON form used in a names file."""
+        """Return this description of a multi-month record as JSON, for the file that `p2pledger consent
+        names` writes.
+        """
         return {
             "months": list(self.months),
             "record": self.record.hex(),
@@ -60,7 +62,7 @@ class MultiMonthRecord:
 
     @staticmethod
     def read(parts: Any) -> "MultiMonthRecord":
-        """Parse the JSON form. Raises InvalidInput."""
+        """Parse the description of a multi-month record from the JSON that `written` returns. Raises InvalidInput."""
         try:
             (first, last), (labels, authors) = map(_number, parts["months"]), (parts["labels"], parts["authors"])
             return MultiMonthRecord(
@@ -76,7 +78,11 @@ class MultiMonthRecord:
             raise InvalidInput("names file: 'lasting' is malformed; run 'consent names' again") from error
 
     def needs_naming(self, scope: Mapping[str, Any]) -> bool:
-        """Return whether a denial of a period should cover this record, but will not unless it names the record."""
+        """Return whether a consent that excludes a period must list this record explicitly in order to exclude it.
+
+        That is the case if the record matches the exclusion's `scope`, began before the period, lasted into it, and is
+        not marked for it. The chain knows only the month in which a record began.
+        """
         first, _ = scope["months"]
         is_named = [
             self.record in scope["records"],
@@ -136,12 +142,18 @@ def last_month(entry: ManifestEntry, read: Callable[[], bytes]) -> int:
 
 
 def lasting_mark(key: bytes, month: int) -> bytes:
-    """Return the mark for a period that starts in `month`. `key` is the custodian's mark handle for the patient."""
+    """Return the compartment handle that marks records as lasting into the period that starts in `month`.
+
+    `key` is the secret handle from which the custodian derives all such marks for this patient.
+    """
     return sha256(key + month.to_bytes(4))[:16]
 
 
 def marks(custodian: Custodian, pid: bytes, index: int, firsts: Collection[int]) -> Iterator[HandleName]:
-    """Yield the manifest's names for the marks of one record."""
+    """Yield the compartment handles that mark a record as lasting into the periods that start in `firsts`.
+
+    Each handle comes with the readable name under which the manifest stores it.
+    """
     key = custodian.handle(pid, "author", LASTING)
     if len(firsts) > _MARKS_MAX or 0 in firsts:
         yield HandleName(key, "author", lasting_name(index, 0))
@@ -152,6 +164,9 @@ def marks(custodian: Custodian, pid: bytes, index: int, firsts: Collection[int])
 
 
 def excluded_from(key: bytes, months: Months, times: Collection[Months], named: Collection[bytes]) -> set[int]:
-    """Return the first months of the excluded periods that a record lasted into, if a consent names their marks."""
+    """Return the first months of the periods in `times` that a record spanning `months` lasted into.
+
+    A period is included only if its handle (see `lasting_mark`) is in `named`, the handles that consents exclude.
+    """
     firsts = {first for first, _ in times if months[0] < first <= months[1]}
     return {first for first in firsts if lasting_mark(key, first) in named}

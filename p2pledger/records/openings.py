@@ -27,7 +27,10 @@ from p2pledger.threshold.one_time import ONE_TIME_EPOCH, read_capsule
 Proven: TypeAlias = Callable[[bytes], Awaitable[tuple[Height, bytes | None]]]
 """A function that returns (checkpoint height, value) for a state key."""
 PORTION_BYTES_MAX = limits.CLIENT_FRAME_BYTES_MAX // 2
-"""The size limit for the openings in one request. The access's record list needs the rest of the frame."""
+"""The most bytes of record proofs and capsules in one request for key shares.
+
+The rest of the network frame is needed for the list of all records that the access covers.
+"""
 
 
 def opening_of(sealed: SealedRecord) -> RecordOpening:
@@ -36,11 +39,10 @@ def opening_of(sealed: SealedRecord) -> RecordOpening:
 
 
 def secret_of(opening: RecordOpening) -> tuple[int, int]:
-    """Return (key epoch, deposit table), the latter 0 for a threshold key.
+    """Identify the shared secret that protects a record's key, as (key epoch, deposit table number).
 
-    Records with equal pairs can share a request.
-
-    Raises Rejected(E_CAPSULE) if a capsule that should be for a one-time secret is malformed.
+    The table number is 0 for a threshold key. Records with equal results can go into one request for key shares. Raises
+    Rejected(E_CAPSULE) if the capsule of a one-time secret is malformed.
     """
     if opening.key_epoch != ONE_TIME_EPOCH:
         return opening.key_epoch, 0
@@ -52,9 +54,10 @@ def secret_of(opening: RecordOpening) -> tuple[int, int]:
 
 
 def portions(openings: Sequence[RecordOpening]) -> Iterator[tuple[int, ...]]:
-    """Group the openings' indices so that each group has one secret and fits in one request.
+    """Split the requested records into groups that each fit in one request for key shares, and return their indices.
 
-    Raises Rejected(E_CAPSULE) like `secret_of`.
+    All records of a group are protected by the same threshold key or deposit table. Raises Rejected(E_CAPSULE) like
+    `secret_of`.
     """
     by_secret: dict[tuple[int, int], list[int]] = {}
     for place, opening in enumerate(openings):
@@ -74,11 +77,11 @@ def portions(openings: Sequence[RecordOpening]) -> Iterator[tuple[int, ...]]:
 
 @dataclass(frozen=True, slots=True)
 class Holders:
-    """The validators that hold the shares of one secret."""
+    """The validators that hold the shares of one threshold key, or of the one-time secrets for one deposit table."""
 
     release: KeyRelease
     validators: Sequence[bytes]
-    """The validator at index i holds share i + 1."""
+    """The validators in share order: the validator at index i holds share i + 1."""
     sharing: tuple[int, int]
     """(key epoch, share epoch) for a threshold key, or (0, table number) for one-time secrets."""
 
@@ -88,16 +91,20 @@ class Holders:
 
 
 async def holders_of(ledger: LedgerClient, secret: tuple[int, int]) -> Holders:
-    """Return the holders of a secret. For a threshold key, the result is cached.
+    """Return the validators that hold the shares of a secret, as identified by `secret_of`.
 
-    If a validator replies with shares from a newer resharing, call `newest_holders_of`. Raises Unavailable if no
-    checkpoint proves the secret yet, and the errors of `LedgerClient.state`.
+    For a threshold key, the result is cached. If a validator replies with shares from a newer resharing, call
+    `newest_holders_of`. Raises Unavailable if no checkpoint proves the secret yet, and the errors of
+    `LedgerClient.state`.
     """
     return await _holders(ledger, secret, ledger.cached_state)
 
 
 async def newest_holders_of(ledger: LedgerClient, secret: tuple[int, int]) -> Holders:
-    """Return the holders of a secret at the last checkpoint, bypassing the cache. Raises like `holders_of`."""
+    """Return the validators that hold the shares of a secret at the last checkpoint, bypassing the cache.
+
+    Raises like `holders_of`.
+    """
     return await _holders(ledger, secret, ledger.state)
 
 

@@ -53,7 +53,7 @@ class OwnRecords:
 
 
 def own_parts(vault: Vault, pid: bytes, start: PieceMark, room: int = OWN_REPLY_BYTES_MAX) -> OwnReply:
-    """Return up to `room` bytes of a patient's encrypted chart, starting at `start`. Blocks."""
+    """Return up to `room` bytes of a patient's encrypted chart, starting at `start`. This call blocks on I/O."""
     parts = []
     for mark, data in _pieces(vault, pid, start):
         parts.append((mark, data[:room]))

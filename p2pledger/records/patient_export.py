@@ -40,7 +40,7 @@ from p2pledger.vault.objects import ObjectStore
 
 FORMAT = "p2pledger/patient-export/1"
 LATER_FORMAT = "p2pledger/patient-export/2"
-"""Version 2 adds epoch change proofs, for when the validators have changed since the genesis."""
+"""The export format that adds epoch change proofs. It is used if the validators have changed since the genesis."""
 _BREAKS = re.compile(rb"[\r\n]+")
 
 

@@ -82,7 +82,7 @@ class OpenedRecord:
     media_type: str
     data: bytes
     proof: RecordProof | None = field(default=None, repr=False)
-    """The proof of its position in its batch's Merkle tree."""
+    """The proof of the record's position in its batch's Merkle tree."""
     salt: bytes | None = field(default=None, repr=False, compare=False)
     """The salt needed to recompute the commitment from the bytes."""
 
@@ -107,7 +107,10 @@ class ReadResult:
 
 
 class RecordMismatch(Rejected):
-    """A record does not match its commitment (E_COMMIT_MISMATCH). Report it with `tell`."""
+    """The error for a record that does not match its commitment (E_COMMIT_MISMATCH).
+
+    Pass it to `tell` to submit an integrity alert.
+    """
 
     def __init__(self, ref: RecordRef, expected: bytes, found: bytes, what: str) -> None:
         super().__init__(
@@ -198,8 +201,8 @@ async def read_records(
 ) -> ReadResult:
     """Fetch, decrypt and verify the `wanted` records of an allowed access, by default its whole scope.
 
-    Raises Changed if a record does not match its commitment, Rejected if more than f validators refuse with the same
-    code, Unavailable (with each validator's reason) if fewer than t send valid shares, and the source's errors.
+    Raises RecordMismatch if a record does not match its commitment, Rejected if more than f validators refuse with the
+    same code, Unavailable (with each validator's reason) if fewer than t send valid shares, and the source's errors.
     """
     refs = tuple(ticket.scope if wanted is None else wanted)
     opened: list[OpenedRecord] = []
@@ -224,7 +227,7 @@ def _report_progress(progress: Progress, before: int, total: int, done: int) -> 
 
 
 def _check_answer(wanted: Sequence[RecordRef], sealed: Sequence[SealedRecord]) -> None:
-    """Check that the source returned the requested records, matching their leaves. Raises InvalidInput or Changed."""
+    """Check that the source returned the requested records, intact. Raises InvalidInput or RecordMismatch."""
     if [one.ref for one in sealed] != list(wanted):
         raise InvalidInput(
             f"asked for {counted(len(wanted), 'record')}, the vault answered with {counted(len(sealed), 'other')}"
@@ -408,7 +411,7 @@ def _decrypted(job: _Job, content_keys: Sequence[bytes]) -> list[OpenedRecord]:
 
 
 def _as_committed(sealed: SealedRecord, decrypt: Callable[[], bytes]) -> OpenedRecord:
-    """Decrypt a record. Raises Changed if it does not match its commitment."""
+    """Decrypt a record. Raises RecordMismatch if it does not match its commitment."""
     expected = sealed.proof.leaf.commitment
     try:
         data = decrypt()

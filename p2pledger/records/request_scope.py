@@ -21,10 +21,11 @@ _NAMED_MAX, _RECORDS_MAX = 64, 256
 
 
 def needed(card: ConsentCard | None, index: ChartIndex) -> frozenset[DeclaredAttribute]:
-    """Return the attributes by which a card's FHIR Consent is limited. Empty if the card has no such document.
+    """Return the record attributes, such as class or author, that a request must declare to use this consent card.
 
-    Attributes with too many values for one request are left out. Their provisions may concern other readers or
-    purposes, so the request may still be allowed.
+    These are the attributes by which the card's FHIR Consent is limited, so the set is empty if the card has no such
+    document. Attributes with too many values for one request are left out. Their provisions may concern other readers
+    or purposes, so the request may still be allowed.
     """
     document = None if card is None or card.document is None else _read(card.document)
     if document is None:
@@ -72,7 +73,10 @@ def months_of(index: ChartIndex) -> Months:
 
 
 def declaration(index: ChartIndex, said: frozenset[DeclaredAttribute]) -> Scope:
-    """Return the handles to declare for the attributes in `said`. Raises InvalidInput if there are too many."""
+    """Return the handles that an access request declares for the indexed records, for each attribute in `said`.
+
+    Raises InvalidInput if there are too many handles for one request.
+    """
     entries = index.entries
     authors = {author for entry in entries for author in entry.authors} if "authors" in said else set[bytes]()
     encounters = {entry.encounter for entry in entries} if "encounters" in said else set[bytes | None]()

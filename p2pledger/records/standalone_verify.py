@@ -31,7 +31,7 @@ from nacl.exceptions import BadSignatureError
 from nacl.signing import VerifyKey
 
 FORMATS = ("p2pledger/patient-export/1", "p2pledger/patient-export/2")
-"""Version 2 adds proofs for the validators of later epochs."""
+"""The export formats that this script accepts. Version 2 adds proofs for the validators of later epochs."""
 
 
 class Wrong(Exception):
@@ -39,6 +39,7 @@ class Wrong(Exception):
 
 
 def demand(holds: bool, what: str) -> None:
+    """Raise Wrong with the message `what` unless the condition holds."""
     if not holds:
         raise Wrong(what)
 
@@ -51,6 +52,7 @@ def sha256(data: bytes) -> bytes:
 
 
 def tagged(purpose: bytes, data: bytes) -> bytes:
+    """Return the SHA-256 of `data`, prefixed with a purpose tag for domain separation."""
     return sha256(bytes([len(purpose)]) + purpose + data)
 
 
@@ -208,7 +210,7 @@ class Founding:
             self.ends.append(last)
 
     def header(self, anchor: bytes) -> list[Any]:
-        """Step 3: verify that an anchor is final, and return its first header."""
+        """Step 3: verify that linked block headers end in one that a quorum signed, and return the first header."""
         headers, certificate = unpack(anchor)
         for before, header in pairwise(headers):
             follows = header[4] == header_hash(before) and header[3] == before[3] + 1
@@ -305,7 +307,7 @@ def check_batch(founding: Founding, pid: bytes, batch: Any, lines: Any) -> int:
 
 
 class Lines:
-    """The lines of the record files, each to be used once."""
+    """The lines of the export's record files. Each line may be claimed by only one record's proof."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -313,6 +315,7 @@ class Lines:
         self._used: set[tuple[str, int]] = set()
 
     def take(self, name: str, line: int, where: str) -> bytes:
+        """Return one line of a record file, and mark it as used. Raises Wrong if it is missing or was used before."""
         if name not in self._files:
             demand(name.startswith("records/") and ".." not in name, f"{where}: no file of records is called {name!r}")
             data = (self._folder / name).read_bytes()
@@ -333,7 +336,7 @@ class Lines:
 
 
 def check_log(founding: Founding, pid: bytes, log: Any) -> tuple[list[Any], list[Any]]:
-    """Step 6: verify and return all lines of the access log and all key release reports."""
+    """Step 6: verify and return all entries of the access log and all key release reports."""
     head = None if log["head"] is None else bytes.fromhex(log["head"])
     founding.has(b"\x50" + pid, head, log["height"], bytes.fromhex(log["state"]), bytes.fromhex(log["anchor"]))
     previous, found = bytes(32), []

@@ -30,9 +30,9 @@ class Ticket(Record, frozen=True):
     pid: Bytes16
     custodian: Bytes16
     salt: Bytes32
-    """The salt of the commitment to the scope."""
+    """The salt of the on-chain commitment to the list of requested records."""
     secret: Bytes32
-    """The secret of the ephemeral X25519 key."""
+    """The private half of the ephemeral X25519 key, to which validators encrypt their key shares."""
     scope: Annotated[tuple[RecordRef, ...], Meta(min_length=1, max_length=limits.FHIR_ENTRIES_MAX)]
     not_after_ms: Millis
 
@@ -51,7 +51,7 @@ class Ticket(Record, frozen=True):
 
 
 class Tickets:
-    """One reader's tickets, in a private directory."""
+    """A private directory with one reader's tickets: the secrets that are needed to use each requested access."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -60,14 +60,14 @@ class Tickets:
         return f"Tickets({self._folder})"
 
     def keep(self, ticket: Ticket) -> None:
-        """Store a ticket durably. Raises ConfigError if the directory is not private, or StoreError."""
+        """Durably store the secrets of an access. Raises ConfigError if the directory is not private, or StoreError."""
         make_private_folder(self._folder)
         create_private(self._path(ticket.access_id), encode(ticket))
 
     def load(self, access_id: bytes) -> Ticket:
-        """Return the ticket of an access.
+        """Return the stored secrets of an access.
 
-        Raises Rejected(E_NOT_FOUND), InvalidInput if it is malformed, or ConfigError.
+        Raises Rejected(E_NOT_FOUND) if there are none, InvalidInput if their file is malformed, or ConfigError.
         """
         try:
             data = read_private(self._path(access_id), _BYTES_MAX)
@@ -78,14 +78,14 @@ class Tickets:
         return decode(Ticket, data, _BYTES_MAX)
 
     def all(self) -> list[Ticket]:
-        """Return all stored tickets, ordered by access id."""
+        """Return the stored secrets of all accesses, ordered by access id."""
         if not self._folder.is_dir():
             return []
         names = sorted(path.name for path in self._folder.iterdir() if len(path.name) == 32)
         return [self.load(bytes.fromhex(name)) for name in names]
 
     def forget(self, access_id: bytes) -> None:
-        """Delete a ticket, if it exists. The shares released for that access can then no longer be decrypted."""
+        """Delete the stored secrets of an access, if any. Its released key shares can then no longer be decrypted."""
         try:
             self._path(access_id).unlink(missing_ok=True)
         except OSError as error:

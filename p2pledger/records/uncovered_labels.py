@@ -12,9 +12,9 @@ from p2pledger.fhir.pcf import PcfConsent, Provision
 
 
 def unopened(read: PcfConsent, handles: Container[str]) -> Iterator[str]:
-    """Yield a warning for each permission that grants less than its labels suggest.
+    """Yield a warning for each permission in a FHIR Consent that covers fewer records than its labels suggest.
 
-    `handles` is from the names file.
+    `handles` is `Names.handles` for the patient's chart.
     """
     for permission in (read.whole,) if read.base == "permit" else read.exceptions:
         labels = permission.labels or ()

@@ -25,7 +25,7 @@ from p2pledger.records.manifest import (
 from p2pledger.vault.objects import CorruptObject, DirectoryStore, ObjectStore
 
 Progress = Callable[[int, int], None]
-"""A callback that receives (done, total)."""
+"""A progress callback that receives the number of items done and the total number."""
 
 
 def silent(done: int, total: int) -> None:
@@ -97,9 +97,9 @@ class Vault:
                 batches.remove(batch_id)
 
     def listed(self) -> "Vault":
-        """Return a view that lists the batches only once, for looking up many patients.
+        """Return a vault on the same store that lists the batches only once, for looking up many patients quickly.
 
-        It only notices new batches that are stored through it. Raises like `manifest`.
+        The returned vault notices new batches only if they are stored through it. Raises like `manifest`.
         """
         found = Vault(self.store, self._reader, self._notes, self._withheld)
         noted, charts = self._noted(), dict[bytes, list[bytes]]()
@@ -200,14 +200,14 @@ class Vault:
         return data
 
     def ref_of(self, name: bytes, refs: Sequence[RecordRef]) -> RecordRef:
-        """Return which of these records an object or capsule belongs to. Raises Rejected(E_NOT_FOUND)."""
+        """Return the record among `refs` whose object or capsule has this name. Raises Rejected(E_NOT_FOUND)."""
         for ref in refs:
             if name in names_of(self.manifest(ref.batch_id).entry(ref.index)):
                 return ref
         raise Rejected(Code.E_NOT_FOUND, f"{name.hex()} belongs to none of {counted(len(refs), 'record')}")
 
     def wanted(self) -> list[bytes]:
-        """Return the names of all objects that should exist: the manifests, and everything that intact ones list."""
+        """Return the names of all objects that should exist: each manifest, and what each intact manifest lists."""
         found: dict[bytes, None] = {}
         for batch_id in self.batches():
             found[batch_id] = None
@@ -277,5 +277,5 @@ class Vault:
 
 
 def names_of(entry: ManifestEntry) -> tuple[bytes, ...]:
-    """Return the names under which a record is stored: its object, and then its capsule if it has one."""
+    """Return the object names under which a record is stored: its ciphertext's, then its capsule's if it has one."""
     return (entry.object,) if entry.capsule is None else (entry.object, entry.capsule)

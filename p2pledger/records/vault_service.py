@@ -86,7 +86,10 @@ class RecordService:
 
 
 async def hand_out(reader: AccountKey, question: FetchRecords, sealed: Gather, judge: Judge) -> RecordsReply:
-    """Check a reader's request and return the records that `sealed` provides. See `RecordService.fetch`."""
+    """Check that a reader may fetch the requested records, and return as many as fit in one reply.
+
+    `sealed` loads the encrypted records, and `judge` asks our own node. Raises like `RecordService.fetch`.
+    """
     if not set(question.wanted) <= set(question.scope) or len(set(question.wanted)) < len(question.wanted):
         raise Rejected(Code.E_SCOPE, f"the {len(question.wanted)} records must be distinct and in the access's scope")
     records = await sealed(question.wanted)

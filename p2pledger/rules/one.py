@@ -47,7 +47,7 @@ class FirstApplication(HealthApplication):
     """The application for protocol version 1, whose only possible reconfiguration is the upgrade to version 2."""
 
     def quoted(self, state: StateView) -> AbstractSet[Height]:
-        """Return the heights at which organisations and nodes have signed for an upgrade."""
+        """Return the heights of the blocks in which organisations and nodes have signed for a protocol upgrade."""
         return upgrade.quoted(state)
 
     def next_charter(self, state: StateView, past: LedgerHistory) -> NextEpochConfig | None:

@@ -31,11 +31,11 @@ class GovernedApplication(HealthApplication):
         return {**super().genesis_writes(founding), **epoch_configs.founding_writes(founding)}
 
     def opening_writes(self, state: StateView) -> Writes:
-        """Return the writes for an upgrade from version 1: the counts that it did not keep."""
+        """Return the writes for an upgrade from protocol version 1: the number of records per deposit table."""
         return {**super().opening_writes(state), **deposit_usage.opening_writes(state)}
 
     def continuing_writes(self, founding: VerifiedGenesis, state: StateView) -> Writes:
-        """Return the writes for chain recovery: add members, set the new parameters, delete shared keys."""
+        """Return the writes for chain recovery: new members and parameters, and no threshold keys or deposit tables."""
         return chain_recovery.continuing_writes(founding, state)
 
     def epoch_writes(self, charter: EpochConfig, state: StateView) -> Writes:
@@ -43,14 +43,17 @@ class GovernedApplication(HealthApplication):
         return {**parameters.genesis_writes(charter.parameters), **deposit_usage.table_of_epoch(charter, state)}
 
     def opens_account(self, operations: Sequence[Record], call: Call, state: StateView) -> bool:
-        """Extend version 1: a member's trade key may also open its own account."""
+        """Return whether a sender without an account may open one with this transaction.
+
+        Besides the senders that protocol version 1 allows, a member's anonymous medicine trade key may.
+        """
         first = operations[0] if operations else None
         if isinstance(first, TradeKeyOpen):
             return len(operations) == 1 and bool(trade_keys.open_key(first, call, state).writes)
         return super().opens_account(operations, call, state)
 
     def may_send(self, author: AccountKey, state: StateView) -> bool:
-        """Extend version 1: trade keys may also send transactions."""
+        """Return whether this key may send transactions: as in protocol version 1, or as a medicine trade key."""
         return super().may_send(author, state) or trade_keys.may_trade(author, state)
 
     def next_charter(self, state: StateView, past: LedgerHistory) -> NextEpochConfig | None:
@@ -74,7 +77,7 @@ CONTRACTS: Contracts = {
 
 
 def rules_with(periods: Periods) -> GovernedApplication:
-    """Return protocol version 2 with other time periods for proposals, for use in tests."""
+    """Return protocol version 2 with other time periods for governance proposals, for use in tests."""
     return GovernedApplication({**CONTRACTS, **Governance(Organisations(), periods).contracts})
 
 

@@ -51,7 +51,7 @@ class Label(Record, frozen=True):
     """
 
     purpose: Literal["record", "recovery"]
-    """`recovery` is for a patient's root key; its batch id and index are zero."""
+    """What the capsule protects. `recovery` is for a patient's escrowed keys; batch id and index are then zero."""
     chain: ChainId
     custodian: Bytes16
     pid: Bytes16
@@ -97,7 +97,10 @@ def check_capsule(data: bytes, label: Label) -> Point:
 
 
 def open_capsule(data: bytes, label: Label, secret: Point) -> bytes:
-    """Decrypt the content key with `secret` = x·U. Raises InvalidInput if the secret, label or capsule is wrong."""
+    """Decrypt a capsule's content key with `secret`, the point x·U that the holders' shares combine to.
+
+    Raises InvalidInput if the secret, label or capsule is wrong.
+    """
     return decrypt_once(_key(secret, label), decode(Capsule, data, CAPSULE_BYTES_MAX).wrapped, encode(label))
 
 

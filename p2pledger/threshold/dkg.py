@@ -62,9 +62,9 @@ class CeremonyId(Record, frozen=True):
 
     key_epoch: U64
     share_epoch: U64
-    """0: a new key."""
+    """The share epoch that a resharing produces, or 0 if the ceremony generates a new key."""
     attempt: U64
-    """Counted from 0, and increased after each failure."""
+    """The number of this attempt at the ceremony, counted from 0 and increased after each failure."""
 
 
 class SealedShare(Record, frozen=True):
@@ -79,6 +79,7 @@ class SealedShare(Record, frozen=True):
 
     @staticmethod
     def of(sealed: bytes) -> "SealedShare":
+        """Split the output of `encryption.seal` into the ephemeral public key and the ciphertext."""
         return SealedShare(sealed[:32], sealed[32:])
 
 
@@ -91,7 +92,7 @@ class Deal(Record, frozen=True):
 
 
 class Ceremony(Record, frozen=True):
-    """The progress of a ceremony. The deals are large, and so are stored separately."""
+    """The progress of a DKG or resharing. The deals are large, and so are stored separately."""
 
     chain: ChainId
     id: CeremonyId
@@ -100,7 +101,7 @@ class Ceremony(Record, frozen=True):
     dealers: KeyList
     """The validators that deal. In a resharing these are the holders of `source`."""
     threshold: Index
-    """How many shares will be needed."""
+    """How many shares of the resulting key will be needed to decrypt."""
     source: ThresholdKey | None
     """The key that is being reshared; None for a new key."""
     phase_ms: U64
@@ -143,7 +144,10 @@ class Ceremony(Record, frozen=True):
 
     @property
     def contributors(self) -> tuple[int, ...]:
-        """The dealers whose deals form the key: all of QUAL for a new key, or the subset S for a resharing."""
+        """The dealers whose deals form the key.
+
+        For a new key these are all qualified dealers. For a resharing they are those that `reshare.selected` picks.
+        """
         return self.qualified if self.source is None else selected(self.qualified, self.source.threshold)
 
     def receiver(self, validator: bytes) -> int:
@@ -286,7 +290,10 @@ def confirm(ceremony: Ceremony, validator: bytes, digest: bytes, key: ThresholdK
 
 
 def outcome(ceremony: Ceremony, deals: Mapping[int, Deal]) -> ThresholdKey:
-    """Compute the key from the contributors' deals. Raises ProofError if they cancel out, which honest deals do not."""
+    """Compute the threshold key from the deals of the contributing dealers.
+
+    Raises ProofError if the deals cancel each other out, which honest deals do not.
+    """
     dealt = {
         dealer: check_commitments(deals[dealer].commitments, ceremony.threshold) for dealer in ceremony.contributors
     }

@@ -27,7 +27,7 @@ from p2pledger.threshold.encryption import BoxSecret, Sealer
 from p2pledger.threshold.group import Random
 
 P = TypeVar("P")
-"""A decrypted share, in the form that its scheme uses."""
+"""The type of a decrypted key share, which depends on the key release scheme."""
 
 
 class AccessContext(Record, frozen=True):
@@ -44,11 +44,11 @@ class OpenedKey:
 
     content_key: bytes
     wrong: tuple[int, ...]
-    """The indices of those holders, in ascending order. The other holders' shares were enough."""
+    """The indices of the holders that sent invalid shares, in ascending order."""
 
 
 class TooFewShares(Unavailable):
-    """Fewer than t of the shares are valid. More replies may still make up the number."""
+    """Too few of the key shares received are valid to decrypt. Replies from more holders may still be enough."""
 
     def __init__(self, threshold: int, good: Iterable[int], missing: Iterable[int], wrong: Iterable[int]) -> None:
         self.good, self.missing, self.wrong = tuple(good), tuple(missing), tuple(wrong)
@@ -86,7 +86,7 @@ class KeyRelease(Protocol):
 
 
 class ShareHolder(Protocol):
-    """One of n holders, with its secret."""
+    """One of the n holders of key shares, with its secret."""
 
     @property
     def index(self) -> int:
@@ -113,7 +113,10 @@ def sealer_of(access: AccessContext, random: Random, sealer: Sealer | None) -> S
 
 
 def share_context(capsule: bytes, label: Label, access: AccessContext, index: int, share_epoch: int) -> bytes:
-    """Return the context that binds a released share to its capsule, label, access, holder and sharing."""
+    """Return the encryption context that binds a released key share to its capsule, label, access and holder.
+
+    It also binds the share to the particular sharing of the secret.
+    """
     return encode((label, sha256(capsule), access, index, share_epoch))
 
 

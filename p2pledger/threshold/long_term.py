@@ -41,9 +41,9 @@ class ThresholdKey(Record, frozen=True):
     """The public data of a threshold key, as stored on the chain."""
 
     key_epoch: U64
-    """Increases with each new key X."""
+    """The number of this threshold key. It increases with each newly generated key."""
     share_epoch: U64
-    """Increases with each resharing of the same secret x."""
+    """The number of this set of shares. It increases with each resharing of the same key."""
     holders: Annotated[int, Meta(ge=1, le=limits.VALIDATORS_MAX)]
     """The number of holders, n. Their indices are 1 to n."""
     commitments: Annotated[tuple[Bytes32, ...], Meta(min_length=1, max_length=limits.VALIDATORS_MAX)]
@@ -68,7 +68,7 @@ class ReleasedShare(Record, frozen=True):
     """The decryption share and proof that a holder encrypts to the reader."""
 
     image: Bytes32
-    """D_i = x_i·U."""
+    """The decryption share D_i = x_i·U: the capsule's point U multiplied by the holder's secret share x_i."""
     proof: EqualLogs
 
 
@@ -92,7 +92,7 @@ class LongTerm:
         return tuple(range(1, self.key.holders + 1))
 
     def public_share(self, index: int) -> Point:
-        """Return the public share X_i. It is cached, because it takes t multiplications."""
+        """Return holder i's public share X_i = x_i·B. It is cached, because it takes t point multiplications."""
         if index not in self._public_shares:
             self._public_shares[index] = public_share(self._commitments, index)
         return self._public_shares[index]
@@ -166,7 +166,10 @@ class LongTermHolder:
     def release(
         self, capsule: bytes, label: Label, access: AccessContext, random: Random, sealer: Sealer | None = None
     ) -> bytes:
-        """Return D_i and its proof, encrypted to the reader's key. Raises InvalidInput or ProofError."""
+        """Return this holder's decryption share for a capsule, with its proof, encrypted to the reader's key.
+
+        Raises InvalidInput or ProofError.
+        """
         _check_epoch(label, self._release.key)
         u = check_capsule(capsule, label)
         context = share_context(capsule, label, access, self._index, self._release.key.share_epoch)

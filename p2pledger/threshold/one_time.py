@@ -42,7 +42,7 @@ class OneTimeCapsule(Record, frozen=True):
     """An encrypted content key with its own encrypted shares."""
 
     table: U64
-    """The number of the table of holders that it was made for."""
+    """The number of the deposit table whose validators the shares are encrypted to."""
     commitments: Annotated[tuple[Bytes32, ...], Meta(min_length=1, max_length=limits.VALIDATORS_MAX)]
     boxes: Annotated[
         tuple[Annotated[bytes, Meta(min_length=_BOX_BYTES, max_length=_BOX_BYTES)], ...],
@@ -146,7 +146,7 @@ class OneTimeHolder:
 
     @property
     def table(self) -> int:
-        """The number of the table that this holder belongs to."""
+        """The number of the deposit table that this share holder belongs to."""
         return self._release.table
 
     def check(self, capsule: bytes, label: Label) -> None:

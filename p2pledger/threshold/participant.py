@@ -77,9 +77,10 @@ class Participant:
     def holder(
         self, ceremony: Ceremony, validator: bytes, deals: Mapping[int, Deal], shown: Justifications
     ) -> tuple[LongTermHolder, bytes]:
-        """Return our holder for the new key, and its secret share, which must be durable before we confirm.
+        """Return this validator's `ShareHolder` for the new key, and its secret share.
 
-        Raises ProofError if the sub-shares do not add up to the share that the chain's commitments give this validator.
+        The share must be stored durably before the validator confirms the key. Raises ProofError if the sub-shares do
+        not add up to the share that the chain's commitments give this validator.
         """
         receiver = ceremony.receiver(validator)
         parts: dict[int, Scalar] = {}

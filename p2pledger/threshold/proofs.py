@@ -28,7 +28,7 @@ from p2pledger.threshold.group import (
 
 
 class EqualLogs(Record, frozen=True):
-    """The proof: a challenge and a response."""
+    """A Chaum-Pedersen proof that two discrete logarithms are equal: a challenge and a response."""
 
     e: Bytes32
     z: Bytes32

@@ -25,19 +25,22 @@ def check_origin(source: LongTerm, dealer: int, commitments: Sequence[Point]) ->
 
 
 def selected(qualified: Collection[int], threshold: int) -> tuple[int, ...]:
-    """Return the set S: the `threshold` qualified dealers with the lowest indices."""
+    """Return the dealers whose deals a resharing uses: the `threshold` qualified dealers with the lowest indices."""
     return tuple(sorted(qualified)[:threshold])
 
 
 def new_commitments(dealt: Mapping[int, Sequence[Point]]) -> tuple[Point, ...]:
-    """Compute the commitments A_k from those of the dealers in S. Raises ProofError if one is the identity."""
+    """Compute the commitments to the reshared key's polynomial from the commitments of the selected dealers.
+
+    Raises ProofError if a resulting commitment is the identity.
+    """
     coefficients = lagrange(tuple(dealt))
     parts = [[times(coefficients[dealer], point) for point in points] for dealer, points in dealt.items()]
     return added(parts)
 
 
 def new_share(dealt: Mapping[int, Scalar]) -> Scalar:
-    """Compute a receiver's new share x'_j from the sub-shares that the dealers in S gave it."""
+    """Compute a receiver's new key share from the sub-shares that the selected dealers gave it."""
     coefficients = lagrange(tuple(dealt))
     return added_scalars([multiply(coefficients[dealer], share) for dealer, share in dealt.items()])
 

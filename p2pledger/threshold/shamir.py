@@ -111,7 +111,7 @@ def _coefficient(index: int, indices: Sequence[int]) -> Scalar:
 
 
 def combine(shares: Mapping[int, Scalar]) -> Scalar:
-    """Recover p(0) from exactly t shares, keyed by index. Wrong shares give a wrong result, not an error."""
+    """Recover the secret p(0) from exactly t shares, keyed by index. Wrong shares give a wrong result, not an error."""
     value: Scalar | None = None
     for index, coefficient in lagrange(tuple(shares)).items():
         part = multiply(coefficient, shares[index])

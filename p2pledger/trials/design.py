@@ -25,9 +25,9 @@ from p2pledger.primitives.json_text import read_json
 from p2pledger.trials.equivalence import plain_text
 
 FORMAT = "p2pledger/study-design/1"
-"""The format of release 0.2.0, in which only the documents and the outcomes are committed."""
+"""The study design format of release 0.2.0, which commits only to the documents and the outcomes."""
 FORMAT_2 = "p2pledger/study-design/2"
-"""The current format, in which the title and all other members of study.json are committed too."""
+"""The current study design format, which also commits to the title and all other members of study.json."""
 DESIGN_CHARACTERS_MAX = 4 * 1024 * 1024
 _FILE_CHARACTERS_MAX = 16 * DESIGN_CHARACTERS_MAX
 """A saved design is longer than its study.json, because it is indented and escapes everything but ASCII."""
@@ -57,7 +57,7 @@ class OutcomeDefinition:
 
 @dataclass(frozen=True, slots=True)
 class DesignVersion:
-    """One version of a design in plain text, with the salt that opens its commitments."""
+    """One version of a study's design in plain text, with the salt needed to check its on-chain commitments."""
 
     title: str
     protocol: str
@@ -88,7 +88,10 @@ class DesignVersion:
         )
 
     def commitment(self, what: str, value: object) -> Bytes32:
-        """Return the commitment to one part. Each part has its own salt, so it can be disclosed separately."""
+        """Return the commitment to one part of the design, such as the protocol or the analysis plan.
+
+        Each part has its own salt, so it can be disclosed separately.
+        """
         salt = blake2b(what.encode(), key=bytes.fromhex(self.salt), digest_size=32, person=b"p2pl/trial/1").digest()
         return Bytes32(tagged_hash(Domain.TRIAL, salt + canonical(value)))
 
@@ -103,7 +106,9 @@ class DesignVersion:
 
     @staticmethod
     def load(text: str) -> "DesignVersion":
-        """Parse what `dump` wrote. Raise InvalidInput, naming the member, if it is malformed."""
+        """Parse a study design from the JSON that `dump` wrote. Raise InvalidInput, naming any malformed
+        JSON member.
+        """
         parts = read_object(text, "a design file", _FILE_CHARACTERS_MAX, _DEPTH_MAX + 1)
         if parts.get("format") not in (FORMAT, FORMAT_2):
             raise InvalidInput(f"not a design file: its format is {parts.get('format')!r}, not {FORMAT_2!r}")
@@ -194,7 +199,7 @@ def read_outcome(number: int, row: Any) -> OutcomeDefinition:
 def read_object(
     text: str, what: str, characters_max: int = DESIGN_CHARACTERS_MAX, depth_max: int = _DEPTH_MAX
 ) -> Mapping[str, Any]:
-    """Parse a JSON object within the given limits. `what` names the document if InvalidInput is raised."""
+    """Parse a JSON object. Raise InvalidInput, mentioning `what`, if it is invalid, too long or nested too deeply."""
     if len(text) > characters_max:
         raise InvalidInput(f"{what} has {len(text)} characters, but the limit is {characters_max}")
     parts = read_json(text, what)

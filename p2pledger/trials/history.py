@@ -42,7 +42,7 @@ class StudyEvidence(Record, frozen=True):
     study: Bytes16
     passages: tuple[EpochChangeProof, ...]
     values: tuple[StateReply, ...]
-    """The study itself, followed by its design versions, data cuts and analyses."""
+    """The proven state values: the study itself, followed by its design versions, data cuts and analyses."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +81,7 @@ def _keys(study: bytes, found: Study) -> list[bytes]:
 
 
 def write_history(evidence: StudyEvidence) -> str:
-    """Return the text of `chain.json`."""
+    """Serialise the proofs of a study's history as the text of `chain.json`."""
     chain = VerifiedGenesis(parse_genesis(evidence.genesis)).chain
     parts = {"format": FORMAT, "chain": chain.hex(), "study": evidence.study.hex(), "proofs": encode(evidence).hex()}
     return json.dumps(parts, indent=1) + "\n"

@@ -16,7 +16,7 @@ from p2pledger.trials.equivalence import matching_id, means_the_same
 
 Switch = Literal["missing", "undeclared", "other role", "other time", "other measure", "other population", "too late"]
 BLIND: frozenset[Phase] = frozenset({"registered", "enrolling", "locked"})
-"""The phases before unblinding."""
+"""The phases of a study before unblinding."""
 _PARTS: tuple[tuple[str, Switch], ...] = (
     ("role", "other role"),
     ("time", "other time"),
@@ -36,7 +36,7 @@ class ReportedOutcome:
 
 @dataclass(frozen=True, slots=True)
 class ReportFinding:
-    """Something that a reader of the report should know."""
+    """A finding from comparing a study's report with its registered design."""
 
     kind: Switch | Literal["amended", "after lock", "not covered"]
     outcome: str
@@ -80,7 +80,10 @@ def unchecked_members(text: str) -> list[ReportFinding]:
 
 
 def switches(designs: Sequence[tuple[Phase, DesignVersion]], report: Sequence[ReportedOutcome]) -> list[ReportFinding]:
-    """Compare a report with all versions of the design, each given with the phase in which it was committed."""
+    """Compare a study's report with all versions of its design, to find outcome switching.
+
+    Each version is given with the phase in which it was committed.
+    """
     blind = [_by_name(paper) for phase, paper in designs if phase in BLIND]
     late = [_by_name(paper) for phase, paper in designs if phase not in BLIND]
     names, promised = {name for version in (*blind, *late) for name in version}, blind[-1]

@@ -59,7 +59,7 @@ def read_proven_rows(folder: StudyFolder, number: int, cut: DataCut) -> list[byt
 
 
 def is_legacy_cut(folder: StudyFolder, number: int) -> bool:
-    """Check if the folder says that release 0.2.0 made a cut. Return False if it has no file about that cut."""
+    """Return whether release 0.2.0 made this data cut. Return False if the study's folder has no file about the cut."""
     if (folder.papers / f"cut-{number}.json").exists():
         return folder.cut(number).row_format == 1
     return any(one.row_format == 1 for one in _read_proofs(folder, number))

@@ -25,7 +25,10 @@ from p2pledger.trials.exports.xml_stream import subtrees
 __all__ = ["PARTICIPANT_COLUMNS", "ROW_CHARACTERS_MAX", "ROW_FORMAT", "WHOLE_CHARACTERS_MAX", "Row", "read_rows_of"]
 
 ROW_FORMAT = 2
-"""How exports are turned into rows. Format 1 is that of release 0.2.0, which `exports.legacy` still reads."""
+"""The version of the rules by which exports are turned into rows.
+
+Version 1 is that of release 0.2.0, which `exports.legacy` still reads.
+"""
 _SINGLE_BYTE_XML = re.compile(
     rb"""<\?xml[^>]*encoding\s*=\s*["'](?:iso-8859-(?:[1-9]|1[013-6])|latin-?1|windows-125[0-8])["']""", re.IGNORECASE
 )

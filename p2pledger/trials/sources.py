@@ -18,17 +18,17 @@ from p2pledger.trials.study_folder import StudyFolder
 
 @dataclass(frozen=True, slots=True)
 class SourceMatch:
-    """Where the rows of an export were found."""
+    """The data cuts in which the rows of an original export were found."""
 
     name: str
     rows: int
     cuts: Mapping[int, int]
-    """For each cut that has some of the rows, how many other rows it has."""
+    """For each data cut that has some of the export's rows, the number of its rows that are not in the export."""
     gaps: str | None = None
-    """What the match does not cover, if the rows are in a cut made by release 0.2.0."""
+    """The parts of the export that could not be checked, if the rows are in a data cut made by release 0.2.0."""
 
     def describe(self) -> str:
-        """Return a sentence for the person who is verifying the report."""
+        """Return a sentence that tells the verifier in which data cuts the export's rows were found."""
         rows = f"the only row of {self.name} is" if self.rows == 1 else f"all {self.rows} rows of {self.name} are"
         cuts = ", ".join(
             f"{number} (along with {counted(others, 'other row')})" if others else str(number)
@@ -48,11 +48,16 @@ class AnalysedCuts:
     """The numbers of the cuts that release 0.2.0 made."""
 
     def rows(self, number: int) -> Iterable[bytes]:
-        """Return all rows of a cut if the folder has them, and otherwise those that it proves individually."""
+        """Return all rows of a data cut if the study's folder has them, or else the rows that have
+        individual proofs.
+        """
         return self.folder.rows(number) or read_proven_rows(self.folder, number, self.cuts[number])
 
     def find(self, path: Path, participant: str | None) -> SourceMatch:
-        """Find every row of an export. Raise ProofError if one is missing, or InvalidInput for an unreadable file."""
+        """Find every row of an original export in the analysed data cuts.
+
+        Raise ProofError if a row is missing, or InvalidInput if the file is unreadable.
+        """
         try:
             return self._match(path.name, (row.bytes for row in read_rows_of(path, participant)), self.cuts)
         except (InvalidInput, ProofError):

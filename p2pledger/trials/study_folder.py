@@ -1,7 +1,7 @@
 """Read and write the files in a study's folder.
 
 The sponsor writes `study.json`, the documents that it names, and `report.json`. The files in `papers/` are generated,
-and open the commitments on the chain:
+and hold the salts and the values behind the commitments on the chain:
 
     study.id                        the study's id on the chain
     design-N.json                   each version of the design, with its salt
@@ -37,7 +37,7 @@ RUN_CHARACTERS_MAX = 64 * 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class CutSummary:
-    """The summary of a data cut, with the salt that opens its commitment."""
+    """The summary of a data cut, with the salt needed to check its on-chain commitment."""
 
     root: bytes
     rows: int
@@ -51,7 +51,7 @@ class CutSummary:
 
 @dataclass(frozen=True, slots=True)
 class AnalysisSummary:
-    """An analysis and its results, with the salt that opens its commitment."""
+    """An analysis and its results, with the salt needed to check its on-chain commitment."""
 
     cut: int
     code: str
@@ -213,7 +213,7 @@ class RowLeaves:
         self._hashes += merkle.leaf_hash(self.salt(self.count) + row)
 
     def salt(self, place: int) -> bytes:
-        """Return the salt of one row. It reveals nothing about the salts of the others."""
+        """Return the salt of one row of a data cut. It reveals nothing about the other rows' salts."""
         return blake2b(place.to_bytes(8, "big"), key=self._salt, digest_size=32, person=b"p2pl/trial-row/1").digest()
 
     @property

@@ -41,7 +41,7 @@ class StudyVerdict:
     unseen: tuple[int, ...]
     """The data cuts behind the report whose complete rows are not in the folder."""
     traced: tuple[str, ...]
-    """For each of the originals, a sentence that says where it was found."""
+    """For each original file that the verifier supplied, a sentence that says which commitment it matches."""
     legacy_cuts: tuple[int, ...] = ()
     """The data cuts behind the report that release 0.2.0 made. They commit to less of an export than newer ones."""
     legacy_designs: tuple[int, ...] = ()
@@ -49,7 +49,7 @@ class StudyVerdict:
 
     @property
     def is_as_said(self) -> bool:
-        """True if no finding is an outcome switch."""
+        """Whether the report follows the registered design, with no outcome switching."""
         return not any(one.is_switch for one in self.findings)
 
 

@@ -5,7 +5,7 @@ Only the account keys in `vault.gateways` may send all of them. Those in `vault.
 They may only ask what their readers are allowed to see (`ListAllowed`) and submit reasons for breaking the glass
 (`KeepSlip`).
 
-A *slip* is a reader's access statement: the written reason for an emergency access, with what opens its commitment.
+A *slip* is a reader's access statement: the written reason for an emergency access, with the salt of its commitment.
 """
 
 from typing import Annotated, Literal, TypeAlias
@@ -31,7 +31,7 @@ DATA_BYTES_MAX = 16 * 1024 * 1024
 PATIENTS_MAX = 32
 """The most patients whose records can be ingested in one request."""
 HANDLES_MAX = 4_096
-"""The most names in one `NameHandles` request."""
+"""The most handles that one `NameHandles` request can ask for."""
 HANDLE_NAME_MAX = 4_096
 """The longest name, in characters, for which a handle can be requested."""
 HandleKind = Literal["class", "label", "compartment", "author", "encounter"]
@@ -77,7 +77,7 @@ class FindPerson(Record, frozen=True, tag=10):
 
 
 class ListIdentifiers(Record, frozen=True, tag=60):
-    """List all known identifiers of the patient with this one. Reply: IdentifiersReply, empty if there is none."""
+    """Given one identifier of a patient, list all of them. Reply: IdentifiersReply, empty for an unknown patient."""
 
     system: Annotated[str, Meta(max_length=IDENTIFIER_MAX)]
     value: Name
@@ -92,9 +92,9 @@ class TakeIn(Record, frozen=True, tag=11):
     data: Annotated[bytes, Meta(max_length=DATA_BYTES_MAX)]
     """A resource, a Bundle or NDJSON."""
     patients: Annotated[tuple[tuple[Name, Bytes16], ...], Meta(min_length=1, max_length=PATIENTS_MAX)]
-    """Each patient's name in the records, with the pid. Records about other patients are refused.
+    """Pairs of how the records refer to a patient, and the patient id. Records about other patients are refused.
 
-    The name is the FHIR id, the UUID of a `urn:uuid:` address, or `system|value` if the records give only an
+    The reference is the FHIR id, the UUID of a `urn:uuid:` address, or `system|value` if the records give only an
     identifier.
     """
     source: Annotated[str, Meta(max_length=512)] = ""
@@ -124,7 +124,10 @@ class CosignEmergency(Record, frozen=True, tag=14):
     subject: Name
     draft: Annotated[str, Meta(max_length=64 * 1024)]
     slip: Text | None = None
-    """The access statement, kept for the patient and the reviewer. E_COMMIT_MISMATCH if it does not match."""
+    """The access statement with the written reason, which is kept for the patient and the reviewer.
+
+    The request fails with E_COMMIT_MISMATCH if the statement does not match the commitments in the access request.
+    """
 
 
 class AskNode(Record, frozen=True, tag=13):
@@ -165,14 +168,17 @@ class ProposeConsent(Record, frozen=True, tag=16):
 
 
 class ProposeEnd(Record, frozen=True, tag=17):
-    """Queue a revocation for the patient to sign. Reply: EndReply. Fails with E_NOT_FOUND if it is not in force."""
+    """Queue the revocation of a consent for the patient to sign. Reply: EndReply.
+
+    Fails with E_NOT_FOUND if the consent is not in force.
+    """
 
     pid: Bytes16
     consent_id: Bytes16
 
 
 class ListProposed(Record, frozen=True, tag=18):
-    """List the proposals that await a patient's signature. Reply: ProposalsReply."""
+    """List the consents and revocations that await a patient's signature. Reply: ProposalsReply."""
 
     pid: Bytes16
 
@@ -187,7 +193,7 @@ class ReviseRecord(Record, frozen=True, tag=19):
     data: Annotated[bytes, Meta(max_length=DATA_BYTES_MAX)]
     """The resource, with the same type and id as the earlier version."""
     patient: tuple[Name, Bytes16]
-    """As in TakeIn."""
+    """How the record refers to its patient, and the patient id, as in `TakeIn.patients`."""
     earlier: RecordRef
 
 
@@ -198,7 +204,7 @@ class ListVersions(Record, frozen=True, tag=20):
     pid: Bytes16
     purpose: Purpose
     record: RecordRef
-    """Any version of the record."""
+    """Any version of the record whose versions are to be listed."""
 
 
 class DescribeReader(Record, frozen=True, tag=21):
@@ -256,7 +262,10 @@ class PrepareOpening(Record, frozen=True, tag=25):
 
 
 class OpenSummary(Record, frozen=True, tag=26):
-    """Store the signed entry, then open the emergency summary, while the chain is down. Reply: SummaryReply."""
+    """Open an emergency summary while the chain is down, after storing the reader's signed journal entry.
+
+    Reply: SummaryReply.
+    """
 
     subject: Name
     opening: OfflineOpening
@@ -282,7 +291,10 @@ class DescribeChart(Record, frozen=True, tag=28):
 
 
 class DescribeChartOf(Record, frozen=True, tag=29):
-    """Like DescribeChart, but find the patient by identifier. An unknown identifier costs the node the same work."""
+    """Fetch a patient's consents and consent cards like DescribeChart, but find the patient by hospital identifier.
+
+    An unknown identifier causes the node the same work as a known identifier.
+    """
 
     system: Annotated[str, Meta(max_length=512)]
     value: Name
@@ -323,7 +335,7 @@ CustodianRequest: TypeAlias = (
 
 
 class AllowedRecord(Record, frozen=True):
-    """One record, with the attributes from its leaf and its FHIR type and id."""
+    """A record that the reader would be allowed to read, with its Merkle leaf's attributes and its FHIR type and id."""
 
     ref: RecordRef
     resource_type: str
@@ -342,20 +354,25 @@ class AllowedPart(Record, frozen=True):
     """Records that can be requested together in one access request (`ask_for` in `records/reader.py`)."""
 
     card: str | None
-    """The consent card to request them with, or None if no card is needed."""
+    """The consent card to present with the access request, or None if no card is needed."""
     declared: bool
     by_name: bool
-    """This and `declared` are the arguments of the same name to `ask_for`."""
+    """Whether the access request must list each record. Pass this field and `declared` to `ask_for`."""
     records: tuple[AllowedRecord, ...]
 
 
 class AllowedReply(Record, frozen=True, tag=27):
-    """The allowed records. There is usually one part, and none if nothing is allowed."""
+    """The records that the reader would be allowed to read, grouped by access request.
+
+    There is usually one group, and none if nothing is allowed.
+    """
 
     parts: tuple[AllowedPart, ...]
 
 
 class CardsReply(Record, frozen=True, tag=28):
+    """The consent cards that the organisation keeps for a patient."""
+
     cards: tuple[str, ...]
 
 
@@ -381,44 +398,58 @@ class TakenRecord(Record, frozen=True):
 
 
 class TakenReply(Record, frozen=True, tag=30):
-    """The records that are new or changed. The others were already in the vault."""
+    """The ingested records that are new or changed. Records that were already in the vault are not listed."""
 
     records: tuple[TakenRecord, ...]
 
 
 class EnrolledReply(Record, frozen=True, tag=31):
+    """The result of registering a staff member or renewing their credential."""
+
     did: Bytes16
     role: Role
     until_ms: Millis
     """When to enrol again, because the credential ends or is due for renewal."""
     may_break_glass: bool = False
     is_waiting: bool = False
-    """The chain is stalled. The person will be registered as soon as it resumes."""
+    """Whether the registration is deferred because the chain is stalled. It is sent when the chain resumes."""
 
 
 class CosignedReply(Record, frozen=True, tag=33):
+    """A request to break the glass, now cosigned by the organisation."""
+
     draft: str
 
 
 class NodeReply(Record, frozen=True, tag=32):
+    """The node's reply to a query that `AskNode` forwarded."""
+
     reply: bytes
     """The canonical encoding of the node's reply."""
 
 
 class HandlesReply(Record, frozen=True, tag=34):
+    """The handles that `NameHandles` asked for, in the same order."""
+
     handles: tuple[Handle, ...]
 
 
 class ProposedReply(Record, frozen=True, tag=35):
+    """The id of a consent that now awaits the patient's signature."""
+
     consent_id: Bytes16
 
 
 class EndReply(Record, frozen=True, tag=36):
+    """The result of proposing to revoke a consent."""
+
     waits: bool
-    """True if the revocation awaits the signature. False if the consent was only a proposal, now withdrawn."""
+    """Whether the revocation awaits the patient's signature. False if an unsigned consent was deleted instead."""
 
 
 class ProposedConsent(Record, frozen=True):
+    """A consent or revocation that awaits the patient's signature."""
+
     consent_id: Bytes16
     document: str | None
     """The FHIR Consent. None if the proposal is to revoke the consent."""
@@ -427,11 +458,13 @@ class ProposedConsent(Record, frozen=True):
 
 
 class ProposalsReply(Record, frozen=True, tag=37):
+    """The consents and revocations that await a patient's signature."""
+
     proposals: tuple[ProposedConsent, ...]
 
 
 class VersionsReply(Record, frozen=True, tag=38):
-    """The versions that the reader would be allowed now."""
+    """The versions of a record that the reader would be allowed to read now."""
 
     parts: tuple[AllowedPart, ...]
     newest_first: tuple[RecordRef, ...]
@@ -448,6 +481,8 @@ class ReaderReply(Record, frozen=True, tag=39):
 
 
 class AccessReply(Record, frozen=True, tag=40):
+    """A reader's access request, and whether the access would still be allowed."""
+
     code: int
     """A `Code`. OK means that the access would still be allowed."""
     request: AccessRequest | None
@@ -455,22 +490,30 @@ class AccessReply(Record, frozen=True, tag=40):
 
 
 class SlipsReply(Record, frozen=True, tag=42):
+    """The access statements that give the reasons for a patient's emergency accesses."""
+
     slips: tuple[str, ...]
 
 
 class PreparedReply(Record, frozen=True, tag=43):
+    """The journal entry that a staff member must sign to open an emergency summary offline."""
+
     opening: OfflineOpening
     salt: Bytes32
 
 
 class SummaryReply(Record, frozen=True, tag=44):
+    """A patient's decrypted emergency summary."""
+
     content: bytes
     """The summary as the patient wrote it."""
 
 
 class ChartReply(Record, frozen=True, tag=45):
+    """The consents and consent cards that govern a patient's records."""
+
     pid: Bytes16 | None
-    """None if this is not one of the organisation's patients."""
+    """The patient id, or None if this is not one of the organisation's patients."""
     consents: tuple[bytes, ...]
     """The encoded state values of the patient's consents."""
     cards: tuple[str, ...]

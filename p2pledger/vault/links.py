@@ -16,7 +16,10 @@ from p2pledger.vault.wire import Answer, Question
 R = TypeVar("R", bound=Answer)
 
 CONNECTIONS_MAX = 12
-"""Connections per vault, each with one request in flight. A vault accepts 48 from an organisation's gateways."""
+"""The most pooled connections to one vault, each with one request in flight.
+
+A vault accepts 48 connections from an organisation's gateways.
+"""
 _IDLE_S_MAX = 45.0
 """How long an idle connection is kept. The vault closes one after a minute."""
 _UPGRADE_S = 600.0

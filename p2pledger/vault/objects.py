@@ -84,7 +84,7 @@ class CorruptObject(Rejected):
 
 
 def checked(name: bytes, data: bytes) -> bytes:
-    """Return the data, after checking that a content object hashes to its name. Raises Spoiled."""
+    """Return the data, after checking that a content object hashes to its name. Raises CorruptObject."""
     if is_content(name) and sha256(data) != name:
         found = sha256(data)
         raise CorruptObject(name, found, f"object {name.hex()} in the vault was changed: its hash is {found.hex()}")

@@ -12,7 +12,7 @@ OWN_REPLY_BYTES_MAX = 2 * 1024 * 1024
 
 
 class PieceMark(Record, frozen=True):
-    """A position in the sequence of pieces."""
+    """A position in the download of a patient's chart, which is sent as a sequence of manifests and records."""
 
     batch_id: Bytes16
     piece: U64
@@ -29,6 +29,8 @@ class FetchOwn(Record, frozen=True, tag=80):
 
 
 class OwnReply(Record, frozen=True, tag=80):
+    """The next part of a patient's own encrypted chart."""
+
     parts: tuple[tuple[PieceMark, bytes], ...]
     rest: PieceMark | None
     """Where the next request should start. None after the last part."""

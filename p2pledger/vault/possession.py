@@ -14,13 +14,13 @@ from p2pledger.vault.objects import ObjectStore
 
 
 def answer(nonce: bytes, holder: NodeId, name: bytes, data: bytes) -> bytes:
-    """Compute the keyed hash with which this holder must answer a challenge for the object."""
+    """Compute the keyed hash by which a replica holder proves, when challenged, that it has this object."""
     key = blake2b(encode((nonce, holder, name)), digest_size=32, person=b"p2pl/possess/1").digest()
     return blake2b(data, key=key, digest_size=32, person=b"p2pl/possess/1").digest()
 
 
 def answer_from(store: ObjectStore, nonce: bytes, holder: NodeId, name: bytes) -> bytes | None:
-    """Answer a challenge from a store. Return None if the object is missing or corrupted."""
+    """Compute the proof of possession for an object in a store. Return None if it is missing or corrupted."""
     try:
         return answer(nonce, holder, name, store.get(name))
     except Rejected:

@@ -52,18 +52,18 @@ class ReplicationResult:
     copies: int
     """The number of complete, durable copies, including our own."""
     failures: tuple[str, ...]
-    """One message for each holder that did not get everything."""
+    """One message for each replica holder that did not receive all objects."""
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """The result of auditing one holder."""
+    """The result of auditing one replica holder."""
 
     holder: str
     asked: int
     held: int
     missing: tuple[bytes, ...] = ()
-    """The objects that it failed to prove: lost, withheld or altered."""
+    """The objects that the replica holder could not prove it has, because they are lost, withheld or altered."""
     failure: str = ""
     """Why the holder could not be audited at all, if so."""
 
@@ -153,7 +153,10 @@ class Replicas:
         return data
 
     async def delete(self, names: Sequence[bytes]) -> None:
-        """Delete these objects here and at all holders. Raises Unavailable, naming holders that did not confirm."""
+        """Delete these objects from our own store and at all replica holders.
+
+        Raises Unavailable, naming the holders that did not confirm.
+        """
         for name in names:
             await trio.to_thread.run_sync(self.own.delete, name)
         failures: list[str] = []

@@ -31,7 +31,7 @@ class FetchRecords(Record, frozen=True, tag=1):
 
     access_id: Bytes16
     salt: Bytes32
-    """The salt that opens the scope commitment of the access."""
+    """The salt of the access request's on-chain commitment to its list of records."""
     scope: Annotated[tuple[RecordRef, ...], Meta(max_length=limits.FHIR_ENTRIES_MAX)]
     wanted: Annotated[tuple[RecordRef, ...], Meta(min_length=1, max_length=limits.RELEASE_RECORDS_MAX)]
 
@@ -50,7 +50,7 @@ class GetObject(Record, frozen=True, tag=3):
 
 
 class ListNames(Record, frozen=True, tag=4):
-    """List the names of the replicas that come after `after`, in the store's order. Reply: NamesReply."""
+    """List the names of the caller's replicated objects after `after`, in the store's order. Reply: NamesReply."""
 
     after: Annotated[bytes, Meta(max_length=32)]
 
@@ -118,7 +118,7 @@ class Failed(Record, frozen=True, tag=21):
 
 
 class RecordsReply(Record, frozen=True, tag=22):
-    """The encoded first records of `wanted`, in order. Request the rest separately."""
+    """As many of the requested records as fit in one reply, encoded and in order. Request the rest separately."""
 
     records: Annotated[tuple[bytes, ...], Meta(min_length=1)]
 
@@ -137,13 +137,13 @@ class NamesReply(Record, frozen=True, tag=25):
 
 
 class ProofsReply(Record, frozen=True, tag=26):
-    """One proof for each name; None if the object is missing or corrupted."""
+    """A proof of possession for each challenged object, or None for an object that is missing or corrupted."""
 
     proofs: tuple[Bytes32 | None, ...]
 
 
 class TermsReply(Record, frozen=True, tag=70):
-    """When the previous terms would have ended, or 0 if there were none."""
+    """When the failover replica's previous `StandInTerms` would have expired, or 0 if there were none."""
 
     earlier_until_ms: U64
 

@@ -1,4 +1,8 @@
-"""Anchor closed minutes on the chain, and make and check proofs that a sample existed by a certain time."""
+"""Commit to batches of vital sign samples on the chain, and prove that a sample existed by a certain time.
+
+A collector stores about one batch per minute, so the code calls a batch a *minute*. The on-chain commitment to a batch
+is its *anchor*.
+"""
 
 from itertools import takewhile
 
@@ -22,7 +26,9 @@ PROOF_BYTES_MAX = 16 * 1024 * 1024
 
 
 class SampleProof(Record, frozen=True):
-    """The proof of one stream's minute. It reveals nothing about other streams."""
+    """The proof that one stream's batch of samples is committed on the chain. It reveals nothing about
+    other streams.
+    """
 
     genesis: bytes
     passages: tuple[EpochChangeProof, ...]
@@ -31,10 +37,10 @@ class SampleProof(Record, frozen=True):
 
 
 async def anchor_all(ledger: LedgerClient, folder: GatewayFolder) -> int:
-    """Anchor all closed minutes on the chain in order, and return how many there were.
+    """Commit to all completed batches of samples on the chain, in order, and return how many there were.
 
-    Raises Refused(E_DUP or E_STATE) if a copy of this gateway has sent anchors too, and Rejected or Unavailable as
-    `LedgerClient.send` does.
+    Raises Refused(E_DUP or E_STATE) if a copy of this vitals collector has sent commitments too, and Rejected or
+    Unavailable as `LedgerClient.send` does.
     """
     waiting = folder.unproven()
     for number in waiting:
@@ -59,7 +65,7 @@ async def _signed(ledger: LedgerClient, folder: GatewayFolder, minute: GatewayMi
 
 
 def receipts_since(folder: GatewayFolder, since_ms: int) -> list[ReceiptEvidence]:
-    """Return the receipts of a gateway's anchors since a given block time, oldest first."""
+    """Return the receipts of a vitals collector's commitments since a given block time, oldest first."""
     newest = (decode(ReceiptEvidence, folder.proof(number), PROOF_BYTES_MAX) for number in reversed(folder.proven()))
     return list(takewhile(lambda one: one.anchor.headers[0].time_ms >= since_ms, newest))[::-1]
 
@@ -67,7 +73,10 @@ def receipts_since(folder: GatewayFolder, since_ms: int) -> list[ReceiptEvidence
 def prove(
     founding: VerifiedGenesis, passages: tuple[EpochChangeProof, ...], folder: GatewayFolder, minute: ProvenMinute
 ) -> bytes:
-    """Return the proof file for one stream's minute. Raises InvalidInput if its anchor is not on the chain yet."""
+    """Return the proof file for one stream's batch of samples.
+
+    Raises InvalidInput if the commitment to the batch is not on the chain yet.
+    """
     if minute.gateway != folder.gateway:
         raise InvalidInput(
             f"these samples came through gateway {minute.gateway.hex()}; make the proof in that gateway's home"
@@ -79,9 +88,10 @@ def prove(
 
 
 def check_proof(data: bytes, chain: ChainId | None = None) -> tuple[StreamMinute, Millis, ChainId]:
-    """Check a proof, and return the samples, the time by which they were anchored, and the chain's id.
+    """Verify a proof of samples, and return the samples, the time by which the chain had them, and the chain id.
 
-    Raises ProofError naming the step that failed: text, chain, passages, receipt or samples.
+    Raises ProofError naming the step that failed: `text`, `chain`, `passages` (epoch change proofs), `receipt` or
+    `samples`.
     """
     try:
         proof = decode_any_release(SampleProof, data, PROOF_BYTES_MAX)

@@ -1,4 +1,4 @@
-"""Decide whose samples are whose, from the list of which patient was on which monitor and when."""
+"""Match vital sign samples to patients, using the bed list of which patient was on which monitor and when."""
 
 import re
 from bisect import bisect_right
@@ -100,7 +100,7 @@ def _beginning(stay: Stay) -> tuple[str, int]:
 
 
 def span_of(stream: StreamMinute) -> tuple[int, int]:
-    """Return the first and the last millisecond that a stream's minute covers."""
+    """Return the first and the last millisecond that a stream's batch of samples covers."""
     if not stream.observation:
         return stream.start_ms, stream.end_ms
     observation = parse_exactly(stream.observation)
@@ -108,10 +108,10 @@ def span_of(stream: StreamMinute) -> tuple[int, int]:
 
 
 def assign(stream: StreamMinute, stays: Sequence[Stay]) -> dict[str | Unfiled, StreamMinute]:
-    """Divide a stream's minute among its patients, by FHIR id. `stays` is the result of `read_stays`.
+    """Divide a stream's batch of samples among the patients who were on the monitor, keyed by FHIR patient id.
 
-    Usually there is one entry, which holds `stream` itself. If the bed changed hands within the minute, each entry
-    holds only its own samples.
+    `stays` is the result of `read_stays`. Usually there is one entry, which holds `stream` itself. If the patient in
+    the bed changed during the batch, each entry holds only that patient's samples.
     """
     start_ms, end_ms = span_of(stream)
     stay = _stay_at(stream, start_ms, stays)
@@ -129,7 +129,9 @@ def assign(stream: StreamMinute, stays: Sequence[Stay]) -> dict[str | Unfiled, S
 
 
 def whose(stream: StreamMinute, stays: Sequence[Stay]) -> str | None:
-    """Return the FHIR id of the patient to whom all of a stream's minute belongs, or None if there is none."""
+    """Return the FHIR id of the patient to whom a whole batch of samples belongs, or None if there is no
+    such patient.
+    """
     owner, *others = assign(stream, stays)
     return owner if isinstance(owner, str) and not others else None
 

@@ -36,23 +36,29 @@ GAP = 2.5
 """A sample counts as missing when the interval between two samples exceeds the usual one by this factor."""
 CLOCK_MS_MAX = 30_000
 LATE_MS = 5_000
-"""How long a sample may still be on its way after a minute was closed, without counting as late."""
+"""How long after its batch was closed a sample may still arrive without counting as late."""
 FAULTS = ("repeated", "missing", "late", "clock", "reordered", "conflicting")
 STREAMS_MAX = 50_000
-"""The most streams that are watched for gaps and silence between anchors. Samples of further streams are still kept."""
-MISSING_MAX = 2**32
-"""The most that one stream's minute reports as missing, so that a wild counter cannot overflow the anchor's sum."""
-INTERVAL_CHANGES_MAX = 32
-"""A minute is cut after its sampling interval has changed this often.
+"""The most sample streams that are watched for gaps and silence from one batch to the next.
 
-Each evenly spaced run becomes an Observation that carries a copy of its minute as proof. Without this cut, the records
-of an irregular stream would grow with the square of its rate.
+Samples of further streams are still kept.
+"""
+MISSING_MAX = 2**32
+"""The most missing samples that one stream reports per batch.
+
+The limit keeps a faulty sequence counter from overflowing the total in `VitalsAnchor`.
+"""
+INTERVAL_CHANGES_MAX = 32
+"""How often a stream's sampling interval may change before its batch of samples is split.
+
+Each evenly spaced run becomes an Observation that carries a copy of its whole batch as proof. Without the split, the
+records of an irregular stream would grow with the square of its rate.
 """
 _SHARED_SCALE_MAX = 9
 """Values with up to this many decimals fit into 64 bits at a common scale, given `samples.VALUE_MAX`."""
 
 StreamName: TypeAlias = tuple[str, str]
-"""A device and a code."""
+"""The name of a stream of samples: the device, and the code of what it measures."""
 Reading: TypeAlias = tuple[int, float | None, int | None]
 """A sample's time in milliseconds since 1970, its value, and its sequence number."""
 _Kind: TypeAlias = tuple[str, SampleDetails | None]
@@ -60,7 +66,7 @@ _Kind: TypeAlias = tuple[str, SampleDetails | None]
 
 
 class StreamMinute(Record, frozen=True):
-    """The samples of one stream within one minute. This is a leaf of an anchor's Merkle tree."""
+    """The samples of one stream within one minute: a leaf of the Merkle tree whose root goes on the chain."""
 
     device: str
     code: str
@@ -109,9 +115,10 @@ class StreamMinute(Record, frozen=True):
 
 
 def minute_of(name: StreamName, unit: str, samples: Mapping[int, float], counts: tuple[int, ...] = ()) -> StreamMinute:
-    """Pack at least one value, keyed by time. `counts` follows `FAULTS`.
+    """Pack one or more values, keyed by time, into a `StreamMinute`.
 
-    Raises InvalidInput if the values differ so much in precision that they have no common scale.
+    `counts` has the fault counts in the order of `FAULTS`. Raises InvalidInput if the values differ so much in
+    precision that they have no common scale.
     """
     minute = packed(name, unit, [(time, value, None) for time, value in sorted(samples.items())])
     if any(abs(value or 0) >= 2**63 for value in minute.values):
@@ -122,7 +129,7 @@ def minute_of(name: StreamName, unit: str, samples: Mapping[int, float], counts:
 def packed(
     name: StreamName, unit: str, readings: Sequence[Reading], details: SampleDetails | None = None
 ) -> StreamMinute:
-    """Pack at least one reading, sorted by time, without rounding any value."""
+    """Pack one or more readings, sorted by time, into a `StreamMinute` without rounding any value."""
     times, values, sequences = zip(*readings, strict=True)
     distinct = {value for value in values if value is not None}
     scale = max(map(_decimals, distinct), default=0)
@@ -171,7 +178,7 @@ def _split_irregular(readings: list[Reading]) -> Iterator[list[Reading]]:
 
 
 def arrivals(samples: Iterable[Sample]) -> Iterator[list[Sample]]:
-    """Group samples as they arrived: each by itself, or together with the others of its Observation."""
+    """Group samples by the message that they arrived in: a single sample, or all samples of one Observation."""
     group: list[Sample] = []
     for one in samples:
         if group and not (one.observation and one.observation is group[0].observation):
@@ -232,7 +239,7 @@ class _Stream:
 
 
 class Collector:
-    """All samples that a gateway has received since its last anchor."""
+    """The vital sign samples that have been received since the last batch was closed."""
 
     def __init__(self, closed: Iterable[StreamMinute] = ()) -> None:
         """Start collecting. `closed` holds the streams of the last anchor, so that repetitions are recognised."""
@@ -315,7 +322,7 @@ class Collector:
             gaps[place].missing -= 1
 
     def close(self, now_ms: int) -> list[StreamMinute]:
-        """Return what has arrived since the last call, sorted by device, code and time."""
+        """Close the current batch: return the samples received since the last call, sorted by device, code and time."""
         minutes, closed = [], {}
         for number, (name, stream) in enumerate(sorted(self._streams.items())):
             if stream.received:

@@ -1,4 +1,4 @@
-"""Turn the files that monitors have exported into minutes that are ready to be anchored.
+"""Turn the files that monitors have exported into batches of samples, ready to be committed on the chain.
 
 All files are read before anything is stored, so a file that is refused leaves nothing behind. Meanwhile the samples are
 held in their packed form, which takes a few bytes each.
@@ -19,14 +19,14 @@ from p2pledger.vitals.minutes import GatewayFolder
 from p2pledger.vitals.samples import Sample, read_file
 
 ANCHOR_WEIGHT_MAX = 250_000
-"""The most samples of an export under one anchor, which bounds the memory that reading and filing need."""
+"""The most samples of an export that go into one batch, which bounds the memory needed to process the batch."""
 _CHARACTERS_PER_SAMPLE = 50
 _stream_decoder = msgspec.msgpack.Decoder(list[StreamMinute])
 
 
 @dataclass(slots=True)
 class ExportSummary:
-    """What the exports contained."""
+    """A summary of the samples that monitors' export files contained."""
 
     samples: int = 0
     streams: set[StreamName] = field(default_factory=set)
@@ -35,9 +35,9 @@ class ExportSummary:
     without_value: int = 0
     in_future: int = 0
     notes: set[str] = field(default_factory=set)
-    """The names of the columns or members that were kept as notes."""
+    """The names of the CSV columns or JSON members that were not interpreted, and were kept as notes."""
     known_files: list[str] = field(default_factory=list)
-    """The files that were skipped because the gateway had taken the same bytes before."""
+    """The files that were skipped because the same bytes had been imported before."""
 
 
 def weight_of(samples: int, observation: str) -> int:
@@ -46,9 +46,10 @@ def weight_of(samples: int, observation: str) -> int:
 
 
 def take_exports(folder: GatewayFolder, paths: Sequence[Path], now_ms: int, *, again: bool = False) -> ExportSummary:
-    """Store the samples of these files as closed minutes. With `again`, also those of files that were taken before.
+    """Import monitors' export files, and store their samples as completed batches.
 
-    Raises InvalidInput naming the file and the line, and ConfigError while another process is collecting samples.
+    Files that were imported before are skipped unless `again` is set. Raises InvalidInput naming the file and the line,
+    and ConfigError while another process is collecting samples.
     """
     summary, digests = ExportSummary(), list[bytes]()
     with folder.taking() as collector:

@@ -1,4 +1,6 @@
-"""Turn a gateway's anchored minutes into Observations, and remove them from the gateway once they are records."""
+"""Turn committed batches of samples into FHIR Observations, and delete the batches once they are in
+patients' records.
+"""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -16,7 +18,7 @@ _HELD_WEIGHT_MAX = 16 * ANCHOR_WEIGHT_MAX
 
 
 class VitalsFiling:
-    """One run of `vitals file`, over the minutes that were anchored when it began."""
+    """One run of `vitals file`, over the batches of samples that were committed on the chain when it began."""
 
     def __init__(self, folder: GatewayFolder, stays: Sequence[Stay]) -> None:
         self._folder, self._stays = folder, stays
@@ -27,7 +29,10 @@ class VitalsFiling:
         """The number of samples that are filed without a proof, because the proof would reveal somebody else's."""
 
     def observations(self, key: bytes) -> Iterator[bytes]:
-        """Yield the Observations to ingest, and count what cannot be filed. `key` is as in `observations`."""
+        """Yield the Observations to ingest, and count the samples that cannot go into any patient's record.
+
+        `key` is the secret from which the ids of received Observations are derived.
+        """
         held: dict[str, list[ProvenMinute]] = {}
         weight = 0
         for number in self._numbers:
@@ -51,7 +56,9 @@ class VitalsFiling:
                 yield owner, replace(whole, stream=stream, size=0, path=())
 
     def remove_filed(self) -> None:
-        """Delete the samples that are in records now, so that erasing a record leaves no copy with the gateway."""
+        """Delete the collector's copy of the samples that are in records now, so that erasing a record
+        leaves no copy.
+        """
         for number in self._numbers:
             minute = self._folder.minute(number)
             left = tuple((place, rest) for place, stream in minute.streams for rest in self._unfiled_part(stream))

@@ -46,7 +46,7 @@ _read_samples = msgspec.msgpack.Decoder(list[Sample])
 
 
 class GatewayMinute(Record, frozen=True):
-    """Everything that one anchor of a gateway commits to."""
+    """One batch of a vitals collector, about a minute of all streams, which one `VitalsAnchor` commits to."""
 
     anchor: VitalsAnchor
     salt: Bytes32
@@ -67,7 +67,7 @@ class GatewayMinute(Record, frozen=True):
 def new_minute(
     gateway: Bytes16, before: VitalsAnchor | None, streams: Sequence[StreamMinute], now_ms: int
 ) -> GatewayMinute:
-    """Build the minute that follows the anchor `before`, from at least one stream and a fresh salt.
+    """Build the batch of samples that follows the `VitalsAnchor` `before`, from one or more streams and a fresh salt.
 
     The chain refuses an anchor from the future. So that one device whose clock is ahead does not hold up all others,
     the anchor's times are capped at `now_ms`. The samples keep their own times.
@@ -89,14 +89,15 @@ def new_minute(
 
 
 def stream_salt(salt: bytes, place: int) -> bytes:
-    """Derive the salt of one stream in a minute. It reveals nothing about the salts of the others."""
+    """Derive the salt of one stream in a batch of samples. It reveals nothing about the other streams' salts."""
     return blake2b(place.to_bytes(8, "big"), key=salt, digest_size=32, person=b"p2pl/vitals/1").digest()
 
 
 def leaf_of(salt: bytes, stream: StreamMinute) -> bytes:
-    """Return the leaf hash of one stream's minute.
+    """Return the Merkle leaf hash of one stream's batch of samples.
 
-    The fields that were added after release 0.2.0 are hashed only if one of them is set, so older anchors stay valid.
+    The fields that were added after release 0.2.0 are hashed only if one of them is set, so older commitments stay
+    valid.
     """
     fields = astuple(stream)
     return merkle.leaf_hash(salt + encode(fields if any(fields[_FIELDS_OF_0_2_0:]) else fields[:_FIELDS_OF_0_2_0]))
@@ -116,7 +117,10 @@ def decode_any_release(kind: type[T], data: bytes, bytes_max: int = MINUTE_BYTES
 
 
 class GatewayFolder:
-    """One gateway's files. Any process may read and file closed minutes, but only one may collect samples."""
+    """The files of one vitals collector, which hold its batches of samples ("minutes") and their receipts.
+
+    Any process may read completed batches and turn them into records, but only one may collect samples.
+    """
 
     def __init__(self, root: Path, box: BoxKey) -> None:
         """Open the folder, creating it if necessary. Raises ConfigError."""
@@ -160,7 +164,7 @@ class GatewayFolder:
             os.fsync(file.fileno())
 
     def noted(self) -> Iterator[list[Sample]]:
-        """Yield the samples that were written to disk and are not in a closed minute yet."""
+        """Yield the samples that were written to disk and are not in a completed batch yet."""
         for sealed in self._entries():
             samples: list[Sample] = []
             for first in _read_samples.decode(self._box.open(sealed)):
@@ -186,11 +190,11 @@ class GatewayFolder:
     # Sources of samples
 
     def has_export(self, digest: bytes) -> bool:
-        """Check whether an export with this SHA-256 digest was taken before."""
+        """Return whether a monitor's export file with this SHA-256 digest was imported before."""
         return self._export_name(digest) in self._lines("exports")
 
     def remember_exports(self, digests: Sequence[bytes]) -> None:
-        """Record that the exports with these SHA-256 digests were taken."""
+        """Record that the export files with these SHA-256 digests were imported."""
         self._add_lines("exports", [*map(self._export_name, digests)])
 
     def _export_name(self, digest: bytes) -> str:
@@ -198,7 +202,7 @@ class GatewayFolder:
         return blake2b(digest, key=self._box.seed, digest_size=16, person=b"p2pl/exports/1").hexdigest()
 
     def remember_topic(self, topic: str) -> list[str]:
-        """Record that the gateway subscribes to this MQTT topic, and return the other topics that it has used."""
+        """Record that the collector subscribes to this MQTT topic, and return the other topics that it has used."""
         self._add_lines("topics", [topic])
         return [one for one in self._lines("topics") if one != topic]
 
@@ -213,12 +217,12 @@ class GatewayFolder:
     # Minutes and anchors
 
     def keep(self, minute: GatewayMinute) -> None:
-        """Store a new minute, or one from which streams were removed."""
+        """Store a batch of samples that is new, or from which streams were removed."""
         put_private(self._root / f"{minute.number}.minute", seal_to(self._box.public, encode(minute)))
         sync_folder(self._root)
 
     def close(self, streams: Sequence[StreamMinute], now_ms: int) -> GatewayMinute:
-        """Store these streams as the next minute, and delete the waiting samples that they came from."""
+        """Store these streams as the next batch, and delete the waiting samples that they came from."""
         minute = new_minute(self.gateway, self._newest, streams, now_ms)
         waiting = self._waiting
         self.keep(minute)
@@ -236,7 +240,7 @@ class GatewayFolder:
         return noted
 
     def minute(self, number: int) -> GatewayMinute:
-        """Load a closed minute. Raises InvalidInput if it is missing or damaged."""
+        """Load a completed batch of samples. Raises InvalidInput if it is missing or damaged."""
         try:
             sealed = (self._root / f"{number}.minute").read_bytes()
         except OSError as error:
@@ -245,7 +249,8 @@ class GatewayFolder:
 
     @contextmanager
     def filing(self) -> Iterator[Path]:
-        """Lock the folder for filing, and provide an empty scratch folder for unencrypted samples.
+        """Lock the folder for turning samples into records, and provide an empty scratch folder for unencrypted
+        samples.
 
         The scratch folder is deleted afterwards, and also beforehand in case a crash left it behind.
         """
@@ -259,7 +264,7 @@ class GatewayFolder:
                 shutil.rmtree(scratch)
 
     def drop(self, number: int) -> None:
-        """Delete a minute whose streams are all in records."""
+        """Delete a batch of samples whose streams are all in patients' records."""
         (self._root / f"{number}.minute").unlink(missing_ok=True)
 
     @property
@@ -267,15 +272,18 @@ class GatewayFolder:
         return 1 if self._newest is None else self._newest.number + 1
 
     def minutes(self) -> list[int]:
-        """Return the numbers of the stored minutes, in ascending order."""
+        """Return the numbers of the stored batches of samples, in ascending order."""
         return self._numbers("minute")
 
     def proven(self) -> list[int]:
-        """Return the numbers of the minutes that are anchored on the chain, filed or not, in ascending order."""
+        """Return the numbers of the batches of samples that are committed on the chain, in ascending order.
+
+        Batches that are already in patients' records are included.
+        """
         return self._numbers("proof")
 
     def unproven(self) -> list[int]:
-        """Return the numbers of the stored minutes that are not known to be anchored."""
+        """Return the numbers of the stored batches of samples that are not known to be committed on the chain."""
         done = set(self.proven())
         return [number for number in self.minutes() if number not in done]
 
@@ -283,24 +291,26 @@ class GatewayFolder:
         return sorted(int(path.stem) for path in self._root.glob(f"*.{kind}") if path.stem.isdigit())
 
     def sent(self, number: int) -> bytes | None:
-        """Return the signed transaction with a minute's anchor, or None if none is pending."""
+        """Return the pending signed transaction that commits to a batch of samples, or None."""
         path = self._root / f"{number}.sent"
         return path.read_bytes() if path.exists() else None
 
     def keep_sent(self, number: int, transaction: bytes) -> None:
-        """Store an anchor's signed transaction. Call this before sending it."""
+        """Store the signed transaction that commits to a batch of samples. Call this before sending the transaction."""
         put_private(self._root / f"{number}.sent", transaction)
         sync_folder(self._root)  # If this transaction arrives, the chain would refuse a newly signed one.
 
     def proof(self, number: int) -> bytes:
-        """Return the proven receipt of a minute's anchor. Raises InvalidInput if there is none yet."""
+        """Return the proven receipt of the commitment to a batch of samples. Raises InvalidInput if there
+        is none yet.
+        """
         try:
             return (self._root / f"{number}.proof").read_bytes()
         except OSError as error:
             raise InvalidInput(f"the anchor of minute {number} is not on the chain yet") from error
 
     def keep_proof(self, number: int, evidence: bytes) -> None:
-        """Store the proven receipt of a minute's anchor, and delete the pending transaction."""
+        """Store the proven receipt of the commitment to a batch of samples, and delete the pending transaction."""
         put_private(self._root / f"{number}.proof", evidence)
         sync_folder(self._root)
         (self._root / f"{number}.sent").unlink(missing_ok=True)

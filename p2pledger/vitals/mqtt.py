@@ -30,7 +30,7 @@ SESSION_S = 7 * 24 * 3_600
 MESSAGES_MAX = 500
 """The most messages that are written to disk together. The broker sends no more until they are acknowledged."""
 MESSAGE_BYTES_MAX = 64 * 1024 * 1024
-"""The largest message, about 600,000 lines. A larger one is refused with a log line."""
+"""The largest MQTT message, enough for about 600,000 samples. A larger message is refused and logged."""
 RETRY_S = 2.0
 _SHARED = re.compile(r"^(\$share/[^/]+|\$queue)/")
 """The prefix of a shared subscription, which is not part of the topics that it matches."""
@@ -83,7 +83,7 @@ def broker_at(url: str, password: str | None = None, authority: Path | None = No
 
 
 class BrokerFeed:
-    """One gateway's subscription."""
+    """A vitals collector's subscription to an MQTT topic."""
 
     def __init__(
         self, broker: Broker, gateway: bytes, tell: Callable[[str], None], earlier: Sequence[str] = ()

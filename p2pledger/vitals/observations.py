@@ -31,9 +31,9 @@ from p2pledger.vitals.samples import SampleDetails
 
 HOUR_MS = 3_600_000
 EXACT = "urn:p2pledger:vitals-minute"
-"""The URL of the extension that holds a `ProvenMinute`."""
+"""The URL of the FHIR extension that holds an Observation's samples with their proof (a `ProvenMinute`)."""
 SOURCE_ID = "urn:p2pledger:vitals-source-id"
-"""The system of the identifier that keeps the id which an Observation had at its sender."""
+"""The FHIR identifier system under which an Observation keeps the id that its sender gave it."""
 
 _RUN_SAMPLES_MAX = 100_000
 """The most samples in one SampledData, which keeps a waveform's records well below the size limit."""
@@ -48,7 +48,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class ProvenMinute(Record, frozen=True):
-    """One stream's minute, with the salt and the Merkle path that lead from it to its anchor."""
+    """One stream's batch of samples, with the salt and the Merkle path to the root that is on the chain."""
 
     gateway: Bytes16
     number: U64
@@ -56,7 +56,7 @@ class ProvenMinute(Record, frozen=True):
     salt: Bytes32
     place: U64
     size: U64
-    """The number of leaves in the tree, or 0 if `stream` is only a part of its leaf and cannot be proven."""
+    """The number of leaves in the Merkle tree, or 0 if `stream` is only a part of its leaf and cannot be proven."""
     path: tuple[Bytes32, ...]
 
 
@@ -71,7 +71,7 @@ class _Point(NamedTuple):
 
 
 def proven_minutes(minute: GatewayMinute) -> Iterator[ProvenMinute]:
-    """Yield each stream that is still in a gateway's minute, with its proof."""
+    """Yield the samples of each stream that is still in a collector's batch, with their Merkle proof."""
     hashes = minute.hashes
     tree = merkle.Tree(hashes)
     for place, stream in minute.streams:
@@ -82,10 +82,10 @@ def proven_minutes(minute: GatewayMinute) -> Iterator[ProvenMinute]:
 
 
 def observations(minutes: Mapping[str, Iterable[ProvenMinute]], key: bytes = b"") -> Iterator[bytes]:
-    """Yield the Observations for minutes that are keyed by FHIR patient id, each as one line of JSON.
+    """Yield FHIR Observations, each as one line of JSON, for batches of samples that are keyed by FHIR patient id.
 
-    The ids of received Observations are hashes of their content. Pass a secret `key` of up to 64 bytes, always the
-    same one, so that nobody can guess the content from an id.
+    The ids of received Observations are hashes of their content. Pass a secret `key` of up to 64 bytes, always the same
+    one, so that nobody can guess the content from an id.
     """
     for patient, proven in minutes.items():
         streams: dict[tuple[str, str, str, SampleDetails | None], list[ProvenMinute]] = {}
@@ -230,7 +230,10 @@ def _proof(minute: ProvenMinute) -> dict[str, str]:
 
 
 def minutes_in(observation: object) -> Iterator[bytes]:
-    """Yield the encoded `ProvenMinute`s that a filed Observation carries. Raises InvalidInput if one is damaged."""
+    """Yield the encoded samples and proofs (`ProvenMinute`) that an Observation in a patient's record carries.
+
+    Raises InvalidInput if one of them is damaged.
+    """
     if not isinstance(observation, dict):
         return
     try:

@@ -36,7 +36,7 @@ NAME_MAX = 100
 """The most characters in a device name, a code or a unit."""
 VALUE_MAX = 1e9
 TIME_MS_MAX = 253_402_300_799_999
-"""The end of the year 9999."""
+"""The latest time that a sample may have: the end of the year 9999."""
 
 _EPOCH, _MILLISECOND = datetime(1970, 1, 1, tzinfo=UTC), timedelta(milliseconds=1)
 _UNIX_TIME = re.compile(r"[1-3][0-9]{9}(\.[0-9]+)?")
@@ -52,7 +52,7 @@ _FHIR_DOCUMENT = re.compile(r'\s*(\[\s*[{\]]|\{[ \t]*[\r\n]|\{[^\r\n]*"resourceT
 
 
 class SampleDetails(Record, frozen=True):
-    """What a sample says besides its device, code, unit, time and value."""
+    """A sample's optional fields, besides its device, code, unit, time and value."""
 
     system: str = ""
     """The URI of the code system, if the sender stated one."""
@@ -60,9 +60,9 @@ class SampleDetails(Record, frozen=True):
     comparator: str = ""
     """`<`, `<=`, `>=` or `>` if the true value lies beyond the given one."""
     subject: str = ""
-    """The sender's name for the patient. The sample is filed only if the bed list agrees."""
+    """How the sender identifies the patient. The sample goes into a record only if the bed list agrees."""
     notes: tuple[tuple[str, str], ...] = ()
-    """Members or columns that the gateway does not interpret, as pairs of name and text."""
+    """JSON members or CSV columns that the collector does not interpret, as pairs of name and text."""
 
 
 class Sample(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
@@ -73,7 +73,7 @@ class Sample(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     unit: str
     time_ms: int
     value: float | None
-    """None if the device reported no number, for example because a sensor had come off."""
+    """The measured value, or None if the device reported no number, for example because a sensor had come off."""
     sequence: int | None = None
     """The device's own counter, if it has one."""
     details: SampleDetails | None = None
@@ -106,7 +106,7 @@ _FIELDS = frozenset(_Fields.__struct_fields__)
 
 
 def read_line(data: bytes) -> list[Sample]:
-    """Return the samples of one line; there is always at least one. Raises InvalidInput."""
+    """Parse one line from a monitor, and return its samples, of which there is at least one. Raises InvalidInput."""
     if len(data) > LINE_BYTES_MAX:
         raise InvalidInput(f"the line is longer than the limit of {LINE_BYTES_MAX} bytes")
     if (plain := _read_plain_line(data)) is not None:

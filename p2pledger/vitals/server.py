@@ -50,12 +50,12 @@ class _Sender:
 
 @dataclass(slots=True)
 class VitalsService:
-    """The server that receives monitors' lines and stores them in a gateway's folder."""
+    """The server that receives samples from monitors and stores them in a vitals collector's folder."""
 
     folder: GatewayFolder
     now_ms: Callable[[], int]
     anchor: Callable[[], Awaitable[object]]
-    """Anchors the closed minutes on the chain. A failure is logged, and retried a minute later."""
+    """A function that commits completed batches on the chain. A failure is logged, and retried a minute later."""
     tell: Callable[[str], None]
     collector: Collector
     every_s: float = MINUTE_MS / 1000
@@ -104,7 +104,7 @@ class VitalsService:
             self._take(bytes(rest))  # The last line may lack its newline. If it was cut off, it is refused.
 
     def keep(self, lines: list[bytes]) -> None:
-        """Accept lines from a broker. They are durable when this returns."""
+        """Accept lines of samples from an MQTT broker. They are stored durably when this returns."""
         for line in lines:
             self._take(line)
         self._write()

@@ -57,7 +57,7 @@ def _has_agreed(wallet: Path, chain: ChainId) -> bool:
 
 
 def remember(wallet: Path, chain: ChainId) -> None:
-    """Record that the owner has agreed to follow this chain."""
+    """Record that the wallet's owner has agreed to use this new chain after a chain recovery."""
     put_private(_mark(wallet, chain), chain.hex().encode())
 
 

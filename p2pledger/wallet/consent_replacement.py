@@ -26,7 +26,10 @@ _MARK_BYTES = 8
 
 
 def mark_of(name: str, secret: bytes) -> bytes:
-    """Return the id prefix shared by all versions of a FHIR Consent. It looks random without the secret."""
+    """Return the consent id prefix that all versions of one FHIR Consent share.
+
+    Without the patient's secret, the prefix looks random.
+    """
     return blake2b(name.encode(), key=secret, digest_size=_MARK_BYTES, person=b"p2pl/consent/1").digest()
 
 
@@ -42,8 +45,9 @@ def contradicted(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> lis
 
 
 def overruled(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> list[Consent]:
-    """Return the remaining consents that deny something `new` permits. The new consent card grants that
-    access anyway.
+    """Return the consents that stay in force and deny something that the consent `new` permits.
+
+    A reader who presents the new consent card gets that access anyway.
     """
     return [
         one
@@ -53,7 +57,7 @@ def overruled(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> list[C
 
 
 def wider(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> list[Consent]:
-    """Return the remaining consents that permit something `new` excludes, possibly to the same readers."""
+    """Return the consents that stay in force and permit something that `new` excludes, possibly to the same readers."""
     return [
         one for one in _concurrent(new, held, now_ms) if not _ends(new, one.terms, now_ms) and _exceeds(one.terms, new)
     ]

@@ -51,9 +51,10 @@ _DOCUMENT = frozenset({"document"})
 def register_identity(
     persona: Persona, kind: IdentityKind, attestation_commit: bytes | None = None
 ) -> IdentityRegister:
-    """Build the operation that registers a persona. The persona's key sends it and the organisation cosigns.
+    """Build the operation that registers a person's id and keys at one organisation.
 
-    `attestation_commit` commits to the organisation's record of the identity check. It defaults to random bytes.
+    The person's key sends it and the organisation cosigns. `attestation_commit` commits to the organisation's record of
+    the identity check. It defaults to random bytes.
     """
     return persona.registration(kind, attestation_commit or secrets.token_bytes(32))
 
@@ -102,7 +103,7 @@ class ConsentCard:
     valid_to_ms: int
     """The expiry time (exclusive)."""
     salt: bytes
-    """The salt of the on-chain commitment to this card, or to its document."""
+    """The salt of the on-chain commitment to this consent card, or to its FHIR Consent if it has one."""
     document: str | None = None
     """The exact text of the FHIR Consent, if the consent was granted from one."""
 
@@ -112,13 +113,13 @@ class ConsentCard:
 
     @property
     def commitment(self) -> bytes:
-        """The commitment that the chain stores for this card, or for its document."""
+        """The commitment that the chain stores for this consent card, or for its FHIR Consent if it has one."""
         if self.document is not None:
             return commit(self.salt, FHIR_JSON, self.document.encode())
         return commit(self.salt, "application/json", self.dump().encode())
 
     def dump(self) -> str:
-        """Serialise the card as canonical JSON."""
+        """Serialise the consent card as canonical JSON."""
         document: dict[str, Any] = {
             "format": _FORMAT,
             "consent": self.consent_id.hex(),
@@ -137,7 +138,7 @@ class ConsentCard:
 
     @staticmethod
     def load(text: str) -> "ConsentCard":
-        """Parse a card. Raises InvalidInput, naming the invalid field."""
+        """Parse a consent card from its JSON text. Raises InvalidInput, naming the invalid field."""
         if len(text) > CARD_CHARACTERS_MAX:
             raise InvalidInput(f"consent card of {len(text)} characters, the limit is {CARD_CHARACTERS_MAX}")
         parts = read_json(text, "a consent card")
@@ -160,7 +161,7 @@ class ConsentCard:
         )
 
     def check(self, terms: ConsentGrant) -> None:
-        """Raise Rejected(E_COMMIT_MISMATCH) unless this card matches the consent on the chain."""
+        """Raise Rejected(E_COMMIT_MISMATCH) unless this consent card matches the consent on the chain."""
         if terms.doc_commit != self.commitment or (self.document is not None and not self._agrees(terms)):
             raise Rejected(
                 Code.E_COMMIT_MISMATCH,
@@ -193,7 +194,7 @@ class Scope:
     """The sensitive labels that are permitted: None for all, empty for none."""
     months: Months | None = None
     records: tuple[bytes, ...] = ()
-    """Together with `authors` and `encounters`: a record is covered if it matches any of the three."""
+    """The handles of the records covered. A record is also covered if it matches `authors` or `encounters`."""
     authors: tuple[bytes, ...] = ()
     encounters: tuple[bytes, ...] = ()
     denied_labels: tuple[bytes, ...] = ()

@@ -47,7 +47,7 @@ _ENVELOPE = f"data:application/{_CREDENTIAL_TYP},"
 
 @dataclass(frozen=True, slots=True)
 class Signer:
-    """A did with its signing key, and that key's number on the chain."""
+    """A did with its signing key, and the number of that key in the identity's key history on the chain."""
 
     did: Did
     number: int
@@ -97,12 +97,15 @@ def issue(issuer: Signer, subject: bytes, role: Role, licence: str, valid_from_m
 
 
 def commitment(token: str) -> Bytes32:
-    """Return the hash that identifies a token on the chain."""
+    """Return the hash that identifies a credential token on the chain."""
     return tagged_hash(Domain.CREDENTIAL, token.encode())
 
 
 def present(holder: Signer, token: str, audience: str, nonce: str, now_s: int, for_s: int = 120) -> str:
-    """Wrap a token in a presentation for the verifier that chose `nonce`. Raises InvalidInput beyond ten minutes."""
+    """Wrap a credential token in a signed presentation for the verifier that chose `nonce`.
+
+    Raises InvalidInput if the presentation would be valid for more than ten minutes.
+    """
     if not 0 < for_s <= PRESENTATION_S_MAX:
         raise InvalidInput(f"a presentation for {for_s} s; its lifetime must be 1 to {PRESENTATION_S_MAX} s")
     envelope = {"@context": _CONTEXT, "id": _ENVELOPE + token, "type": "EnvelopedVerifiableCredential"}

@@ -21,7 +21,7 @@ from p2pledger.primitives.ids import AccountKey, Bytes32, Height
 R = TypeVar("R", bound=Record)
 
 KEYS_SHOWN_MAX = 64
-"""How many of the newest keys a document lists. Each needs its own proof."""
+"""The most keys that a DID document lists, counted from the newest. Each key needs its own state proof."""
 _ATTEMPTS = 5
 _CONTEXT = [
     "https://www.w3.org/ns/did/v1",
@@ -43,7 +43,7 @@ class ResolvedDid:
     """The height of the checkpoint."""
     subject: Identity | Organisation
     periods: Sequence[tuple[int, KeyPeriod]]
-    """(number, key), the oldest first."""
+    """The subject's keys as pairs of key number and key with its validity period, oldest first."""
 
     @property
     def is_deactivated(self) -> bool:

@@ -20,9 +20,11 @@ class GuardianCards:
         self._root, self._organisation = root, organisation
 
     def keep(self, card: GuardianCard) -> list[Path]:
-        """Durably store a copy under each of its pids at this custodian, replacing older ones. Return the paths.
+        """Durably store a copy of a guardian card under each of its patient ids at this custodian, and return the
+        paths.
 
-        Raises InvalidInput if the card is a guardian's own, or covers no patient of this custodian.
+        Older copies are replaced. Raises InvalidInput if the card is a guardian's own, or covers no patient of this
+        custodian.
         """
         if any(place.guardian is not None for place in card.places):
             raise InvalidInput("this card is a guardian's own; give the custodian the file copy.card instead")
@@ -39,7 +41,7 @@ class GuardianCards:
         return [self._path(pid) for pid in own]
 
     def of(self, pid: bytes) -> Path | None:
-        """Return the path of a patient's copy, or None if there is none."""
+        """Return the path of the backup copy of a patient's guardian card, or None if there is none."""
         path = self._path(pid)
         return path if path.is_file() else None
 

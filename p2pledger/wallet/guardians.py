@@ -68,7 +68,10 @@ class _File(Struct, frozen=True, forbid_unknown_fields=True, tag_field="format")
 
 
 def load(kind: type[F], text: str, chain: ChainId) -> F:
-    """Parse a file of type `kind` and check that it is for this chain. Raises InvalidInput."""
+    """Parse an invitation, guardian card or other recovery file of type `kind`, and check that it is for this chain.
+
+    Raises InvalidInput.
+    """
     name = str(kind.__struct_config__.tag)
     if len(text) > _TEXT_BYTES_MAX:
         raise InvalidInput(f"{name} of {len(text)} characters, the limit is {_TEXT_BYTES_MAX}")
@@ -83,12 +86,12 @@ def load(kind: type[F], text: str, chain: ChainId) -> F:
 
 
 class InvitedPlace(Struct, frozen=True, forbid_unknown_fields=True):
-    """One custodian and pid for which a guardian is invited."""
+    """One custodian, and the patient's id there, for which a guardian is invited."""
 
     organisation: Bytes16
     pid: Bytes16
     salt: Bytes32
-    """A random salt. It hides on the chain who the guardian is, and that they also guard other pids."""
+    """A random salt that hides on the chain who the guardian is, and that they also guard other patient ids."""
 
 
 class Invitation(_File, frozen=True, tag="p2pledger/guardian-invitation/1"):
@@ -98,7 +101,7 @@ class Invitation(_File, frozen=True, tag="p2pledger/guardian-invitation/1"):
 
 
 class AcceptedPlace(InvitedPlace, frozen=True, forbid_unknown_fields=True):
-    """An invited pid, with the guardian's key for it."""
+    """One patient id from an invitation, with the key that the guardian will use for that id."""
 
     guardian: AccountKey
     proof: Bytes64
@@ -112,13 +115,16 @@ class Acceptance(_File, frozen=True, tag="p2pledger/guardian-acceptance/1"):
 
 
 def invite(personas: Sequence[Persona], chain: ChainId) -> Invitation:
-    """Create an invitation for one guardian, covering all of these personas of the patient."""
+    """Create an invitation for one guardian, covering all of these identities of the patient (one per custodian)."""
     places = [InvitedPlace(one.organisation, one.did, secrets.token_bytes(32)) for one in personas]
     return Invitation(chain, tuple(places))
 
 
 def accept(invitation: Invitation, guardian: Wallet) -> Acceptance:
-    """Accept an invitation. The keys for each pid are derived from the wallet, so nothing else needs storing."""
+    """Accept an invitation to be a patient's guardian.
+
+    The guardian's key for each patient id is derived from the wallet, so nothing else needs storing.
+    """
     places = []
     for place in invitation.places:
         key = guardian.guardian_keys(place.pid, place.salt)[0]
@@ -139,20 +145,20 @@ class Escrow(Struct, frozen=True, forbid_unknown_fields=True):
 
     key_epoch: U64
     capsule: Annotated[bytes, Meta(max_length=CAPSULE_BYTES_MAX)]
-    """The key of `sealed`, encrypted to the validators."""
+    """The key that decrypts `sealed`, itself encrypted to the validators' threshold key."""
     sealed: Annotated[bytes, Meta(max_length=64 * _SECRETS_MAX)]
 
 
 class GuardedPlace(Struct, frozen=True, forbid_unknown_fields=True):
-    """The part of a guardian card that concerns one pid."""
+    """The part of a guardian card that concerns the patient's id at one custodian."""
 
     organisation: Bytes16
     pid: Bytes16
     salt: Bytes32 | None
-    """None on the backup copy, which is for the custodian or the patient and belongs to no guardian."""
+    """The salt of the guardian's commitment. None on the backup copy of the card, which belongs to no guardian."""
     guardian: AccountKey | None
     escrow: Escrow | None
-    """None if no box keys were escrowed. A recovery then gives new keys, but cannot decrypt old records."""
+    """The patient's encrypted box keys. If None, a recovery gives new keys but cannot decrypt old records."""
 
 
 class GuardianCard(_File, frozen=True, tag="p2pledger/guardian-card/1"):
@@ -164,7 +170,7 @@ class GuardianCard(_File, frozen=True, tag="p2pledger/guardian-card/1"):
     places: Places[GuardedPlace]
 
     def place(self, pid: bytes) -> GuardedPlace:
-        """Return the entry for a pid. Raises InvalidInput if the card has none."""
+        """Return this guardian card's entry for a patient id. Raises InvalidInput if there is none."""
         for place in self.places:
             if place.pid == pid:
                 return place
@@ -178,7 +184,7 @@ class GuardianAppointment:
     persona: Persona
     operation: GuardianSet
     places: tuple[GuardedPlace, ...]
-    """One for each acceptance, in their order."""
+    """The guardian card entry for each guardian, in the order of the guardians' acceptances."""
 
 
 def escrow_box_keys(persona: Persona, boxes: Sequence[bytes], chain: ChainId, active: ActiveKey) -> Escrow:
@@ -243,7 +249,7 @@ def cards_of(named: Sequence[GuardianAppointment], chain: ChainId) -> tuple[list
 
 
 class RequestedPlace(Struct, frozen=True, forbid_unknown_fields=True):
-    """New keys for one pid."""
+    """The new keys that a recovery request proposes for the patient's id at one custodian."""
 
     organisation: Bytes16
     pid: Bytes16
@@ -270,7 +276,10 @@ def recovery_id(pid: bytes, key: bytes) -> bytes:
 
 
 def ask(card: GuardianCard, wallet: Wallet, not_after_ms: int) -> tuple[RecoveryRequest, Wallet]:
-    """Create a recovery request for a card's pids. Return it with the new wallet, updated to use those pids."""
+    """Create a recovery request for all patient ids on a guardian card.
+
+    Return the request together with the new wallet, updated to use those ids.
+    """
     places = []
     for place in card.places:
         wallet = wallet.known_as(place.organisation, place.pid)
@@ -284,7 +293,7 @@ def ask(card: GuardianCard, wallet: Wallet, not_after_ms: int) -> tuple[Recovery
 
 
 class ApprovedPlace(Struct, frozen=True, forbid_unknown_fields=True):
-    """A guardian's signature for one pid."""
+    """A guardian's signature of approval for the patient's id at one custodian."""
 
     pid: Bytes16
     salt: Bytes32
@@ -293,7 +302,7 @@ class ApprovedPlace(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class GuardianApproval(_File, frozen=True, tag="p2pledger/guardian-approval/1"):
-    """One guardian's approval for all pids on their card."""
+    """One guardian's approval of a recovery or a freeze, for all patient ids on their guardian card."""
 
     kind: Literal["recover", "freeze", "unfreeze"]
     until_ms: Millis
@@ -302,7 +311,10 @@ class GuardianApproval(_File, frozen=True, tag="p2pledger/guardian-approval/1"):
 
 
 def approve_request(request: RecoveryRequest, card: GuardianCard, guardian: Wallet) -> GuardianApproval:
-    """Sign the new keys in a recovery request. Raises InvalidInput if the card does not cover one of its pids."""
+    """Sign the new keys in a recovery request as a guardian.
+
+    Raises InvalidInput if the guardian card does not cover every patient id in the request.
+    """
     places = []
     for asked in request.places:
         data = recovery_bytes(request.chain, asked.pid, asked.recovery, asked.key, asked.box, request.not_after_ms)
@@ -311,7 +323,7 @@ def approve_request(request: RecoveryRequest, card: GuardianCard, guardian: Wall
 
 
 def approve_freeze(card: GuardianCard, guardian: Wallet, until_ms: int, *, is_end: bool = False) -> GuardianApproval:
-    """Sign a freeze that lasts until `until_ms` or, with `is_end`, the lifting of that freeze."""
+    """Approve freezing a patient's key until `until_ms` or, with `is_end`, approve lifting that freeze."""
     data = unfreeze_bytes if is_end else freeze_bytes
     places = [_signed(place, guardian, data(card.chain, place.pid, until_ms)) for place in card.places]
     return GuardianApproval(card.chain, "unfreeze" if is_end else "freeze", Millis(until_ms), tuple(places))
@@ -338,7 +350,7 @@ def _signed(place: GuardedPlace, guardian: Wallet, data: bytes) -> ApprovedPlace
 
 
 def approvals_for(pid: bytes, files: Sequence[GuardianApproval]) -> tuple[Approval, ...]:
-    """Collect the approvals for one pid, one per guardian."""
+    """Collect the guardians' approvals for one patient id, at most one per guardian."""
     found: dict[bytes, Approval] = {}
     for file in files:
         for place in file.places:
@@ -367,7 +379,10 @@ def start_recovery(
 
 
 def freezing(pid: bytes, files: Sequence[GuardianApproval]) -> Freeze | Unfreeze:
-    """Build a freeze or unfreeze operation. Raises InvalidInput unless all approvals are for the same freeze."""
+    """Build the operation that freezes or unfreezes a patient's key.
+
+    Raises InvalidInput unless all approvals are for the same freeze.
+    """
     first = files[0]
     _require_same(first.kind, first.until_ms, files)
     if first.kind == "recover":
@@ -396,7 +411,10 @@ def _required_approvals(pid: bytes, files: Sequence[GuardianApproval]) -> tuple[
 
 
 def open_request(place: GuardedPlace, wallet: Wallet) -> RecoverRequest:
-    """Build the request for the shares that decrypt the escrow. Raises Rejected(E_CAPSULE) if there is no escrow."""
+    """Build the request for the validators' key shares that decrypt a patient's escrowed box keys.
+
+    Raises Rejected(E_CAPSULE) if no box keys were escrowed.
+    """
     if place.escrow is None:
         raise Rejected(Code.E_CAPSULE, f"no box keys of pid {place.pid.hex()} were saved: old records cannot be read")
     identifier = recovery_id(place.pid, wallet.at(place.organisation).account)
@@ -406,10 +424,10 @@ def open_request(place: GuardedPlace, wallet: Wallet) -> RecoverRequest:
 def open_boxes(
     place: GuardedPlace, wallet: Wallet, chain: ChainId, active: ActiveKey, shares: Mapping[int, bytes]
 ) -> tuple[tuple[bytes, ...], OpenedKey]:
-    """Decrypt the escrow. Return the old box key secrets, and the `OpenedKey`, which lists any invalid shares.
+    """Decrypt a patient's escrowed box keys with the validators' key shares.
 
-    Raises TooFewShares if too many shares are missing or invalid, and InvalidInput or ProofError if the card was
-    altered.
+    Return the old box key secrets, and the `OpenedKey`, which lists any invalid shares. Raises TooFewShares if too many
+    shares are missing or invalid, and InvalidInput or ProofError if the guardian card was altered.
     """
     assert place.escrow is not None, "there was something to ask for"
     release = LongTerm(active.key)

@@ -32,7 +32,7 @@ class RegisteredIdentity:
 
     persona: Persona
     kind: str
-    """`patient`, `practitioner`, `auditor`, …"""
+    """The kind of identity, such as `patient`, `practitioner` or `auditor`."""
 
 
 async def known(open_as: OpenAs, wallet: Wallet, organisations: Sequence[bytes]) -> list[RegisteredIdentity]:
@@ -47,7 +47,7 @@ async def known(open_as: OpenAs, wallet: Wallet, organisations: Sequence[bytes])
 
 
 async def with_later_members(open_as: OpenAs, wallet: Wallet, founders: Sequence[bytes]) -> list[bytes]:
-    """Return the founders plus all organisations admitted later, since the owner may be registered at those too."""
+    """Return the founders and all organisations admitted later: everywhere that a wallet may be registered."""
     async with open_as(wallet.at(founders[0]).signing) as ledger:
         return list(dict.fromkeys((*founders, *await ledger.organisations())))
 
@@ -84,7 +84,7 @@ class KeyRotationResult:
 
     known: RegisteredIdentity
     receipt: Receipt | None
-    """None if the chain already had the new key."""
+    """The receipt of the key rotation, or None if the chain already had the new key."""
 
 
 async def rotate(open_as: OpenAs, file: WalletFile, organisations: Sequence[bytes]) -> AsyncIterator[KeyRotationResult]:

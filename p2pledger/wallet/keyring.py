@@ -90,7 +90,7 @@ class Persona:
 
     organisation: bytes
     did: bytes
-    """A patient's pid, a practitioner's did."""
+    """The person's id at this organisation. For a patient, this is the patient id."""
     signing: SigningKey
     box: BoxKey
 
@@ -100,11 +100,11 @@ class Persona:
 
     @property
     def patient(self) -> Patient:
-        """The pid and public key to which the custodian encrypts this person's records."""
+        """The patient id and the public box key to which the custodian encrypts this person's records."""
         return Patient(self.did, self.box.public)
 
     def registration(self, kind: IdentityKind, attestation_commit: bytes) -> IdentityRegister:
-        """Build the operation that registers this persona. Its own key sends it and the organisation cosigns."""
+        """Build the operation that registers this id and its keys. The person sends it and the organisation cosigns."""
         return IdentityRegister(self.did, kind, self.account, self.box.public, self.organisation, attestation_commit)
 
 
@@ -114,11 +114,11 @@ class Wallet:
 
     secret: bytes = field(repr=False)
     former: tuple[bytes, ...] = field(default=(), repr=False)
-    """Earlier secrets, newest first."""
+    """The secrets that the wallet had before its key rotations, newest first."""
     pending: bytes | None = field(default=None, repr=False)
     """The next secret, while a rotation is in progress."""
     moved: frozenset[bytes] = field(default=frozenset(), repr=False)
-    """The organisations at which the pending secret's keys are already registered."""
+    """The organisations at which a rotation in progress has already registered the new keys."""
     ids: Mapping[bytes, bytes] = field(default_factory=dict, repr=False)
     """The owner's id by organisation, for ids that cannot be derived from the current secret."""
     recovered: Mapping[bytes, tuple[bytes, ...]] = field(default_factory=dict, repr=False)
@@ -159,9 +159,9 @@ class Wallet:
         return phrase_of(self.secret)
 
     def at(self, organisation: bytes) -> Persona:
-        """Return the owner's persona at an organisation.
+        """Return the owner's id and keys at an organisation.
 
-        It is deterministic, and unlinkable to their other personas.
+        They are derived deterministically, and cannot be linked to the owner's ids and keys at other organisations.
         """
         secret = self.secret
         if self.pending is not None and organisation in self.moved:
@@ -169,7 +169,7 @@ class Wallet:
         return _persona(secret, organisation, self._id(organisation))
 
     def next_at(self, organisation: bytes) -> Persona:
-        """Return the persona that the owner will have at an organisation after the current rotation."""
+        """Return the id and keys that the owner will have at an organisation after the current key rotation."""
         assert self.pending is not None, "no rotation is under way"
         return _persona(self.pending, organisation, self._id(organisation))
 
@@ -204,7 +204,10 @@ class Wallet:
     # Rotating
 
     def rotating(self) -> "Wallet":
-        """Return a copy with a new pending secret, or this wallet if it has one. Raises InvalidInput after too many."""
+        """Begin a key rotation: return a copy with a new pending secret, or this wallet if it already has one.
+
+        Raises InvalidInput if the wallet already keeps `FORMER_MAX` former secrets.
+        """
         if self.pending is not None:
             return self
         if len(self.former) == FORMER_MAX:
@@ -212,7 +215,7 @@ class Wallet:
         return replace(self, pending=secrets.token_bytes(32), moved=frozenset())
 
     def moved_at(self, organisation: bytes) -> "Wallet":
-        """Return a copy that records that the pending key is registered at an organisation."""
+        """Return a copy of the wallet which records that the rotation's new key is registered at an organisation."""
         assert self.pending is not None, "no rotation is under way"
         return replace(self, moved=self.moved | {organisation}).known_as(organisation, self._id(organisation))
 
@@ -304,7 +307,7 @@ class OrganisationWallet:
 
     @staticmethod
     def load(organisation: bytes, keys: Path, ask: Ask | None = None) -> "OrganisationWallet":
-        """Load the wallet from the `keys` directory of a member's home. Raises ConfigError like `read_key`."""
+        """Load an organisation's keys from `keys` in its home directory. Raises ConfigError like `read_key`."""
         return OrganisationWallet.of_seeds(
             organisation, read_key(keys / "account.key", ask), read_key(keys / "box.key", ask)
         )

@@ -78,7 +78,7 @@ class RecoveredBoxKeys:
 
     boxes: tuple[bytes, ...]
     wrong: tuple[bytes, ...]
-    """The validators that sent an invalid share."""
+    """The validators that sent an invalid key share."""
 
 
 async def open_place(ledger: LedgerClient, place: GuardedPlace, wallet: Wallet) -> RecoveredBoxKeys:

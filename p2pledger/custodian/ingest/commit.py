@@ -131,9 +131,9 @@ async def commit_missing(
 
 
 async def capsules_of(ledger: LedgerClient) -> Capsules | None:
-    """Return a maker of capsules for the newest threshold key, or None if the last checkpoint has no such key.
+    """Return an object that encrypts record keys to the newest threshold key.
 
-    Only members may ask.
+    Return None if the last checkpoint has no threshold key. Only members may call this.
     """
     _, newest = await ledger.state(state_keys.NEWEST_KEY)
     if newest is None:

@@ -39,25 +39,25 @@ _ID = 0
 
 @dataclass(frozen=True, slots=True)
 class ValidatorDeposit:
-    """How much of a batch one validator in the deposit table has acknowledged."""
+    """For how many records of a batch one validator has acknowledged its key shares."""
 
     validator: bytes
     organisation: str
     acknowledged: int
-    """The number of records, according to the chain."""
+    """The number of records that the validator has acknowledged, according to the chain."""
     reason: str
-    """Why it has not acknowledged all records, or "" if it has."""
+    """Why the validator has not acknowledged all records, or "" if it has."""
 
 
 @dataclass(frozen=True, slots=True)
 class Deposited:
-    """The status of a deposit, as proven at a checkpoint."""
+    """How far the validators have acknowledged their key shares for a batch, as proven at a checkpoint."""
 
     batch_id: bytes
     records: int
     threshold: int
     custody: tuple[ValidatorDeposit, ...]
-    """One entry for each validator in the deposit table, in the table's order."""
+    """The acknowledgements of each validator in the deposit table, in the table's order."""
     open: int
     """The number of records that too few validators have acknowledged, so that no reader can be given them."""
 
@@ -82,7 +82,10 @@ def with_one_time_secrets(vault: Vault, batches: Iterable[bytes]) -> list[bytes]
 
 
 async def undeposited(ledger: LedgerClient, vault: Vault, batches: Iterable[bytes]) -> list[bytes]:
-    """Return those batches with records that too few validators have acknowledged, as after an interruption."""
+    """Return the batches in which too few validators have acknowledged their key shares for some record.
+
+    This happens when a deposit is interrupted.
+    """
     found = []
     for batch_id in await trio.to_thread.run_sync(with_one_time_secrets, vault, batches):
         openings = await trio.to_thread.run_sync(vault.openings, batch_id)
@@ -193,7 +196,10 @@ def _reason(validator: bytes, missing: int, heard: _Replies) -> str:
 
 
 def demand_enough(done: Deposited) -> None:
-    """Check that every record can be released to a reader. Raises Unavailable naming who is missing and why."""
+    """Check that enough validators have acknowledged their key shares for every record of a deposited batch.
+
+    Raises Unavailable, naming the validators that have not and the reason for each.
+    """
     if done.open:
         missing = "; ".join(f"{one.organisation}: {one.reason}" for one in done.custody if one.reason)
         raise Unavailable(

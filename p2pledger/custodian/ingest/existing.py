@@ -76,7 +76,7 @@ def _of_sensitive(
 
 
 def earlier_stays(vault: Vault) -> Callable[[bytes], Mapping[str, str]]:
-    """Return a function that maps a patient's encounters to those they are part of, for `IngestContext.stays`."""
+    """Return a function that maps each of a patient's encounters to its parent encounter, for `IngestContext.stays`."""
 
     def read(manifest: Manifest) -> Iterator[tuple[str, str]]:
         for entry in manifest.entries:

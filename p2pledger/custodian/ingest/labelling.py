@@ -41,7 +41,7 @@ class LabellingResult:
     labels: Sequence[tuple[str, ...]]
     """The labels of each record, including those that it inherits from others."""
     unjudged: frozenset[int]
-    """The positions of the records that have clinical codes, none of which is in any table."""
+    """The positions of the records that have clinical codes, none of which is in any sensitivity code table."""
     by_reason: Sequence[tuple[str, ...]] = ()
     """The labels with implied ones marked (`sensitivity.by_reason`), for protocol versions that support this."""
 
@@ -99,17 +99,18 @@ class LabellingPolicy:
         return LabellingResult([*map(restricted, judged)], frozenset(unjudged), [*map(by_reason, judged)])
 
     def own_labels(self, item: ExtractedResource, answer: Labels | None) -> tuple[set[Label], bool]:
-        """Return the labels that a record has by its codes, its marks and the program's `answer`.
+        """Return a record's labels from its clinical codes, its security tags and the labelling program's `answer`.
 
-        The second value says whether it has clinical codes that neither a table nor the program knows.
+        The second value says whether the record has clinical codes that neither a code table nor the program knows.
         """
         found, is_unjudged = judge(item.resource, self.tables)
         marked = marks(item.resource) | marks({"meta": item.around.get("meta")})
         return (found | marked | set(answer or ())) - {"N"}, is_unjudged and answer is None
 
     def ask(self, items: Sequence[ExtractedResource]) -> Sequence[Labels | None]:
-        """Return the program's labels for each record, or None where it does not know. Raises InvalidInput
-        if it fails.
+        """Run the organisation's labelling program, and return its labels for each record.
+
+        A result is None where the program does not know. Raises InvalidInput if the program fails.
         """
         if self.program is None:
             return [None] * len(items)

@@ -36,7 +36,7 @@ OLDER_VERSION = "an older version of a record that the chart has"
 _CACHED_BATCHES = 4
 
 Taken = tuple[int, RecordRef | None]
-"""The position of an item in a part, and the record of which it is a new version, if any."""
+"""The position of an incoming record in a `ChartPart`, and the existing record that it supersedes, if any."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,10 +126,10 @@ class ChartComparison:
                     yield held
 
     def portions(self, part: ChartPart, *, is_begun: bool = False) -> Iterator[ChartPart]:
-        """Yield the records of a part that need ingesting, one batch at a time. `add` each before taking the next.
+        """Yield the incoming records that are new or changed, one record batch at a time.
 
-        The first batch gets the digest of the whole part, so that the same files are recognised later. Set `is_begun`
-        if that batch already exists.
+        Call `add` with each batch before taking the next. The first batch gets the digest of the whole `ChartPart`, so
+        that the same files are recognised later. Set `is_begun` if that batch already exists.
         """
         assert part.judged is not None, "labels are needed, since a more sensitive record counts as changed"
         labels, self._sources = part.judged.labels, {}

@@ -83,7 +83,11 @@ def with_shares(vault: Vault, pid: bytes) -> Iterator[Relabelled]:
 
 
 def lasting_into(vault: Vault, pid: bytes, first: int) -> Iterator[Relabelled]:
-    """Yield a patient's records that began before the month `first` and lasted into it, but are not marked so."""
+    """Yield a patient's records that began before the month `first` and lasted into it, but lack the mark for that.
+
+    Without the mark (see `records/multi_month.py`), a consent that excludes a period from that month on does not cover
+    them unless it names them.
+    """
     marked: dict[bytes, Mapping[int, Mapping[int, bytes]]] = {}
     for manifest, entry in last_versions(vault.chart(pid)):
         if entry.capsule is None or entry.month >= first:
@@ -96,7 +100,7 @@ def lasting_into(vault: Vault, pid: bytes, first: int) -> Iterator[Relabelled]:
 
 
 def prepared_for(origin: IngestContext, people: Iterable[bytes], first: int) -> IngestContext:
-    """Return a context in which each of these patients has excluded a period that begins with the month `first`."""
+    """Return an ingest context that marks these patients' records as if consents excluded a period from `first` on."""
     excluded, months = dict(origin.excluded), dict(origin.excluded_months)
     for pid in people:
         mark = lasting_mark(origin.custodian.handle(pid, "author", LASTING), first)

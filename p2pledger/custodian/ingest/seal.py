@@ -70,9 +70,9 @@ class PreparedBatch:
     manifest: Manifest
     sealed_manifest: bytes
     objects: Mapping[bytes, bytes]
-    """The encrypted records and their capsules, by name. There are no capsules if the origin makes none."""
+    """The encrypted records and their key capsules, by object name. There are no capsules if none were requested."""
     unjudged: int = 0
-    """The number of records that have clinical codes, none of which is in any table."""
+    """The number of records that have clinical codes, none of which is in any sensitivity code table."""
 
 
 class Capsules:
@@ -84,12 +84,17 @@ class Capsules:
 
     @staticmethod
     def to_key(key: ThresholdKey, chain: ChainId) -> "Capsules":
-        """Encrypt to a threshold key. Raises InvalidInput if one of its commitments is not a curve point."""
+        """Return a `Capsules` for a threshold key. Raises InvalidInput if one of its commitments is not a
+        curve point.
+        """
         return Capsules(LongTerm(key), key.key_epoch, chain)
 
     @staticmethod
     def one_time(table: DepositTable, chain: ChainId) -> "Capsules":
-        """Share each record's key separately, to a table's deposit keys. Raises InvalidInput if it has too few."""
+        """Return a `Capsules` that splits each record's key separately among the validators in a deposit table.
+
+        Raises InvalidInput if the table has too few validators.
+        """
         return Capsules(table.release, ONE_TIME_EPOCH, chain)
 
     @property
@@ -121,13 +126,16 @@ class IngestContext:
     received: datetime | None = None
     """The time whose month undated records are assigned to, or None for now."""
     capsules: Capsules | None = None
-    """If None, nobody but the custodian and the patient can ever obtain these records' keys."""
+    """Encrypts record keys to the validators. If None, only the custodian and the patient can ever get the keys."""
     judges: LabellingPolicy = field(default_factory=LabellingPolicy)
     """The tables and the program that decide which codes are sensitive."""
     earlier: Callable[[bytes], Iterable[EarlierRecord]] = _nothing
     """Returns the sensitive records that are already in a patient's chart, by id."""
     identified: Callable[[bytes], Iterable[EarlierRecord]] = _nothing
-    """Returns the same records by identifier, which costs more."""
+    """A function that returns the sensitive records already in a patient's chart, by FHIR identifier.
+
+    This is slower than `earlier`, because the records must be decrypted.
+    """
     stays: Callable[[bytes], Mapping[str, str]] = _no_stays
     """Returns, for each encounter already in a patient's chart, the id of the encounter that it is part of."""
     tells_reasons: bool = False
@@ -146,11 +154,13 @@ class IngestContext:
         return received.year * 100 + received.month
 
     def known_by(self, item: ExtractedResource, pid: bytes) -> str:
-        """Return the name by which a record is recognised when it comes again, or else a keyed hash of its bytes."""
+        """Return the identifier by which a record is recognised if it is ingested again, or a keyed hash of
+        its bytes.
+        """
         return name_of(item) or BY_BYTES + self.custodian.derived(b"record" + pid + sha256(item.data)).hex()
 
     def capsule_of(self, key: bytes, ref: RecordRef, pid: bytes) -> bytes | None:
-        """Return the capsule for a record's content key, or None if this origin makes no capsules."""
+        """Return the capsule for a record's content key, or None if this context makes no capsules."""
         if self.capsules is None:
             return None
         return self.capsules.seal(key, ref, pid, self.custodian.organisation)
@@ -320,7 +330,7 @@ def batch_id_of(part: ChartPart, origin: IngestContext, patient: Patient) -> byt
 
 
 def judge(part: ChartPart, origin: IngestContext, patient: Patient) -> LabellingResult:
-    """Label a part's records, taking into account the records that are already in the patient's chart."""
+    """Assign security labels to incoming records, taking into account the records already in the patient's chart."""
     earlier, identified = partial(origin.earlier, patient.pid), partial(origin.identified, patient.pid)
     judged = origin.judges.label(part.items, earlier, identified)
     return replace(judged, labels=judged.by_reason) if origin.tells_reasons else judged
@@ -376,24 +386,24 @@ def prepare_part(
 
 
 class Handles:
-    """The handles of a batch, with the names that they stand for."""
+    """The handles used in a record batch, with the readable names that its manifest stores for them."""
 
     def __init__(self, custodian: Custodian, pid: bytes) -> None:
         self._custodian, self.pid = custodian, pid
         self.names: dict[tuple[str, str], HandleName] = {}
 
     def add(self, kind: HandleKind, name: str, made_from: str | None = None) -> bytes:
-        """Add a name to the manifest, and return its handle."""
+        """Derive the handle for a class, label or other name, add both to the manifest, and return the handle."""
         if (kind, name) not in self.names:
             self.names[kind, name] = HandleName(self.of(kind, made_from or name), kind, name)
         return self.names[kind, name].handle
 
     def put(self, named: HandleName) -> None:
-        """Add a handle that is not derived from its name."""
+        """Add a handle and its readable name to the manifest, for a handle that is not derived from the name."""
         self.names[named.kind, named.name] = named
 
     def of(self, kind: HandleKind, name: str) -> bytes:
-        """Return a name's handle without adding it."""
+        """Return the handle for a class, label or other name, without adding it to the manifest."""
         if kind == "label":
             return label_handle(self._custodian, self.pid, name)
         return self._custodian.handle(self.pid, kind, name)
@@ -410,7 +420,10 @@ def _mark(handles: Handles, index: int, about: "_Facts", origin: IngestContext) 
 def mark_lasting(
     handles: Handles, index: int, lasted: Months, origin: IngestContext, before: Collection[int] = ()
 ) -> None:
-    """Mark a record for each excluded period that it lasted into. `before` holds its previous version's marks."""
+    """Mark a multi-month record for each period that a consent excludes and that the record lasted into.
+
+    `before` holds the marks of the record's previous version. See `records/multi_month.py`.
+    """
     times, named = origin.excluded_months.get(handles.pid, ()), origin.excluded.get(handles.pid, ())
     into = excluded_from(handles.of("author", LASTING), lasted, times, named)
     for mark in marks(origin.custodian, handles.pid, index, into.union(before)):
@@ -424,7 +437,7 @@ class Sealed:
     name: bytes
     objects: Mapping[bytes, bytes]
     capsule: bytes | None
-    """The name of its capsule, if it has one."""
+    """The object name of the record's key capsule, if it has one."""
 
     @staticmethod
     def of(data: bytes, ref: RecordRef, origin: IngestContext, patient: Patient) -> "Sealed":

@@ -68,11 +68,11 @@ class ChartPart:
     taken: Sequence[tuple[int, RecordRef | None]] | None = None
     """The positions of the items to ingest, each with the record that it supersedes. None means that all are new."""
     sources: Mapping[int, str] = field(default_factory=dict)
-    """By position, the server of items that do not state it as clearly themselves (`identity.source_of`)."""
+    """The source FHIR server by item position, for items that do not state it as clearly (`identity.source_of`)."""
     judged: LabellingResult | None = None
     """The items' labels, if they were already computed."""
     change: Change = "revised"
-    """Why the new versions are made."""
+    """Why new versions of records are made: the source revised them, or they were relabelled."""
     chart: Sequence[ExtractedResource] = ()
     """All incoming records, if this part has only some. A record inherits the labels of those that it refers to."""
     first: int = 0
@@ -173,7 +173,7 @@ class Charts:
         self._sort()
 
     def read_data(self, data: bytes, name: str) -> None:
-        """Read one file from memory, as `read` does. Places begin with `name`."""
+        """Read one file from memory, as `read` does. Locations in messages begin with `name`."""
         self._bundle = self._read_file(BytesIO(data), name, name, lambda done: None)
         self._sort()
 
@@ -256,7 +256,7 @@ class Charts:
                 )
 
     def leave_out(self, why: str, place: str) -> None:
-        """Count something as left out."""
+        """Count a part of the input as left out of the ingest, with the reason."""
         self._on_left_out(why, place)
         reason = self.left_out.setdefault(why, LeftOutCount())
         reason.count += 1
@@ -301,12 +301,12 @@ class Charts:
             first += len(places)
 
     def leave(self, patient: str, why: str) -> None:
-        """Count the records about a patient as left out."""
+        """Count all records about a patient as left out of the ingest."""
         for at in self._own[patient]:
             self.leave_out(why, self._kept(at).place)
 
     def leave_unnamed(self) -> None:
-        """Count as left out the shared resources that no record in the yielded parts refers to."""
+        """Count as left out the shared resources, such as a Practitioner, that no yielded record refers to."""
         for index, one in enumerate(self._shared):
             if index not in self._wanted:
                 self.leave_out(f"{one.kind} that no record of these patients names", one.place)

@@ -28,7 +28,10 @@ Foresee = Callable[[Sequence[AccessRequest]], Awaitable[Sequence[int]]]
 """A function that returns the decision code that each request would get."""
 
 KINDS_MAX = 4_096
-"""How many groups of records are distinguished in one chart. Records in further groups are left out."""
+"""The most groups of similar records that an access preview distinguishes in one chart.
+
+Records in further groups are left out of the preview.
+"""
 _NOT_AFTER_MS = 2**50
 _NOBODY = SigningKey(bytes(32))
 """A dummy key for signing preview requests, which are never submitted."""
@@ -41,7 +44,10 @@ class RequestVariant:
     card: ConsentCard | None
     declared: bool = False
     by_name: bool = False
-    """`declared` and `by_name` are passed to `ask_for`. Consents that are limited by such attributes need them."""
+    """Whether the request lists each record, which a consent that is limited to certain records requires.
+
+    This field and `declared` are passed to `ask_for`.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,9 +71,10 @@ class PreviewQuery:
 
 
 async def allowed(question: PreviewQuery, ways: Sequence[RequestVariant], foresee: Foresee) -> list[AllowedGroup]:
-    """Return the groups of records that would be allowed, trying each way on the records that are still left.
+    """Return the groups of a chart's records that the reader would be allowed to read.
 
-    Raises the errors of `foresee`.
+    Each request variant in `ways` is tried on the records that no earlier variant covered. Raises the errors of
+    `foresee`.
     """
     left, found = set(range(len(question.chart.entries))), list[AllowedGroup]()
     for way in ways:

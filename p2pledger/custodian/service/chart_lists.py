@@ -34,7 +34,7 @@ from p2pledger.vault.custodian_wire import (
 LISTS_MAX = 4
 """How many charts are listed concurrently. Other requests wait."""
 COMMITTED_MAX = 100_000
-"""How many batch ids are cached as committed."""
+"""The size of the cache of ids of record batches that are known to be on the chain."""
 _QUESTIONS_AT_ONCE = 64
 
 
@@ -58,9 +58,9 @@ class ChartLists:
         return AllowedReply(tuple(_told(part, chart, entries) for part in parts))
 
     async def versions(self, reader: AccountKey, question: ListVersions) -> VersionsReply:
-        """Return the allowed versions of one record.
+        """Return the versions of one record that the reader would be allowed to read.
 
-        Only some purposes see old ones. Raises Unavailable or StoreError.
+        Only some purposes of use may read superseded versions. Raises Unavailable or StoreError.
         """
         async with self._listing:
             chart, manifests = await self._chart(question.pid, with_earlier=question.purpose in OLD_VERSION_PURPOSES)

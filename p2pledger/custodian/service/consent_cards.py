@@ -26,7 +26,7 @@ class Cards:
     """Returns a client of the organisation's own node."""
 
     async def keep(self, text: str) -> None:
-        """Check a card against the chain and store it durably, dropping the cards of consents that have ended.
+        """Check a consent card against the chain and store it durably, dropping the cards of consents that have ended.
 
         Raises InvalidInput, or Rejected if the chain has no such consent.
         """
@@ -48,6 +48,6 @@ class Cards:
         await trio.to_thread.run_sync(self.tables.put, TABLE, rows)
 
     async def of(self, pid: bytes) -> tuple[ConsentCard, ...]:
-        """Return a patient's cards. Raises StoreError."""
+        """Return a patient's consent cards. Raises StoreError."""
         data = await trio.to_thread.run_sync(self.tables.get, TABLE, pid)
         return () if data is None else tuple(map(ConsentCard.load, decode(tuple[str, ...], data, ROW_BYTES_MAX)))

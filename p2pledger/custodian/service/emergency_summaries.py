@@ -46,7 +46,7 @@ class Summaries:
 
     @cached_property
     def shelf(self) -> EmergencyStore:
-        """The store of summaries. Raises ConfigError if its directory is not private."""
+        """The store of emergency summaries. Raises ConfigError if its directory is not private."""
         chain = self.ledger().founding.chain
         return EmergencyStore(self.folder, chain, self.wallet.organisation, self.wallet.custodian.box)
 
@@ -77,7 +77,7 @@ class Summaries:
         assert_never(question)
 
     async def anchor_always(self) -> None:
-        """Periodically submit unanchored openings to the chain, until cancelled."""
+        """Periodically report to the chain the emergency summaries that were opened offline, until cancelled."""
         while True:
             await trio.sleep(ANCHOR_EVERY_S)
             try:
@@ -86,7 +86,7 @@ class Summaries:
                 _log.warning("emergency_openings_not_anchored", reason=str(error))
 
     async def anchor(self) -> int:
-        """Submit the unanchored openings, and return how many there were."""
+        """Report to the chain the offline openings of emergency summaries that it lacks, and return their number."""
         if not (self.folder / "openings").is_dir():
             return 0
         return await self.shelf.anchor(self.ledger())

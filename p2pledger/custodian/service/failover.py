@@ -45,7 +45,7 @@ class FailoverReplica:
         self._learning = trio.Lock()
 
     async def learn(self, told: Briefing) -> Answer:
-        """Store the terms, consent cards or manifest keys that the custodian sends."""
+        """Store the failover settings (`StandInTerms`), consent cards or manifest keys that the custodian sends."""
         async with self._learning:
             return await trio.to_thread.run_sync(self._learn, told)
 
@@ -62,7 +62,7 @@ class FailoverReplica:
         assert_never(told)
 
     async def answer(self, caller: Caller, question: ReaderQuestion) -> Answer:
-        """Answer a reader as the custodian would, if both organisations list its gateway.
+        """Answer a reader as the custodian would, if both the custodian and we allow the reader's gateway.
 
         Raises Rejected or Unavailable.
         """

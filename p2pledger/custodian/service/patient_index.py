@@ -41,7 +41,10 @@ class PeopleTable:
         return next((decode(Person, rows[name], 64) for name in names if name in rows), None)
 
     def called(self, system: str, value: str) -> list[tuple[str, str]]:
-        """Return all identifiers of the patient who has this one, oldest first. Raises StoreError."""
+        """Given one identifier of a patient, return all of that patient's identifiers, oldest first.
+
+        Raises StoreError.
+        """
         person = self.find(system, value)
         names = [] if person is None else self._names(person.pid)
         return [name for name in names if self.find(*name) == person]  # some may have been reassigned

@@ -49,7 +49,7 @@ class ConsentProposal(Record, frozen=True):
     consent_id: Bytes16
     operations: bytes
     cards: tuple[str, ...]
-    """The consent cards. Empty for a revocation."""
+    """The consent cards for the readers that the proposed consent names. Empty for a revocation."""
     until_ms: Millis
 
     def is_signed(self, consents: Sequence[Consent]) -> bool:
@@ -117,7 +117,7 @@ class Proposals:
         return True
 
     async def settle(self, pid: bytes) -> None:
-        """Store the cards of the proposals that have been signed, and drop those that have expired."""
+        """Store the consent cards of the proposals that patients have signed, and drop the expired proposals."""
         if not await self._waiting(pid):
             return
         consents, now_ms = await self.ledger().consents(pid), self.ledger().time.now_ms()

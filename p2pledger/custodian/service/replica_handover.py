@@ -20,7 +20,10 @@ from p2pledger.vault.connection import VaultConnection
 from p2pledger.vault.wire import BriefCards, BriefKeys, Done, NamesReply, StandInTerms, TermsReply
 
 TERM_MS = 7 * 24 * 3_600_000
-"""A failover replica stops serving after this long without contact, because its list of withheld records is stale."""
+"""How long a failover replica keeps serving readers after its last update from the custodian.
+
+After that, its list of withheld records is too stale to rely on.
+"""
 _PAUSE_S_MIN, _PAUSE_S_MAX = 5.0, 300.0
 _PAUSE_PER_WORK = 10
 """The pause as a multiple of a round's duration. Each round reads all cards, so large hospitals pause longer."""
@@ -54,7 +57,10 @@ class FailoverUpdater:
             await trio.sleep(min(max(_PAUSE_S_MIN, _PAUSE_PER_WORK * (trio.current_time() - began)), _PAUSE_S_MAX))
 
     async def brief(self, connection: VaultConnection) -> None:
-        """Send what the replica lacks, starting with the withheld records. Raises StoreError and connection errors."""
+        """Send the failover replica the data that it lacks, starting with the list of withheld records.
+
+        Raises StoreError and connection errors.
+        """
         withheld = await trio.to_thread.run_sync(self.vault.withheld)
         terms = StandInTerms(self.now_ms() + TERM_MS, tuple(sorted(self.gateways)), tuple(sorted(withheld)))
         if (await connection.ask(terms, TermsReply)).earlier_until_ms != self._until_ms:

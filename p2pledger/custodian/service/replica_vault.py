@@ -32,12 +32,15 @@ class CopiedVault(Vault):
         """The batches whose keys are known to work."""
 
     def terms(self) -> StandInTerms:
-        """Return the custodian's latest terms, or expired ones if it has sent none."""
+        """Return the custodian's latest failover settings: its allowed gateways, withheld records and an expiry time.
+
+        If the custodian has sent none, the result has already expired.
+        """
         data = self._tables.get(_TERMS, b"")
         return _NO_TERMS if data is None else decode(StandInTerms, data, ROW_BYTES_MAX)
 
     def renew(self, terms: StandInTerms) -> StandInTerms:
-        """Store new terms, and return the previous ones."""
+        """Store the custodian's new failover settings, and return the previous settings."""
         earlier = self.terms()
         if earlier == _NO_TERMS:  # the tables are new, or were lost
             self._unlocked.clear()
@@ -77,7 +80,7 @@ class CopiedVault(Vault):
         return filter(None, (self._opened(one) for one in self._batches_of(pid) if one not in known))
 
     def withheld(self) -> frozenset[str]:
-        """Return the withheld records from the custodian's latest terms."""
+        """Return the records that the custodian last told us not to serve to any reader."""
         return frozenset(self.terms().withheld)
 
     def _batches_of(self, pid: bytes) -> tuple[bytes, ...]:

@@ -32,7 +32,10 @@ TABLE = "staff"
 WAITING = "staff to be entered"
 CHECK_EVERY_S = 60.0
 ENTER_S = 7.0
-"""How long to wait for the two blocks of a first sign-in before deferring the registration. Gateways wait 10 s."""
+"""How long a staff member's first sign-in waits for their registration, which takes two blocks.
+
+After that, the registration is deferred. Gateways wait 10 s for the reply.
+"""
 ENTER_AGAIN_S = 2.0
 _AGAIN_MS = 5_000
 
@@ -47,7 +50,10 @@ class Enrolled(Record, frozen=True):
     is_suspended: bool = False
     role: Role | None = None
     emergency: str | None = None
-    """`role` and `emergency` are as recorded on the chain, and None before a credential is issued."""
+    """The person's break-the-glass group as recorded on the chain.
+
+    Like `role`, it is None before a credential is issued.
+    """
 
     def is_as(self, employee: ListedPerson) -> bool:
         """Return whether the role and emergency group on the chain match the staff list."""
@@ -68,7 +74,7 @@ class Staff:
     """Returns the organisation's current keys. The account key may be rotated at any time."""
     tables: Tables
     path: Path
-    """The staff list. It is read on every use, because other programs write it."""
+    """The path of the staff list. The file is read on every use, because other programs write it."""
     _locks: WeakValueDictionary[str, trio.Lock] = field(default_factory=WeakValueDictionary)
     """One lock per person, so that changes to one person do not overlap."""
     _waiting: dict[str, str] = field(default_factory=dict)
@@ -101,7 +107,7 @@ class Staff:
         return EnrolledReply(operation.did, employee.role, until_ms, may_break, is_waiting=True)
 
     async def enter_always(self) -> None:
-        """Keep retrying the deferred registrations, until cancelled."""
+        """Keep retrying the staff registrations that were deferred while the chain was unavailable, until cancelled."""
         await self.remember_waiting()
         while True:
             await trio.sleep(ENTER_AGAIN_S)
@@ -111,12 +117,12 @@ class Staff:
                 log.warning("staff_waits", reason=str(error))
 
     async def remember_waiting(self) -> None:
-        """Load the registrations that an earlier run deferred. Raises StoreError."""
+        """Load the staff registrations that an earlier run deferred during a chain outage. Raises StoreError."""
         found = await trio.to_thread.run_sync(lambda: list(self.tables.all(WAITING)))
         self._waiting.update((name.decode(), draft.decode()) for name, draft in found if draft)
 
     async def enter_waiting(self) -> None:
-        """Submit the deferred registrations. Raises Unavailable if the chain is still unavailable."""
+        """Submit the deferred staff registrations. Raises Unavailable if the chain is still unavailable."""
         for subject, draft in list(self._waiting.items()):
             try:
                 await self._enrolled(Enrol(subject, draft))
@@ -223,7 +229,7 @@ class Staff:
     # Following changes to the list
 
     async def check_always(self) -> None:
-        """Run `check` periodically, until cancelled."""
+        """Periodically bring the chain into line with the staff list (see `check`), until cancelled."""
         while True:
             await trio.sleep(CHECK_EVERY_S)
             try:

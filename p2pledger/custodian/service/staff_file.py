@@ -37,7 +37,7 @@ class StaffListReader:
         self._reported: str | None = None
 
     def current(self, path: Path, tables: Tables) -> StaffList:
-        """Return the list that is in the file now. Raise InvalidInput if it is unusable, or StoreError."""
+        """Return the staff list that is in the file now. Raise InvalidInput if it is unusable, or StoreError."""
         try:
             with path.open("rb") as file:
                 data = file.read(LIST_BYTES_MAX + 1)
@@ -55,7 +55,7 @@ class StaffListReader:
         return found
 
     def usable(self, path: Path, tables: Tables, now_ms: int) -> StaffList:
-        """Return the current list, or else the last usable one. Raise Unavailable if there is neither."""
+        """Return the current staff list, or else the last usable list. Raise Unavailable if there is neither."""
         try:
             return self.current(path, tables)
         except InvalidInput as error:
@@ -73,7 +73,7 @@ class StaffListReader:
 
 
 def describe_problems(staff: StaffList) -> str:
-    """Say which rows of the list were not understood, naming the first few."""
+    """Return a message about the rows of the staff list that were not understood, naming the first few."""
     more = len(staff.problems) - _PROBLEMS_SHOWN
     shown = "; ".join(staff.problems[:_PROBLEMS_SHOWN])
     return f"these rows of the staff list grant no access: {shown}" + (f"; and {more} more" if more > 0 else "")

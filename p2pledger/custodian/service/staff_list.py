@@ -46,7 +46,7 @@ _CASELESS = re.compile(r".+[@\\].+|[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F
 
 @dataclass(frozen=True, slots=True)
 class ListedPerson:
-    """What one contract on the list grants to a person."""
+    """The role and the period that one employment contract on the staff list gives a person."""
 
     role: Role
     until_ms: int | None
@@ -57,7 +57,7 @@ class ListedPerson:
     """The first instant of the employment, if the list gives one."""
 
     def works_at(self, now_ms: int) -> bool:
-        """Tell whether the contract is in force."""
+        """Return whether the employment contract is in force at this time."""
         has_begun = self.since_ms is None or self.since_ms <= now_ms
         return has_begun and (self.until_ms is None or now_ms < self.until_ms)
 
@@ -67,14 +67,17 @@ class StaffList:
     """A parsed staff list."""
 
     contracts: Mapping[str, tuple[ListedPerson, ...]]
-    """By subject. People who are inactive or have no role on the ledger have none."""
+    """Each person's employment contracts, keyed by their name at the identity provider.
+
+    People who are inactive, or whose role the ledger does not have, have no contracts.
+    """
     problems: tuple[str, ...] = ()
     """The rows that were not understood, each with its place and the reason."""
     without_role: int = 0
     """The number of active rows whose role the ledger does not have, such as cooks."""
 
     def get(self, subject: str) -> tuple[ListedPerson, ...]:
-        """Return all of a person's contracts, including past and future ones."""
+        """Return all of a person's employment contracts, including past and future ones."""
         return self.contracts.get(_folded(subject), ())
 
     def employee(self, subject: str, now_ms: int) -> ListedPerson | None:

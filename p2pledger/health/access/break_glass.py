@@ -57,7 +57,7 @@ class BreakGlassUsed(Record, frozen=True, tag=32):
     organisation: Bytes16
     """The reader's organisation."""
     sequence: U64
-    """Number of the line in the patient's access log."""
+    """The number of this access's entry in the patient's access log."""
     review_due_ms: Millis
     """The block time from which the review is overdue."""
 
@@ -95,7 +95,7 @@ class EmergencyAccess(Record, frozen=True):
     organisation: Bytes16
     """The reader's organisation."""
     signers: tuple[AccountKey, ...]
-    """The reader and the cosigners of the request. None of them may review it."""
+    """The reader and the cosigners of the request, none of whom may review the emergency access."""
     due_ms: Millis
     """The block time from which the review is overdue."""
     review: Review | None = None
@@ -108,7 +108,7 @@ class AccessCounts(Record, frozen=True):
     accesses: U64 = 0
     broken: U64 = 0
     is_reported: bool = False
-    """Whether `BreakGlassRateExceeded` has already been emitted for this window."""
+    """Whether `BreakGlassRateExceeded` has already been emitted for this counting window."""
 
 
 class AllowedAccess(Value, frozen=True):
@@ -117,7 +117,7 @@ class AllowedAccess(Value, frozen=True):
     request: AccessRequest
     did: bytes
     sequence: int
-    """Number of its line in the patient's access log."""
+    """The number of this access's entry in the patient's access log."""
 
     @property
     def is_broken_glass(self) -> bool:
@@ -155,7 +155,7 @@ def overdue(time_ms: int, state: StateView) -> Iterator[EmergencyAccess]:
 
 
 def rate_of(key: bytes, time_ms: int, state: StateView) -> AccessCounts:
-    """Return the access counts for the window that contains this block time.
+    """Return the numbers of allowed and of emergency accesses in the counting window that contains this block time.
 
     `key` comes from `state_keys.organisation_rate` or `state_keys.person_rate`.
     """

@@ -31,7 +31,7 @@ from p2pledger.state.view import StateView
 
 
 class AccessDecided(Record, frozen=True, tag=30):
-    """An access was allowed or denied. In both cases a line was added to the patient's access log."""
+    """An access was allowed or denied. In both cases an entry was added to the patient's access log."""
 
     access_id: Bytes16
     pid: Bytes16
@@ -42,7 +42,7 @@ class AccessDecided(Record, frozen=True, tag=30):
     """The consent that decided the request, if `basis` is "consent"."""
     purpose: Purpose
     sequence: U64
-    """Number of the line in the patient's access log."""
+    """The number of this decision's entry in the patient's access log."""
     line_hash: Bytes32
 
     @property
@@ -60,7 +60,7 @@ class Access(Record, frozen=True):
     basis: BasisKind
     consent_id: Bytes16 | None
     cosigners: tuple[AccountKey, ...] = ()
-    """The cosigners of the request. For an emergency access they are checked again before each release."""
+    """The cosigners of the request. For an emergency access they are checked again before each key release."""
 
 
 def request_access(operation: AccessRequest, call: Call, state: StateView) -> Outcome:
@@ -91,7 +91,10 @@ def require_decidable(operation: AccessRequest, call: Call, state: StateView) ->
 
 
 def proof_in(operation: AccessRequest, chain: ChainId, author: AccountKey) -> Check:
-    """Return the signature check which proves that the author chose the ephemeral key for this request."""
+    """Return the signature check for an access request's proof of possession.
+
+    The signature shows that the sender chose the ephemeral key for this request.
+    """
     ephemeral, scope = operation.reader_eph_x25519, operation.scope_commit
     return author, pop_bytes(chain, ephemeral, operation.access_id, scope), operation.pop
 
@@ -99,7 +102,10 @@ def proof_in(operation: AccessRequest, chain: ChainId, author: AccountKey) -> Ch
 def evaluate(
     request: AccessRequest, author: AccountKey, time_ms: int, state: StateView, cosigners: Sequence[AccountKey] = ()
 ) -> Decision:
-    """Decide a request against this state at this block time, without changing anything or counting a use."""
+    """Decide an access request against this state at this block time.
+
+    Nothing is changed, and the access does not count towards the consent's use limit.
+    """
     patient = directory.identity_of(request.pid, state)
     if patient is not None and patient.key == author:
         return _decide_for_patient(request, time_ms, state)
@@ -216,7 +222,10 @@ def _is_colleague(key: AccountKey, reader: Identity, time_ms: int, state: StateV
 
 
 def consents_for(request: AccessRequest, state: StateView) -> list[Consent]:
-    """Return the consents to evaluate: the named one, or all of them if none is named or it is an emergency."""
+    """Return the consents to evaluate for an access request.
+
+    That is the consent that the request names, or all of the patient's consents if it names none or is an emergency.
+    """
     if request.basis is None or request.purpose == "BTG":
         return consent_contracts.load_all(request.pid, state)
     named = consent_contracts.load(request.pid, request.basis, state)
@@ -224,7 +233,7 @@ def consents_for(request: AccessRequest, state: StateView) -> list[Consent]:
 
 
 def decision_outcome(request: AccessRequest, decision: Decision, call: Call, state: StateView) -> Outcome:
-    """Return the outcome of a decision: the log line, the stored access, the updated counters and the events."""
+    """Return the writes and events for an access decision: the log entry, the stored access and the counters."""
     identity = directory.identity_by_key(call.author, state)
     before, code = log.head(request.pid, state), int(decision.code)
     line = log.LogLine(

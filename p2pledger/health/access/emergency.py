@@ -27,21 +27,24 @@ from p2pledger.state.view import StateView
 
 
 class OfflineOpening(Record, frozen=True):
-    """An entry in an organisation's hash chain of offline openings, written before any data is shown."""
+    """A journal entry saying that an emergency summary was opened while the chain was unavailable.
+
+    The entry is written before any data is shown. An organisation's entries form a hash chain.
+    """
 
     organisation: Bytes16
     number: U64
-    """Position in the organisation's chain, counted from 1 without gaps."""
+    """The entry's position in the organisation's journal of emergency openings, counted from 1 without gaps."""
     previous: Bytes32
     """Hash of the previous entry; zeros for the first."""
     access_id: Bytes16
     pid: Bytes16
     capsule: Bytes32
-    """Hash of the capsule that was opened."""
+    """The hash of the encrypted emergency summary that was opened."""
     opened_ms: Millis
-    """When the capsule was opened, by the organisation's own clock."""
+    """When the emergency summary was opened, by the organisation's own clock."""
     reader: AccountKey
-    """The key of the person who opened it."""
+    """The key of the person who opened the emergency summary."""
     reason_commit: Bytes32
     """Commitment to the written reason."""
 
@@ -73,40 +76,43 @@ class EmergencyAnchor(Record, frozen=True, tag=37):
 
 
 class EmergencyAnchored(Record, frozen=True, tag=37):
-    """An emergency capsule that was opened offline has now been recorded on the ledger."""
+    """An emergency summary that was opened offline has now been recorded on the ledger."""
 
     access_id: Bytes16
     pid: Bytes16
     organisation: Bytes16
     number: U64
-    """Position in the organisation's chain of openings."""
+    """The entry's position in the organisation's journal of emergency openings."""
     sequence: U64
-    """Number of the line in the patient's access log."""
+    """The number of the new entry in the patient's access log."""
     opened_ms: Millis
-    """When the capsule was opened, by the organisation's own clock."""
+    """When the emergency summary was opened, by the organisation's own clock."""
     is_late: bool
-    """Whether it was anchored more than a day after the opening."""
+    """Whether the opening reached the chain more than a day after it happened."""
 
 
 def opening_bytes(chain: ChainId, opening: OfflineOpening) -> bytes:
-    """Return the bytes that a reader signs before an emergency capsule is opened."""
+    """Return the bytes that a reader signs before an emergency summary is opened offline."""
     return signed_bytes(Domain.OFFLINE_OPENING, chain, encode(opening))
 
 
 def sign_opening(reader: SigningKey, chain: ChainId, opening: OfflineOpening) -> Signature:
-    """Sign an entry with the reader's key."""
+    """Sign the journal entry for opening an emergency summary offline, with the reader's key."""
     return reader.sign(opening_bytes(chain, opening))
 
 
 ANCHOR_WITHIN_MS = 24 * 3600 * 1000
-"""An organisation must anchor an opening within a day. Once one is overdue, it opens no more capsules."""
+"""The time (one day) within which an organisation must report an offline emergency opening to the chain.
+
+While a report is overdue, the organisation opens no more emergency summaries.
+"""
 CLOCK_AHEAD_MS_MAX = 10 * 60 * 1000
 """How far an organisation's clock may be ahead of block time."""
 _ZERO = bytes(32)
 
 
 class OfflineHead(Record, frozen=True):
-    """The head of an organisation's chain of anchored openings."""
+    """The count and the last hash of the offline emergency openings that an organisation has reported."""
 
     count: U64
     hash: Bytes32
@@ -116,7 +122,7 @@ EMPTY = OfflineHead(0, Bytes32(bytes(32)))
 
 
 def offline_head(organisation: bytes, state: StateView) -> OfflineHead:
-    """Return the number of openings that an organisation has anchored, and the hash of the last one."""
+    """Return how many offline emergency openings an organisation has reported, and the hash of the last one."""
     data = state.get(state_keys.offline_head(organisation))
     return EMPTY if data is None else decode_offline_head(data)
 

@@ -19,13 +19,13 @@ from p2pledger.state.view import StateView
 
 
 class LogLine(Record, frozen=True):
-    """One line of the access log: who asked for what, when and why, and what was decided."""
+    """One entry of the access log: who asked for what, when and why, and what was decided."""
 
     pid: Bytes16
     sequence: U64
-    """Line number, counted from 1."""
+    """The entry's number in the patient's access log, counted from 1."""
     previous: Bytes32
-    """Hash of the previous line; zeros for the first."""
+    """The hash of the previous access log entry; zeros for the first."""
     height: Height
     time_ms: Millis
     transaction: TransactionId
@@ -33,7 +33,7 @@ class LogLine(Record, frozen=True):
     reader: AccountKey
     """The key that signed the request."""
     actor: Bytes16 | None
-    """The did that owns that key; None if the directory has no such identity."""
+    """The did that owns the reader's key; None if no such identity is registered."""
     organisation: Bytes16
     """The organisation named in the request. For a denied request this is only a claim."""
     purpose: Purpose
@@ -52,33 +52,33 @@ class LogLine(Record, frozen=True):
 
 
 class LogHead(Record, frozen=True):
-    """The head of a patient's access log and release log."""
+    """The length and last hash of a patient's access log, and of their log of key releases."""
 
     count: U64
     hash: Bytes32
-    """Hash of the last line of the access log; zeros if the log is empty."""
+    """The hash of the last entry of the access log; zeros if the log is empty."""
     releases: U64 = 0
-    """Number of lines in the release log."""
+    """The number of entries in the log of key releases."""
     releases_hash: Bytes32 = bytes(32)
-    """Hash of the last line of the release log."""
+    """The hash of the last entry in the log of key releases."""
 
 
 EMPTY = LogHead(0, bytes(32))
 
 
 def line_hash(line: LogLine) -> Bytes32:
-    """Return the hash by which the next line and the head refer to this line."""
+    """Return the hash of an access log entry, by which the next entry and the log's head refer to it."""
     return tagged_hash(Domain.LOG_LINE, encode(line))
 
 
 def head(pid: bytes, state: StateView) -> LogHead:
-    """Return the current head of a patient's log."""
+    """Return the current head of a patient's access log: its length and last hash."""
     data = state.get(state_keys.log_head(pid))
     return EMPTY if data is None else decode_head(data)
 
 
 def append(line: LogLine, before: LogHead) -> tuple[dict[bytes, bytes | None], Bytes32]:
-    """Return the writes that append `line` after the head `before`, and the line's hash."""
+    """Return the writes that append an entry to the access log whose head is `before`, and the entry's hash."""
     assert (line.sequence, line.previous) == (before.count + 1, before.hash), "a log line must follow the last one"
     data = encode(line)
     hashed = tagged_hash(Domain.LOG_LINE, data)
@@ -87,17 +87,17 @@ def append(line: LogLine, before: LogHead) -> tuple[dict[bytes, bytes | None], B
 
 
 def lines(pid: bytes, state: StateView, first: int = 1, last: int | None = None) -> list[bytes]:
-    """Return the encoded lines `first` to `last` inclusive, or to the end of the log if `last` is None."""
+    """Return the encoded access log entries `first` to `last` inclusive, or to the end if `last` is None."""
     return list(_lines(pid, state, first, last))
 
 
 def page(pid: bytes, state: StateView, first: int, bytes_max: int) -> list[bytes]:
-    """Return as many encoded lines from `first` on as fit in `bytes_max`. The first line is always included."""
+    """Return as many encoded access log entries from `first` on as fit in `bytes_max`, but at least one."""
     return fitting(_lines(pid, state, first, None), bytes_max)
 
 
 def fitting(lines: Iterable[bytes], bytes_max: int) -> list[bytes]:
-    """Return as many leading lines as fit in `bytes_max`. The first line is always included."""
+    """Return as many leading log entries as fit in `bytes_max`. The first entry is always included."""
     found: list[bytes] = []
     room = bytes_max
     for data in lines:
@@ -109,7 +109,7 @@ def fitting(lines: Iterable[bytes], bytes_max: int) -> list[bytes]:
 
 
 def line_at(pid: bytes, sequence: int, state: StateView) -> bytes | None:
-    """Return one encoded line, or None if the log is shorter."""
+    """Return one encoded access log entry, or None if the log is shorter."""
     return state.get(state_keys.log_line(pid, sequence))
 
 
@@ -118,7 +118,7 @@ def _lines(pid: bytes, state: StateView, first: int, last: int | None) -> Iterat
 
 
 def numbered(prefix: bytes, state: StateView, first: int, last: int | None) -> Iterator[bytes]:
-    """Yield the values under `prefix` numbered `first` to `last` inclusive, or to the end if `last` is None."""
+    """Yield the state values under `prefix` numbered `first` to `last` inclusive, or to the end if `last` is None."""
     for key, data in state.scan(prefix, state_keys.log_sequence(first)):
         if last is not None and int.from_bytes(key[-8:], "big") > last:
             return
@@ -126,7 +126,7 @@ def numbered(prefix: bytes, state: StateView, first: int, last: int | None) -> I
 
 
 def decode_line(data: bytes) -> LogLine:
-    """Decode a log line. Raises InvalidInput."""
+    """Decode an access log entry. Raises InvalidInput."""
     return decode(LogLine, data, limits.STATE_VALUE_BYTES_MAX)
 
 
@@ -136,10 +136,10 @@ def decode_head(data: bytes) -> LogHead:
 
 
 def check_lines(pid: bytes, data: Sequence[bytes], proven: LogHead, after: LogHead = EMPTY) -> list[LogLine]:
-    """Decode the lines and verify that they are exactly this patient's lines between the heads `after` and `proven`.
+    """Decode access log entries, and verify that they are exactly this patient's entries between two log heads.
 
-    By default the check starts at the beginning of the log, and so shows that the log is complete up to the height at
-    which the head was proven. Raises ProofError.
+    By default, the head `after` is the beginning of the log. The check then shows that the log is complete up to the
+    height at which the head `proven` was proven. Raises ProofError.
     """
     checked = []
     count, previous = after.count, after.hash

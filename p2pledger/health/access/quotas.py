@@ -13,14 +13,14 @@ from p2pledger.state.view import StateView, Writes
 
 
 class Refusals(Record, frozen=True):
-    """The number of refusals counted against a key in one window."""
+    """The number of denied accesses and failed transactions counted against a key in one window of block time."""
 
     window: U64
     count: U64
 
 
 def refusals_of(author: AccountKey, time_ms: int, state: StateView) -> Refusals:
-    """Return a key's refusals in the window that contains this block time."""
+    """Return a key's count of denied accesses and failed transactions in the window that contains this block time."""
     return _refusals_in(parameters.of(state).refusals_window(time_ms), author, state)
 
 
@@ -31,9 +31,9 @@ def _refusals_in(window: int, author: AccountKey, state: StateView) -> Refusals:
 
 
 def is_used_up(author: AccountKey, time_ms: int, state: StateView) -> bool:
-    """Return whether this key has used up its quota for the current window.
+    """Return whether this key has reached its limit of refusals for the current window of block time.
 
-    A key that was never refused has not, because a quota is at least 1.
+    The result is False for a key that was never refused, because the limit is at least 1.
     """
     if state.get(state_keys.refusals(author)) is None:
         return False

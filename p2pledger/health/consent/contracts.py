@@ -47,14 +47,14 @@ class PolicyException(Record, frozen=True):
     actor_commits: Annotated[tuple[Bytes32, ...], Meta(max_length=16)] = ()
     """The actors to whom the exception applies. Empty: every actor of the consent."""
     purposes: Annotated[tuple[Purpose, ...], Meta(max_length=16)] = ()
-    """Empty: every purpose of the consent."""
+    """The purposes to which the exception applies. Empty: every purpose of the consent."""
     compartments: Annotated[tuple[Handle, ...], Meta(max_length=64)] | None = None
-    """None: every compartment of the consent."""
+    """The compartments to which the exception applies. None: every compartment of the consent."""
     labels: Annotated[tuple[Handle, ...], Meta(max_length=32)] | None = None
     """Sensitive labels. None: any labels. Empty (only in a permitting exception): no sensitive records."""
     months: Months | None = None
     classes: Annotated[tuple[Handle, ...], Meta(max_length=64)] | None = None
-    """None: every resource class of the consent."""
+    """The resource classes to which the exception applies. None: every class of the consent."""
     records: Annotated[tuple[Handle, ...], Meta(max_length=64)] = ()
     """A record matches if it is listed here, or if its author or encounter is listed below.
 
@@ -84,15 +84,18 @@ class ConsentGrant(Record, frozen=True, tag=20):
     consent_id: Bytes16
     pid: Bytes16
     capacity: Capacity
-    """The capacity in which the sender consents."""
+    """Whether the sender consents as the patient, as a proxy or as a legal guardian."""
     base: Literal["permit", "deny"]
     """Whether the consent permits or denies what it describes. Its exceptions do the opposite."""
     actor_commits: Annotated[tuple[Bytes32, ...], Meta(max_length=64)]
-    """Salted commitments to the actors; a reader opens one. Empty: any reader with a valid credential."""
+    """Salted commitments to the readers whom the consent names. Empty: any reader with a valid credential.
+
+    A reader shows that they are named by revealing the salt and the value of one commitment.
+    """
     purposes: Annotated[tuple[Purpose, ...], Meta(max_length=64)]
-    """May be empty only in a denying consent, and then means every purpose."""
+    """The purposes of use covered. May be empty only in a denying consent, and then means every purpose."""
     compartments: Compartments | None
-    """None: every compartment."""
+    """The compartments that the consent covers. None: every compartment."""
     months: Months | None
     """The months of the records covered. None: every month."""
     valid_from_ms: Millis
@@ -110,7 +113,7 @@ class ConsentGrant(Record, frozen=True, tag=20):
     labels: Labels | None = None
     """The sensitive labels that the consent covers. None: all of them. Empty: no sensitive records."""
     classes: Classes | None = None
-    """None: every resource class."""
+    """The resource classes that the consent covers. None: every class."""
     records: Records = ()
     """A record is covered if it is listed here, or if its author or encounter is listed below.
 
@@ -136,7 +139,10 @@ class ConsentRevoke(Record, frozen=True, tag=21):
 
 
 class ActorOpening(Record, frozen=True):
-    """The opening of an actor commitment. It names the person, organisation, role or group that the reader asks as."""
+    """The salt and the value of a consent's commitment to a reader, revealed to show that the consent names them.
+
+    The value is the person, organisation, role or group that the reader asks as.
+    """
 
     salt: Bytes32
     kind: ActorKind
@@ -174,7 +180,7 @@ class AccessRequest(Record, frozen=True, tag=30):
     labels: Labels
     """The sensitive labels of the requested records."""
     months: Months | None
-    """None: any month."""
+    """The range of months of the requested records. None: unspecified, so they could be from any month."""
     reader_eph_x25519: Bytes32
     """The reader's ephemeral public key, to which validators encrypt their key shares."""
     pop: Bytes64
@@ -183,7 +189,7 @@ class AccessRequest(Record, frozen=True, tag=30):
     It ensures that the shares go only to a key that the reader chose.
     """
     not_after_ms: Millis
-    """No shares are released from this time on, even if the consent is still in force."""
+    """The time from which no key shares are released for this access, even if the consent is still in force."""
     reason_commit: Bytes32 | None = None
     """Commitment to the written reason. Required to break the glass."""
     classes: Classes = ()
@@ -246,7 +252,7 @@ class Consent(Record, frozen=True):
     terms: ConsentGrant
     granted: Height
     uses: U64 = 0
-    """Accesses allowed under this consent so far. Counted only if it has a use limit."""
+    """The number of accesses allowed under this consent so far, counted only if the consent has a use limit."""
     revoked: Height | None = None
     revoke_reason: RevokeReason | None = None
 

@@ -63,7 +63,7 @@ class EvaluationContext(Value, frozen=True):
 
     default_policy: DefaultPolicy
     time_ms: int
-    """Block time."""
+    """The block time at which the request is evaluated."""
     is_deceased: bool = False
 
 
@@ -166,7 +166,7 @@ def _break_glass(
 
 
 def judge(consent: Consent, request: AccessRequest, actor: Bytes32 | None, time_ms: int) -> Code:
-    """Evaluate a single consent. Return OK, or the reason to deny that has the highest precedence."""
+    """Evaluate an access request against one consent. Return OK, or the denial code with the highest precedence."""
     terms = consent.terms
     if consent.revoked is not None:
         return Code.E_REVOKED
@@ -189,7 +189,10 @@ def judge(consent: Consent, request: AccessRequest, actor: Bytes32 | None, time_
 
 
 def presented_actor(opening: ActorOpening | None, reader: Reader) -> Bytes32 | None:
-    """Return the actor commitment that the reader opens, or None unless the reader really is that actor."""
+    """Return the commitment by which a consent would name the person, role or group that the reader asks as.
+
+    Return None if the request claims no such actor, or if the reader is not really that actor.
+    """
     if opening is None:
         return None
     match opening.kind:

@@ -104,7 +104,7 @@ class DeceasedMarked(Record, frozen=True, tag=24):
 
 
 READING: frozenset[Purpose] = frozenset({"FAMRQT", "PWATRNY"})
-"""The purposes for which a proxy reads: at a family member's request, or under a power of attorney."""
+"""The purposes of use for which a proxy reads: at a family member's request, or under a power of attorney."""
 _ZERO = bytes(32)
 
 
@@ -154,7 +154,7 @@ def is_deceased(pid: bytes, state: StateView) -> bool:
 
 
 def acting(pid: bytes, author: AccountKey, power: Power, time_ms: int, state: StateView) -> Proxy | None:
-    """Return the author's proxy registration if it gives this power for the patient at this block time, else None."""
+    """Return the sender's registration as the patient's proxy if it grants this power at this block time, or None."""
     identity = directory.identity_by_key(author, state)
     if identity is None or identity.is_suspended:
         return None

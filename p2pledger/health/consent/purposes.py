@@ -57,14 +57,17 @@ _CHILDREN: Final[dict[str, tuple[Purpose, ...]]] = {
 }
 
 PARENTS: Final[dict[str, str]] = {child: parent for parent, children in _CHILDREN.items() for child in children}
-"""The parent of each code. Top-level codes have the abstract parent `PurposeOfUse`."""
+"""The parent of each purpose of use in HL7's hierarchy. Top-level codes have the abstract parent `PurposeOfUse`."""
 
 STOPS: Final[frozenset[str]] = frozenset({"ETREAT", "CLINTRL", "BTG"})
-"""Codes that are not covered by their ancestors, and so must be named explicitly."""
+"""The purposes of use that a consent must name explicitly, because consent to a parent code does not cover them."""
 
 
 def covers(granted: Purpose, asked: Purpose) -> bool:
-    """Return whether a consent for `granted` covers `asked`: the same code, or a descendant with no stop between."""
+    """Return whether consent to the purpose `granted` covers the purpose `asked`.
+
+    A code covers itself and its descendants in HL7's hierarchy, unless a code in `STOPS` lies on the way down.
+    """
     code: str | None = asked
     while code is not None:
         if code == granted:

@@ -41,7 +41,7 @@ def explained(label: Handle) -> Handle:
 
 
 def grant(operation: ConsentGrant, call: Call, state: StateView) -> Outcome:
-    """Execute `ConsentGrant`, with each record named by its first version."""
+    """Execute `ConsentGrant`, after replacing each record handle with the handle of the record's first version."""
     return consent_contracts.grant(by_first(operation, state), call, state)
 
 
@@ -52,7 +52,7 @@ def by_first(terms: ConsentGrant, state: StateView) -> ConsentGrant:
 
 
 def request_access(operation: AccessRequest, call: Call, state: StateView) -> Outcome:
-    """Execute `AccessRequest`, with each record named by its first version."""
+    """Execute `AccessRequest`, after replacing each record handle with the handle of the record's first version."""
     access_contracts.require_decidable(operation, call, state)
     named = operation
     if operation.records:
@@ -64,9 +64,10 @@ def request_access(operation: AccessRequest, call: Call, state: StateView) -> Ou
 def evaluate(
     request: AccessRequest, author: AccountKey, time_ms: int, state: StateView, cosigners: Sequence[AccountKey] = ()
 ) -> Decision:
-    """Decide a request like `access_contracts.evaluate`, but let each label in a consent cover its explained form too.
+    """Decide a request like `access_contracts.evaluate`, but let a consent's labels cover their implied forms too.
 
-    This makes no difference under protocol version 1, where no request has explained labels.
+    A record carries a label's implied form (see `explained`) if it has that label only because of its other labels.
+    This makes no difference under protocol version 1, where no request has implied labels.
     """
     return access_contracts.evaluate(request, author, time_ms, _with_explained_labels(request, state), cosigners)
 
@@ -87,9 +88,9 @@ def _with_explained_labels(request: AccessRequest, state: StateView) -> StateVie
 
 
 def meaning(held: Consent, asked: Sequence[Handle]) -> Consent:
-    """Return the consent with each label list replaced by the requested labels that it covers.
+    """Return the consent with each list of labels replaced by the requested labels (`asked`) that the list covers.
 
-    The consent is returned unchanged unless it covers an explained label in `asked`.
+    The consent is returned unchanged unless it covers the implied form (see `explained`) of a label in `asked`.
     """
     terms = held.terms
     named = [label for labels in (terms.labels, *(one.labels for one in terms.exceptions)) for label in labels or ()]

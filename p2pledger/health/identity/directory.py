@@ -134,7 +134,7 @@ class Organisation(Record, frozen=True):
     box: Bytes32
     is_active: bool
     periods: Count = 1
-    """The number of keys that it has had; see `KeyPeriod`."""
+    """The number of keys that the organisation has had, including its current one; see `KeyPeriod`."""
 
 
 class KeyOwner(Record, frozen=True):
@@ -169,9 +169,9 @@ class Identity(Record, frozen=True):
     is_suspended: bool
     registered: Height
     periods: Count = 1
-    """The number of keys that it has had; see `KeyPeriod`."""
+    """The number of keys that the identity has had, including its current one; see `KeyPeriod`."""
     revoked: Height | None = None
-    """The height at which its key was revoked. It has no valid key until it is given a new one."""
+    """The height at which the identity's key was revoked. The identity has no valid key until it gets a new one."""
 
 
 def founding_writes(founding: VerifiedGenesis) -> dict[bytes, bytes | None]:
@@ -272,7 +272,10 @@ def is_stopped(identity: Identity, state: StateView) -> bool:
 
 
 def require_owner(pid: bytes, call: Call, state: StateView) -> None:
-    """Check that the author is the patient's current key. Raises Refused(E_NOT_FOUND, E_NOT_OWNER, E_SUSPENDED)."""
+    """Check that the sender's key is the patient's current key.
+
+    Raises Refused with E_NOT_FOUND, E_NOT_OWNER or E_SUSPENDED.
+    """
     patient = identity_of(pid, state)
     if patient is None or patient.kind != "patient":
         raise Refused(Code.E_NOT_FOUND)
@@ -291,7 +294,10 @@ def require_organisation(call: Call, state: StateView) -> Organisation:
 
 
 def require_majority(call: Call, state: StateView) -> None:
-    """Check that an active organisation sent the call and a majority of them signed. Raises Refused(E_ROLE)."""
+    """Check that an active organisation sent the call, and that a majority of the active organisations signed it.
+
+    Raises Refused(E_ROLE).
+    """
     require_organisation(call, state)
     signers = {call.author, *call.cosigners}
     active = [member for member in organisations(state) if member.is_active]

@@ -51,7 +51,7 @@ class Organisations(Electorate):
         return {**directory.organisation_writes(wanted, call.height), **opened}
 
     def require_records(self, after: tuple[ValidatorId, ...], state: StateView) -> None:
-        """Check that every record would still have t share holders in the validator set `after`.
+        """Check that the validator set `after` would still have enough key share holders to decrypt every record.
 
         Raises Refused with E_NO_SHARE if a threshold key must be reshared first, and with E_DEAL if records must be
         re-encrypted first.

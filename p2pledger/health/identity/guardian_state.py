@@ -21,7 +21,7 @@ from p2pledger.state.view import StateView
 
 
 class Approval(Record, frozen=True):
-    """A guardian's approval: the salt and key that open the guardian's commitment, and the guardian's signature."""
+    """A guardian's signature, with the salt and public key that match the patient's commitment to that guardian."""
 
     salt: Bytes32
     guardian: AccountKey
@@ -29,7 +29,7 @@ class Approval(Record, frozen=True):
 
 
 Approvals = Annotated[tuple[Approval, ...], Meta(min_length=1, max_length=limits.GUARDIANS_MAX)]
-"""At most one approval from each guardian."""
+"""The guardians' approvals of one operation, at most one from each guardian."""
 
 
 class GuardianSet(Record, frozen=True, tag=50):
@@ -132,7 +132,7 @@ class Freeze(Record, frozen=True, tag=54):
 
     pid: Bytes16
     until_ms: Millis
-    """End of the freeze, exclusive. It must be later than that of every earlier freeze."""
+    """The block time at which the freeze ends (exclusive). It must be later than the end of every earlier freeze."""
     approvals: Approvals
 
 
@@ -200,7 +200,7 @@ class ProposedGuardians(Record, frozen=True):
 
     terms: GuardianSet
     from_ms: Millis
-    """The earliest block time at which it takes effect."""
+    """The earliest block time at which the new set of guardians takes effect."""
 
 
 class Guardianship(Record, frozen=True):
@@ -214,7 +214,7 @@ class Guardianship(Record, frozen=True):
     vetoes: U64 = 0
     """How often the current key has vetoed a recovery started by these guardians."""
     frozen_ms: Millis = Millis(0)
-    """The `until_ms` of the last freeze."""
+    """The block time at which the last freeze of the patient's key ends, or was due to end."""
     is_frozen: bool = False
     """False if the last freeze was ended early. Use `frozen_at`, which also checks for expiry."""
 
@@ -223,21 +223,24 @@ class Guardianship(Record, frozen=True):
         return self.is_frozen and time_ms < self.frozen_ms
 
     def at(self, time_ms: int, height: Height) -> "Guardianship":
-        """Return the value as of this block time: apply a change of guardians that is due, resetting the vetoes."""
+        """Return the guardianship as of this block time.
+
+        If a change of guardians has become due, the change is applied and the count of vetoes is reset.
+        """
         if self.proposed is None or time_ms < self.proposed.from_ms or self.frozen_at(time_ms):
             return self
         return replace(self, terms=self.proposed.terms, since=height, proposed=None, vetoes=0)
 
 
 class PatientRecovery(Record, frozen=True):
-    """The state value of a recovery."""
+    """The state value of the recovery of a patient's key."""
 
     pid: Bytes16
     key: AccountKey
     box: Bytes32
     started_ms: Millis
     due_ms: Millis
-    """The earliest block time at which it can be finalised."""
+    """The earliest block time at which the key recovery can be finalised."""
     is_beyond_veto: bool
     progress: Progress
     terms: GuardianSet
@@ -251,7 +254,7 @@ def guardianship_of(pid: bytes, state: StateView) -> Guardianship | None:
 
 
 def recovery_of(identifier: bytes, state: StateView) -> PatientRecovery | None:
-    """Return the recovery with this id, or None."""
+    """Return the key recovery with this id, or None."""
     data = state.get(state_keys.recovery(identifier))
     return None if data is None else decode_recovery(data)
 
@@ -274,10 +277,10 @@ def require_not_frozen(pid: bytes, time_ms: int, state: StateView) -> None:
 
 
 def writes_of(pid: bytes, held: Guardianship) -> dict[bytes, bytes | None]:
-    """Return the write that stores a patient's guardianship."""
+    """Return the write that stores a patient's guardians, with any pending change, recovery or freeze."""
     return {state_keys.guardianship(pid): encode(held)}
 
 
 def recovery_writes(identifier: bytes, recovery: PatientRecovery) -> dict[bytes, bytes | None]:
-    """Return the write that stores a recovery."""
+    """Return the write that stores a key recovery."""
     return {state_keys.recovery(identifier): encode(recovery)}

@@ -45,7 +45,7 @@ class GuardiansChanged(Record, frozen=True, tag=50):
     guardians: U64
     """The number of guardians."""
     from_ms: Millis
-    """The earliest block time at which they take over."""
+    """The earliest block time at which the new guardians take over."""
 
 
 class PatientFrozen(Record, frozen=True, tag=54):
@@ -56,7 +56,7 @@ class PatientFrozen(Record, frozen=True, tag=54):
 
 
 class PatientUnfrozen(Record, frozen=True, tag=55):
-    """Guardians ended a freeze early."""
+    """Guardians lifted the freeze of a patient's key before it was due to end."""
 
     pid: Bytes16
 

@@ -85,7 +85,10 @@ class OrganisationKeyChanged(Record, frozen=True, tag=14):
 
 
 OTHERS_MIN = 2
-"""One stolen key must not be enough to suspend another organisation, even in a consortium of two."""
+"""The fewest other organisations that must sign to suspend, resume or rekey an organisation.
+
+One stolen key must not be enough, even in a consortium of two.
+"""
 
 
 def suspend(operation: OrganisationSuspend, call: Call, state: StateView) -> Outcome:

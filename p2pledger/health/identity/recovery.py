@@ -35,7 +35,10 @@ from p2pledger.state.view import StateView
 
 
 class RecoveryStarted(Record, frozen=True, tag=51):
-    """Guardians approved new keys. Unless `is_beyond_veto`, the current key can veto until they are in place."""
+    """Guardians approved new keys for a patient.
+
+    Unless `is_beyond_veto` is set, the patient's current key can veto the recovery until it is finalised.
+    """
 
     pid: Bytes16
     recovery: Bytes16
@@ -50,7 +53,7 @@ class RecoveryVetoed(Record, frozen=True, tag=52):
     pid: Bytes16
     recovery: Bytes16
     vetoes: U64
-    """The number of vetoes against these guardians so far, including this one."""
+    """How many recoveries started by these guardians the patient's key has vetoed, including this one."""
 
 
 class RecoveryFinalized(Record, frozen=True, tag=53):

@@ -25,7 +25,7 @@ from p2pledger.threshold.one_time import ONE_TIME_EPOCH, read_capsule
 
 @dataclass(frozen=True, slots=True)
 class VerifiedCapsule:
-    """A capsule that has been verified against its record's leaf, with its label."""
+    """A capsule that matches its record's Merkle leaf, with the `Label` that binds it to that record."""
 
     label: Label
     capsule: bytes
@@ -104,9 +104,10 @@ def _shown(opening: RecordOpening, batch: RecordedBatch, chain: ChainId, state: 
 
 
 def valid_share_indices(work: VerifiedDeposit, holder: ShareHolder) -> tuple[int, ...]:
-    """Return the indices of the records whose capsules contain a valid share for this holder.
+    """Return the indices of the records whose capsules contain a valid key share for this validator.
 
-    Only the shares are checked. The other records were dealt wrongly or for somebody else, and are never acknowledged.
+    Only the shares are checked. The capsules of the remaining records were made wrongly or for another validator, and
+    this validator never acknowledges them.
     """
     good = []
     for one in work.shown:

@@ -95,7 +95,10 @@ class DepositKeeper:
         return len(self._owed)
 
     def holder(self, table: DepositTable) -> OneTimeHolder | None:
-        """Return this validator's share holder for a table, or None if it is not listed or has lost the key."""
+        """Return the object that decrypts this validator's key shares for a deposit table.
+
+        Return None if the validator is not in the table or has lost its deposit key.
+        """
         if table.number not in self._holders:
             while len(self._holders) >= TABLES_REMEMBERED_MAX:
                 del self._holders[next(iter(self._holders))]
@@ -114,11 +117,11 @@ class DepositKeeper:
     # Events
 
     def has_room(self, batch_id: Bytes16) -> bool:
-        """Return whether there is room to queue an acknowledgement for this batch."""
+        """Return whether the queue of deposit acknowledgements has room for this record batch."""
         return batch_id in self._owed or len(self._owed) < limits.DEPOSITS_OWED_MAX
 
     def found_good(self, batch_id: Bytes16, table: int, indices: Collection[int]) -> None:
-        """Queue an acknowledgement that our shares of these records are valid. Check `has_room` first."""
+        """Queue an acknowledgement that our key shares for these records are valid. Check `has_room` first."""
         if not indices:
             return
         assert self.has_room(batch_id), f"{limits.DEPOSITS_OWED_MAX} batches are waiting already"

@@ -28,7 +28,7 @@ from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView, Writes
 
 TABLES_MAX = limits.VALIDATORS_MAX * limits.DEPOSIT_KEYS_MAX
-"""The most tables that one validator set can create. Validators that join later add more."""
+"""The most deposit tables that one validator set can create. Validators that join later add more."""
 
 
 class TableUse(Record, frozen=True, tag=1):
@@ -42,20 +42,20 @@ class TableUse(Record, frozen=True, tag=1):
 
 
 def acknowledge(operation: DepositAck, call: Call, state: StateView) -> Outcome:
-    """Execute `DepositAck` as in protocol version 1, and update the counts."""
+    """Execute `DepositAck` as in protocol version 1, and update the number of records per deposit table."""
     return _counted(deposits.acknowledge(operation, call, state), [operation.batch_id], state)
 
 
 def supersede(operation: RecordSupersede, call: Call, state: StateView) -> Outcome:
-    """Execute `RecordSupersede` with `versions.supersede`, and update the counts."""
+    """Execute `RecordSupersede` with `versions.supersede`, and update the number of records per deposit table."""
     outcome = versions.supersede(operation, call, state)
     return _counted(outcome, (revision.batch_id for revision in operation.revisions), state)
 
 
 def decide(operation: EraseDecision, call: Call, state: StateView) -> Outcome:
-    """Execute `EraseDecision` with `record_versions.decide`, and update the counts.
+    """Execute `EraseDecision` with `record_versions.decide`, and update the number of records per deposit table.
 
-    Other versions of an erased record are still counted until a decision names them too.
+    Other versions of an erased record are still counted until an erasure decision names them too.
     """
     outcome = record_versions.decide(operation, call, state)
     return _counted(outcome, (part.batch_id for part in operation.parts), state)
@@ -113,7 +113,10 @@ def _in_at_least(count: int, sets: Sequence[int]) -> int:
 
 
 def opening_writes(state: StateView) -> Writes:
-    """Return the initial counts for a chain that is upgraded from protocol version 1, which kept none."""
+    """Return the writes that count the records per deposit table on an upgrade from protocol version 1.
+
+    Protocol version 1 did not keep these counts.
+    """
     used: dict[Bytes16, Counter[int]] = defaultdict(Counter)
     for batch_id in sorted({Bytes16(key[1:17]) for key, _ in state.scan(state_keys.DEPOSITED)}):
         used[_custodian_of(batch_id, state)].update(_records_by_table(batch_id, state))
@@ -149,7 +152,7 @@ def use_of(custodian: bytes, state: StateView) -> Counter[int]:
 
 
 def uses(state: StateView) -> dict[Bytes16, Mapping[int, int]]:
-    """Return `use_of` for every custodian that has such records."""
+    """Return, for each custodian, the number of its records that depend on each deposit table."""
     return {Bytes16(key[1:]): decode_use(data) for key, data in state.scan(state_keys.TABLE_USE)}
 
 

@@ -85,7 +85,7 @@ class DepositTableMade(Record, frozen=True, tag=46):
 
 
 class DepositAcknowledged(Record, frozen=True, tag=47):
-    """A validator acknowledged its shares of some records of a batch."""
+    """A validator confirmed that it holds valid key shares for some records of a batch."""
 
     batch_id: Bytes16
     validator: Bytes32
@@ -122,13 +122,13 @@ class DepositTable(Record, frozen=True):
     """A snapshot of all validators' deposit keys, taken after an announcement."""
 
     number: U64
-    """Counted from 1. Capsules refer to the table by this number."""
+    """The deposit table's number, counted from 1. Capsules refer to the table by this number."""
     holders: KeyList
     """The validators, in ascending order. The one at position i holds share i + 1."""
     boxes: KeyList
-    """Their deposit keys, in the same order."""
+    """The validators' deposit keys, in the order of `holders`."""
     threshold: U64
-    """t = n − f for the whole validator set, including validators that are not in the table."""
+    """The number of shares needed to decrypt: n − f, where n also counts validators that are not in the table."""
     height: Height
     time_ms: Millis
 
@@ -148,12 +148,12 @@ class DepositTable(Record, frozen=True):
 
 
 class AcknowledgedBatch(Record, frozen=True):
-    """The state value of one validator's acknowledgements for one batch."""
+    """The state value that lists the records of one batch for which one validator has confirmed its key shares."""
 
     table: U64
     records: RecordBits
     height: Height
-    """The height of its latest acknowledgement."""
+    """The height of the validator's latest acknowledgement for this batch."""
 
     def has(self, index: int) -> bool:
         """Return whether the validator has acknowledged this record."""
@@ -273,7 +273,7 @@ def newest_table(state: StateView) -> DepositTable | None:
 
 
 def deposited_by(validator: bytes, batch_id: bytes, state: StateView) -> AcknowledgedBatch | None:
-    """Return a validator's acknowledgements for a batch, or None."""
+    """Return the records of a batch for which a validator has confirmed its key shares, or None."""
     data = state.get(state_keys.deposited(batch_id, validator))
     return None if data is None else decode_deposited(data)
 
@@ -284,7 +284,7 @@ def decode_deposited(data: bytes) -> AcknowledgedBatch:
 
 
 def is_deposited(table: DepositTable, batch_id: bytes, index: int, state: StateView) -> bool:
-    """Return whether at least t members of the table have acknowledged their shares of this record."""
+    """Return whether enough validators in the deposit table have confirmed their key shares to decrypt this record."""
     said = (deposited_by(holder, batch_id, state) for holder in table.holders)
     good = sum(one is not None and one.table == table.number and one.has(index) for one in said)
     return good >= table.threshold

@@ -14,7 +14,7 @@ from p2pledger.state.view import StateView
 
 @dataclass(frozen=True, slots=True)
 class LostShares:
-    """The keys and records that have t share holders among the current validators, but not among the new ones."""
+    """The threshold keys and records that the current validators can decrypt, but a new validator set could not."""
 
     joint_keys: tuple[int, ...]
     """Epochs of the threshold keys affected. Resharing them among the current validators first avoids the loss."""
@@ -29,7 +29,7 @@ def lost(
     tables: Iterable[DepositTable],
     uses: Mapping[Bytes16, Mapping[int, int]],
 ) -> LostShares:
-    """Return what would be lost if the validator set changed from `before` to `after`.
+    """Return the keys and records that would become undecryptable if the validator set `before` became `after`.
 
     `active` is all threshold keys, and `uses` counts each custodian's records by the deposit table that they depend on.
     """
@@ -46,7 +46,7 @@ def lost(
 
 
 def lost_in(state: StateView, after: Collection[ValidatorId]) -> LostShares:
-    """Return what would be lost if the validator set in this state changed to `after`."""
+    """Return the keys and records that would become undecryptable if this state's validator set became `after`."""
     uses = deposit_usage.uses(state)
     tables = []
     for number in sorted({number for used in uses.values() for number in used}):

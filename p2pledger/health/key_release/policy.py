@@ -46,7 +46,10 @@ from p2pledger.threshold.key_release import ShareHolder
 from p2pledger.threshold.one_time import ONE_TIME_BYTES_MAX, ONE_TIME_EPOCH, read_capsule
 
 HEARTBEATS_MAX = 2
-"""If its last block is older than this many heartbeats, a validator may have missed decisions and refuses."""
+"""The greatest age of a validator's last block, in heartbeat intervals, at which it still releases key shares.
+
+With an older block, the validator may have missed a revocation or another decision.
+"""
 
 
 class RecordOpening(Record, frozen=True):
@@ -64,7 +67,7 @@ class ReleaseRequest(Record, frozen=True, tag=1):
 
     access_id: Bytes16
     salt: Bytes32
-    """The salt that opens the scope commitment of the access."""
+    """The salt of the access request's on-chain commitment to `scope`."""
     scope: Annotated[tuple[RecordRef, ...], Meta(max_length=limits.FHIR_ENTRIES_MAX)]
     """All the records that the access covers."""
     openings: Annotated[tuple[RecordOpening, ...], Meta(min_length=1, max_length=limits.RELEASE_RECORDS_MAX)]
@@ -72,7 +75,7 @@ class ReleaseRequest(Record, frozen=True, tag=1):
 
 
 class ReleaseEntry(Record, frozen=True):
-    """The entry that a validator stores before it releases one share."""
+    """The audit entry that a validator stores durably before it releases one key share."""
 
     access: key_release.AccessContext
     label: Label
@@ -164,7 +167,10 @@ def judge_access(state: StateView, access_id: bytes, now: ReleaseClock) -> Code:
 
 
 def foresee(state: StateView, request: AccessRequest, reader: AccountKey, now: ReleaseClock) -> Decision:
-    """Predict the chain's decision if this reader sent the request now. Only later blocks can make it wrong."""
+    """Predict how the chain would decide this access request if the reader sent it now.
+
+    Only later blocks can make the prediction wrong.
+    """
     if now.is_stale:
         return Decision(Code.E_STALE, "none")
     patient = directory.identity_of(request.pid, state)
@@ -259,7 +265,7 @@ def _deposit(opening: RecordOpening, state: StateView) -> Code:
 
 
 def label_of(ref: RecordRef, pid: bytes, custodian: bytes, chain: ChainId, key_epoch: int) -> Label:
-    """Return the label of a record's capsule. The writer, the validators and the reader all derive it this way."""
+    """Return the `Label` that binds a capsule to its record. Writers, validators and readers all derive it this way."""
     return Label("record", chain, custodian, pid, ref.batch_id, ref.index, key_epoch)
 
 
@@ -281,7 +287,10 @@ def share_of(
 def shares_of(
     entries: Sequence[ReleaseEntry], capsules: Sequence[bytes], holder: ShareHolder, random: Random
 ) -> tuple[bytes, ...]:
-    """Compute the encrypted shares for stored entries of one access. Raises like `share_of`."""
+    """Compute and encrypt this validator's key shares for the stored release entries of one access.
+
+    Raises like `share_of`.
+    """
     try:
         sealer = Sealer(entries[0].access.reader, random)
     except InvalidInput as error:

@@ -38,7 +38,7 @@ class RecoverRequest(Record, frozen=True, tag=2):
     """A patient's request for key shares after a recovery, sent to each validator."""
 
     access_id: Bytes16
-    """The recovery's id."""
+    """The id of the key recovery, which takes the place of an access id."""
     openings: Annotated[tuple[RecoveryOpening, ...], Meta(min_length=1, max_length=1)]
 
 
@@ -47,7 +47,10 @@ ShareRequest: TypeAlias = ReleaseRequest | RecoverRequest
 
 
 def recovery_label(pid: bytes, custodian: bytes, chain: ChainId, key_epoch: int) -> Label:
-    """Return the label of a patient's recovery capsule, as used by its writer, the validators and the new wallet."""
+    """Return the `Label` that binds a recovery capsule to its patient.
+
+    The capsule's writer, the validators and the new wallet all derive it this way.
+    """
     return Label("recovery", chain, Bytes16(custodian), Bytes16(pid), _NO_BATCH, 0, key_epoch)
 
 
@@ -88,19 +91,25 @@ def may_recover(
 def may_share(
     state: StateView, chain: ChainId, request: ShareRequest, now: ReleaseClock
 ) -> Code | tuple[ReleaseEntry, ...]:
-    """Return the release entries for either kind of request, or the code that refuses the whole request."""
+    """Decide a request for key shares, whether it is for records or for a recovered patient's old keys.
+
+    Return the release entries to store, or the code that refuses the whole request.
+    """
     if isinstance(request, RecoverRequest):
         return may_recover(state, chain, request, now)
     return policy.may_release(state, chain, request, now)
 
 
 def capsules_of(request: ShareRequest) -> tuple[bytes, ...]:
-    """Return the capsules of the request's openings, in order."""
+    """Return the capsules for which a request asks for key shares, in order."""
     return tuple(opening.capsule for opening in request.openings)
 
 
 def asker_of(request: ShareRequest, state: StateView) -> AccountKey | None:
-    """Return the only key that may send this request, or None if this node does not know the access or recovery yet."""
+    """Return the only key that may send this request for key shares.
+
+    Return None if this node does not know the access or the recovery yet.
+    """
     if isinstance(request, RecoverRequest):
         recovery = guardian_state.recovery_of(request.access_id, state)
         return None if recovery is None else recovery.key

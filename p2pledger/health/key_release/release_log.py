@@ -26,9 +26,9 @@ class ReleaseLine(Record, frozen=True):
 
     pid: Bytes16
     sequence: U64
-    """Line number, counted from 1."""
+    """The entry's number in the patient's log of key releases, counted from 1."""
     previous: Bytes32
-    """Hash of the previous line; zeros for the first."""
+    """The hash of the previous entry in the log of key releases; zeros for the first."""
     height: Height
     time_ms: Millis
     """The time of the block with the report. The shares were released earlier."""
@@ -36,16 +36,16 @@ class ReleaseLine(Record, frozen=True):
     """The id of an access, or of a recovery of the patient's old decryption keys."""
     validator: ValidatorId
     records: Count
-    """The total so far, including this validator's earlier reports."""
+    """The number of records for which the validator has released key shares, including its earlier reports."""
 
 
 def line_hash(line: ReleaseLine) -> Bytes32:
-    """Return the hash by which the next line and the head refer to this line."""
+    """Return the hash of a key release log entry, by which the next entry and the log's head refer to it."""
     return tagged_hash(Domain.RELEASE_LINE, encode(line))
 
 
 def append(line: ReleaseLine, before: LogHead) -> tuple[dict[bytes, bytes | None], LogHead]:
-    """Return the writes that append `line` after the head `before`, and the new head."""
+    """Return the writes that append an entry to the key release log whose head is `before`, and the new head."""
     assert (line.sequence, line.previous) == (before.releases + 1, before.releases_hash), "a line must follow the last"
     after = replace(before, releases=line.sequence, releases_hash=line_hash(line))
     return {
@@ -55,20 +55,20 @@ def append(line: ReleaseLine, before: LogHead) -> tuple[dict[bytes, bytes | None
 
 
 def page(pid: bytes, state: StateView, first: int, last: int, bytes_max: int) -> list[bytes]:
-    """Return as many of the encoded lines `first` to `last` as fit in `bytes_max`. The first is always included."""
+    """Return as many encoded key release log entries, `first` to `last`, as fit in `bytes_max`, but at least one."""
     return fitting(numbered(state_keys.release_lines(pid), state, first, last), bytes_max)
 
 
 def decode_line(data: bytes) -> ReleaseLine:
-    """Decode a line of the release log. Raises InvalidInput."""
+    """Decode an entry of the key release log. Raises InvalidInput."""
     return decode(ReleaseLine, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def check_lines(pid: bytes, data: Sequence[bytes], proven: LogHead, after: LogHead = EMPTY) -> list[ReleaseLine]:
-    """Decode the lines and verify that they are exactly this patient's reports between the heads `after` and `proven`.
+    """Decode key release log entries, and verify that they are exactly this patient's entries between two log heads.
 
-    By default the check starts at the beginning of the log, and so shows that the reports are complete up to the height
-    at which the head was proven. Raises ProofError.
+    By default, the head `after` is the beginning of the log. The check then shows that the log is complete up to the
+    height at which the head `proven` was proven. Raises ProofError.
     """
     checked = []
     count, previous = after.releases, after.releases_hash

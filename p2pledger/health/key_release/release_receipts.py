@@ -46,7 +46,7 @@ class ReleaseReceipt(Duty, frozen=True, tag=45):
     """
 
     releases: Annotated[tuple[Released, ...], Meta(min_length=1, max_length=limits.RELEASES_REPORTED_MAX)]
-    """At most one entry per access."""
+    """The number of records for which key shares were released, with at most one entry per access."""
 
 
 class SharesReleased(Record, frozen=True, tag=45):
@@ -59,11 +59,11 @@ class SharesReleased(Record, frozen=True, tag=45):
 
 
 class ReportedReleases(Record, frozen=True):
-    """The state value of what one validator has reported for one access."""
+    """The state value of the key releases that one validator has reported for one access."""
 
     records: Count
     height: Height
-    """The height of its latest report."""
+    """The height of the validator's latest report for this access."""
 
 
 def report(operation: ReleaseReceipt, call: Call, state: StateView) -> Outcome:
@@ -122,13 +122,13 @@ def _recovered(released: Released, state: StateView) -> Bytes16:
 
 
 def reports_of(access_id: bytes, state: StateView) -> dict[bytes, ReportedReleases]:
-    """Return the reports for an access, by validator."""
+    """Return the key release reports for an access, by validator."""
     prefix = state_keys.releases(access_id)
     return {key[len(prefix) :]: decode_reported(data) for key, data in state.scan(prefix)}
 
 
 def unreported(written: Mapping[bytes, int], validator: bytes, state: StateView) -> tuple[Released, ...]:
-    """Return the releases that a validator has not yet reported on the chain, sorted by access id.
+    """Return the key releases that a validator has not yet reported on the chain, sorted by access id.
 
     `written` maps each access id to the number of records for which the validator has stored release entries.
     """

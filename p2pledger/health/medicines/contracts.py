@@ -27,13 +27,13 @@ from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView
 
 UNITS_MAX = 3_000
-"""The most units in one operation, which then has 54 KB and writes one state value for each unit."""
+"""The most medicine units in one operation. Such an operation is 54 KB and writes one state value per unit."""
 DISPENSED_MAX = 64
 LOTS_MOVED_MAX = 256
 """The most lots in a pack that is shipped or put into another pack, because each lot has to be checked."""
 
 Units = Annotated[tuple[Handle, ...], Meta(min_length=1, max_length=UNITS_MAX)]
-"""Unit handles in ascending order."""
+"""The handles of medicine units (serialised packages), in ascending order."""
 End = Literal["destroyed", "inactive"]
 Doubt = Literal["unknown", "gone", "elsewhere"]
 
@@ -96,7 +96,7 @@ class UnitsDispense(Record, frozen=True, tag=79):
     """The operation by which a pharmacy or hospital dispenses units to a patient."""
 
     units: Annotated[tuple[Handle, ...], Meta(min_length=1, max_length=DISPENSED_MAX)]
-    """Unit handles in ascending order."""
+    """The handles of the dispensed medicine units, in ascending order."""
     record: Bytes32 | None
     """A salted commitment to the entry in the patient's record."""
 
@@ -116,7 +116,11 @@ class UnitsHold(Record, frozen=True, tag=81):
 
 
 class UnitSuspect(Record, frozen=True, tag=82):
-    """The operation that reports a package whose unit is unknown, has already ended, or is held by somebody else."""
+    """The operation that reports a suspect medicine package.
+
+    Its serial number is unknown, belongs to a unit that was already dispensed, destroyed or decommissioned, or belongs
+    to a unit that somebody else holds.
+    """
 
     unit: Handle
 
@@ -136,7 +140,7 @@ class ProductRegistered(Record, frozen=True, tag=72):
 
 
 class UnitsCommissioned(Record, frozen=True, tag=73):
-    """The event that new units were commissioned."""
+    """The event that a manufacturer added new medicine units to the ledger."""
 
     lot: ShortHandle
     pack: ShortHandle
@@ -144,10 +148,10 @@ class UnitsCommissioned(Record, frozen=True, tag=73):
 
 
 class UnitsChanged(Record, frozen=True, tag=74):
-    """The event that units were moved, dispensed, ended, put on hold or cleared."""
+    """The event that medicine units were moved, dispensed, destroyed, decommissioned, put on hold or cleared."""
 
     fate: Fate | None
-    """The new fate, or None if the units were moved."""
+    """The units' new status, or None if they were only moved to another pack."""
     before: tuple[Height, ...]
     """For each unit of the operation, the height of its previous change, so that its history can be traced back."""
 

@@ -24,13 +24,14 @@ from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView
 
 ShortHandle: TypeAlias = Annotated[bytes, Meta(min_length=8, max_length=8)]
-"""The handle of a lot or pack. It can be short because there are far fewer of them than units, and each unit stores
-both.
+"""The 8-byte handle of a medicine lot or pack.
+
+It is short because every unit stores two such handles, and there are far fewer lots and packs than units.
 """
 LEVELS_MAX = 4
 """The deepest nesting of packs: bundles in cases on pallets in containers."""
 Contact = Annotated[bytes, Meta(min_length=64, max_length=64)]
-"""An organisation's id, encrypted for somebody who may recall what it holds."""
+"""The id of an organisation that holds medicines, encrypted for a manufacturer or agency that may recall them."""
 
 
 ContentKind: TypeAlias = Literal["packs", "units"]
@@ -39,19 +40,19 @@ SEARCH_ROWS_MAX = 4_000
 
 
 class Fate(IntEnum):
-    """The status of a unit."""
+    """The status of a medicine unit."""
 
     THERE = 0
     HELD_BACK = 1
-    """On hold: it cannot be dispensed until its holder, its manufacturer or an agency clears it."""
+    """On hold: the unit cannot be dispensed until its holder, its manufacturer or an agency clears it."""
     DISPENSED = 2
     DESTROYED = 3
     INACTIVE = 4
-    """Decommissioned: its serial number is no longer valid."""
+    """Decommissioned: the unit's serial number is no longer valid."""
 
 
 class Lot(Record, frozen=True):
-    """A production batch."""
+    """A production batch of a medicine."""
 
     product: Handle
     maker: Bytes16
@@ -66,11 +67,11 @@ class Pack(Record, frozen=True):
     """The holder, or None if the pack is inside another."""
     inside: ShortHandle | None
     levels: Annotated[int, Meta(ge=1, le=LEVELS_MAX)]
-    """The deepest that packs were ever nested in it, counting the pack itself."""
+    """The greatest depth to which packs have ever been nested in this pack, counting the pack itself."""
     units: U64
-    """The number of units in it, including those in inner packs."""
+    """The number of medicine units in the pack, including those in inner packs."""
     since: Height
-    """The height of its last change. The event at that height names the previous one."""
+    """The height of the pack's last change. The event at that height gives the height of the change before."""
     to: AccountKey | None = None
     """The receiver, while the pack is in transit."""
     is_return: bool = False
@@ -78,11 +79,11 @@ class Pack(Record, frozen=True):
 
 
 class Unit(Record, frozen=True):
-    """One package with its own serial number."""
+    """One package of a medicine, with its own serial number."""
 
     lot: ShortHandle
     pack: ShortHandle
-    """The pack that it is in, or was in when it ended."""
+    """The pack that the unit is in, or was in when it was dispensed, destroyed or decommissioned."""
     fate: Fate
     since: Height
 

@@ -26,12 +26,15 @@ from p2pledger.threshold.ring import KEYS_MAX, RingSignature, check_ring, ring_s
 
 PERIOD_MS = 30 * 24 * 3600 * 1000
 KEYS_PER_PERIOD = 256
-"""The most keys that one member can open in a period: enough for one for each partner, or one a day for eight sites."""
+"""The most anonymous trade keys that one member can open in a period of thirty days.
+
+That is enough for one key per trading partner, or for one key a day at each of eight sites.
+"""
 DISPENSERS = frozenset({"pharmacy", "hospital"})
 
 
 class TradeKeyTerms(Record, frozen=True):
-    """The statement that one member of a ring signs about its new key."""
+    """The statement about a new anonymous trade key that its owner signs with a ring signature."""
 
     members: Annotated[tuple[Bytes16, ...], Meta(min_length=2, max_length=KEYS_MAX)]
     """The ids of the ring's members in ascending order. One of them owns the key."""
@@ -40,7 +43,7 @@ class TradeKeyTerms(Record, frozen=True):
     period: U64
     """The current or previous period. Periods last thirty days and are counted from 1970."""
     number: Annotated[int, Meta(ge=0, lt=KEYS_PER_PERIOD)]
-    """The key's index among its owner's keys of this period."""
+    """The trade key's index among the keys that its owner opens in this period."""
 
 
 class TradeKeyOpen(Record, frozen=True, tag=70):
@@ -57,7 +60,7 @@ class TradeKeyStop(Record, frozen=True, tag=71):
 
 
 class TradeKeyOpened(Record, frozen=True, tag=70):
-    """The event that a trade key was opened."""
+    """The event that an account was opened for an anonymous medicine trade key."""
 
     key: AccountKey
     may_dispense: bool
@@ -72,7 +75,7 @@ class TradeKeyStopped(Record, frozen=True, tag=71):
 
 
 class TradeKey(Record, frozen=True):
-    """All that the ledger knows about a trade key."""
+    """The state value of an anonymous key with which some member trades medicines."""
 
     may_dispense: bool
     is_stopped: bool = False
@@ -113,7 +116,10 @@ def sign_terms(
     key: AccountKey,
     random: Random,
 ) -> TradeKeyOpen:
-    """Return the operation that opens `key`. `accounts` are those of `terms.members`. Raises InvalidInput."""
+    """Return the ring-signed operation that opens an account for the anonymous trade key `key`.
+
+    `accounts` are the account keys of the organisations in `terms.members`. Raises InvalidInput.
+    """
     return TradeKeyOpen(terms, ring_sign(member, accounts, *_signed(terms, chain, key), random))
 
 

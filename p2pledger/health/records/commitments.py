@@ -39,7 +39,10 @@ MEDIA_TYPES = (
     "text/plain",
     "text/xml",
 )
-"""No type is a prefix of another, so two different pairs of type and content never give the same hash input."""
+"""The media types that a record may have.
+
+No type is a prefix of another, so two different pairs of type and content never give the same hash input.
+"""
 
 
 class RecordRef(Record, frozen=True):
@@ -64,15 +67,15 @@ class RecordLeaf(Record, frozen=True):
     author_org: Bytes16
     month: Month
     compartments: Annotated[tuple[Bytes16, ...], Meta(min_length=1, max_length=16)]
-    """The handles of its compartments, in ascending order."""
+    """The handles of the record's compartments, in ascending order."""
     resource_class: Bytes16 | None = None
-    """The handle of its class. None: unspecified, so no request that is limited to classes covers it."""
+    """The handle of the record's class. If None, no request that is limited to classes covers the record."""
     labels: Annotated[tuple[Bytes16, ...], Meta(max_length=16)] = ()
-    """The handles of its sensitive labels, in ascending order."""
+    """The handles of the record's sensitive labels, in ascending order."""
     authors: Annotated[tuple[Bytes16, ...], Meta(max_length=AUTHORS_MAX)] = ()
-    """The handles of all its authors, in ascending order. If it names none, its source organisation is used."""
+    """The handles of the record's authors, in ascending order, or of its source organisation if it names no author."""
     encounter: Bytes16 | None = None
-    """The handle of the encounter in which it was created."""
+    """The handle of the encounter in which the record was created."""
 
 
 class RecordProof(Record, frozen=True):

@@ -41,7 +41,7 @@ class ErasedPart(Record, frozen=True):
 
     batch_id: Bytes16
     indices: Annotated[tuple[RecordIndex, ...], Meta(max_length=limits.FHIR_ENTRIES_MAX)]
-    """In ascending order. Empty: the whole batch."""
+    """The indices of the records to erase, in ascending order. Empty: the whole batch."""
 
 
 class EraseRequest(Record, frozen=True, tag=56):
@@ -90,7 +90,10 @@ class EraseDecision(Record, frozen=True, tag=57):
     parts: Annotated[tuple[ErasedPart, ...], Meta(max_length=limits.ERASED_BATCHES_MAX)]
     """The records to erase, sorted by batch id; empty for a refusal. Validators need them to refuse shares."""
     salt: Bytes32 | None
-    """Only with `accept`: opens the request's scope commitment, which proves that nothing was left out."""
+    """The salt of the request's commitment to its record list, given only with the verdict `accept`.
+
+    With the salt, the chain checks that the decision covers every requested record.
+    """
     reason_commit: Bytes32 | None = None
     """Commitment to the written answer to the patient."""
 
@@ -171,13 +174,13 @@ Status = Literal["requested", "refused", "erasing", "erased"]
 
 
 class RecordedEraseDecision(Record, frozen=True):
-    """A custodian's decision, and when it was made."""
+    """A custodian's decision on an erasure request, and when it was made."""
 
     terms: EraseDecision
     height: Height
     time_ms: Millis
     is_late: bool
-    """Whether it missed the deadline set by `erase_decision_ms`."""
+    """Whether the decision missed the deadline set by `erase_decision_ms`."""
 
 
 class HolderCertificate(Record, frozen=True):
@@ -200,7 +203,10 @@ class Erasure(Record, frozen=True):
     """The deadline for the custodian's decision."""
     decided: RecordedEraseDecision | None = None
     holders: tuple[Bytes16, ...] = ()
-    """Who must certify, in ascending order: the custodian and its replica holders at the time of the decision."""
+    """The organisations that must certify the deletion, in ascending order.
+
+    These are the custodian and its replica holders at the time of the decision.
+    """
     certified: tuple[HolderCertificate, ...] = ()
 
     @property
@@ -213,7 +219,7 @@ class Erasure(Record, frozen=True):
 
     @property
     def missing(self) -> tuple[bytes, ...]:
-        """The holders that have not certified yet."""
+        """The organisations that have not yet certified that they deleted the records."""
         signed = {one.holder for one in self.certified}
         return tuple(holder for holder in self.holders if holder not in signed)
 
@@ -235,7 +241,7 @@ class ErasedOf(Record, frozen=True):
         return (index for index in range(8 * len(self.bits)) if self.has(index))
 
     def joined(self, indices: Sequence[int]) -> "ErasedOf":
-        """Return the set with these records added. Empty `indices` mean the whole batch."""
+        """Return this set of erased records with more added. Empty `indices` mean the whole batch."""
         if self.is_whole or not indices:
             return ErasedOf(True, b"")
         bits = bytearray(self.bits.ljust(max(indices) // 8 + 1, b"\0"))
@@ -288,7 +294,7 @@ def erasures_of(pid: bytes, state: StateView) -> Iterator[Erasure]:
 
 
 def unfinished(state: StateView) -> Iterator[Erasure]:
-    """Yield the requests that await a decision or certificates, earliest deadline first."""
+    """Yield the erasure requests that await a decision or deletion certificates, earliest deadline first."""
     for key, _ in state.scan(state_keys.ERASURE_DUE):
         found = erasure_of(key[-16:], state)
         assert found is not None, "the deadline index refers to a missing erasure"
@@ -300,9 +306,9 @@ class ErasureBacklog:
     """Counts of an organisation's outstanding erasure work."""
 
     unfinished: int
-    """Unfinished requests in the whole consortium."""
+    """The number of unfinished erasure requests in the whole consortium."""
     overdue: int
-    """Requests that this organisation should already have decided."""
+    """The number of erasure requests that this organisation should already have decided."""
     uncertified: int
     """Accepted requests for which this organisation has not yet certified the deletion."""
 

@@ -35,7 +35,7 @@ class IntegrityAlert(Record, frozen=True, tag=36):
     expected: Bytes32
     """The value in the record's leaf: either the hash of the encrypted object or the commitment."""
     found: Bytes32
-    """The corresponding value for the bytes that were received."""
+    """The hash or commitment computed from the bytes that were actually received."""
 
 
 class IntegrityAlerted(Record, frozen=True, tag=36):
@@ -46,7 +46,7 @@ class IntegrityAlerted(Record, frozen=True, tag=36):
     record: Bytes16
     """The record's handle."""
     author: AccountKey
-    """The key that reported it."""
+    """The key that reported the altered record."""
     access_id: Bytes16 | None
     expected: Bytes32
     found: Bytes32

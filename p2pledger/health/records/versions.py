@@ -70,7 +70,7 @@ class RecordSupersede(Record, frozen=True, tag=11):
     """The new batch."""
     change: Change
     revisions: Annotated[tuple[Revision, ...], Meta(min_length=1, max_length=limits.REVISIONS_MAX)]
-    """In ascending order of `new`."""
+    """The pairs of old record and new version, in ascending order of the new version's index."""
     lost: Labels
     """The sensitive labels that an old version has and its new version lacks."""
 
@@ -91,11 +91,11 @@ class Version(Record, frozen=True):
 
     first: RecordRef
     number: U64
-    """Counted from 1."""
+    """The version number, counted from 1."""
     earlier: RecordRef | None
     later: RecordRef | None = None
     is_erased: bool = False
-    """Set only on the first version, and means that all versions are erased."""
+    """Whether all versions of the record are erased. This flag is set only on the first version."""
 
 
 # Queries

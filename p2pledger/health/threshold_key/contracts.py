@@ -116,7 +116,7 @@ class ActiveKey(Record, frozen=True):
     holders: KeyList
     """The validators. The one at position i holds share i + 1."""
     height: Height
-    """The height of the block that activated this sharing."""
+    """The height of the block that activated this set of key shares."""
     time_ms: Millis
 
     def index_of(self, validator: bytes) -> int | None:
@@ -243,12 +243,15 @@ def _deal_deletions(identifier: CeremonyId, state: StateView) -> dict[bytes, byt
 
 
 def threshold_of(n: int) -> int:
-    """Return t = n − f. Decryption thus needs as many validators as consensus does."""
+    """Return the number of key shares needed to decrypt, t = n − f. Consensus needs the same number of validators."""
     return n - faults(n)
 
 
 def ceremony_of(identifier: CeremonyId, state: StateView) -> Ceremony | None:
-    """Return the latest attempt at this sharing as last written, or None. `Ceremony.at` brings it up to date."""
+    """Return the latest attempt at a DKG or resharing, as last written, or None.
+
+    Call `Ceremony.at` on the result to apply the timeouts that have passed since.
+    """
     data = state.get(state_keys.ceremony(identifier))
     return None if data is None else decode_ceremony(data)
 
@@ -287,7 +290,7 @@ def outcome_of(ceremony: Ceremony, state: StateView) -> ThresholdKey:
 
 
 def active_key(key_epoch: int, state: StateView) -> ActiveKey | None:
-    """Return the threshold key of this epoch with its latest sharing, or None."""
+    """Return the threshold key of this key epoch with its current share holders, or None."""
     data = state.get(state_keys.joint_key(key_epoch))
     return None if data is None else decode_active_key(data)
 
@@ -314,18 +317,18 @@ def newest_key(state: StateView) -> ActiveKey | None:
 
 
 def active_keys(state: StateView) -> list[ActiveKey]:
-    """Return all active threshold keys, each with its latest sharing."""
+    """Return all active threshold keys, each with its current share holders."""
     found = (active_key(epoch, state) for epoch in range(1, newest_epoch(state) + 1))
     return [active for active in found if active is not None]
 
 
 def next_key(state: StateView, time_ms: int) -> CeremonyId:
-    """Return the id of the ceremony for a new key that is running or can be started."""
+    """Return the id of the DKG ceremony that will create the next threshold key, whether or not it has started."""
     return _next(newest_epoch(state) + 1, 0, state, time_ms)
 
 
 def next_sharing(active: ActiveKey, state: StateView, time_ms: int) -> CeremonyId:
-    """Return the id of the ceremony for resharing this key that is running or can be started."""
+    """Return the id of the ceremony that will next reshare this threshold key, whether or not it has started."""
     return _next(active.key.key_epoch, active.key.share_epoch + 1, state, time_ms)
 
 

@@ -45,12 +45,12 @@ STEP_MS = 500
 RESEND_MS = (4_000, 60_000)
 """The first and the longest delay before resending operations that have not appeared on the chain."""
 REPORT_MS = 2_000
-"""How long releases are collected before they are reported together."""
+"""How long a validator collects its key releases before it reports them to the chain together."""
 REPORT_AGAIN_MS = 15_000
 
 
 class SecretName(Record, frozen=True):
-    """Identifies one of a validator's secrets in a ceremony."""
+    """Identifies one of a validator's secrets in a DKG ceremony."""
 
     kind: Literal["seed", "share"]
     """`seed`: generates this validator's messages in the ceremony. `share`: the key share that it received."""
@@ -67,11 +67,11 @@ class SecretName(Record, frozen=True):
 
 
 class CeremonyRequest(Record, frozen=True):
-    """An operator's request to start a ceremony. It remains until that sharing is active."""
+    """An operator's request to start a DKG or resharing. It is kept until the resulting key shares are active."""
 
     key_epoch: int
     share_epoch: int
-    """0: a new key."""
+    """The share epoch that the resharing should produce, or 0 to generate a new key."""
 
     def __str__(self) -> str:
         return f"wish-{self.key_epoch}-{self.share_epoch}"
@@ -123,14 +123,14 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class ReportsKnown:
-    """Note that these release counts, by access id, are now on the chain."""
+    """Effect: note that the chain now has these counts of key releases, by access id."""
 
     counts: Mapping[bytes, int]
 
 
 @dataclass(frozen=True, slots=True)
 class DropCeremonyRequest:
-    """Delete an operator's request that has been fulfilled or no longer can be."""
+    """Effect: delete an operator's request for a DKG or resharing that is fulfilled or can no longer be fulfilled."""
 
     wish: CeremonyRequest
 
@@ -164,7 +164,7 @@ class _Retry:
 
 
 class KeyKeeper:
-    """One validator's threshold key secrets and unreported releases."""
+    """The state machine that manages one validator's threshold key secrets and reports its key releases."""
 
     def __init__(
         self,
@@ -207,16 +207,18 @@ class KeyKeeper:
 
     @property
     def names(self) -> tuple[SecretName, ...]:
-        """The names of the stored secrets."""
+        """The identifiers of the DKG seeds and key shares that this validator has stored."""
         return tuple(sorted(self._secrets, key=str))
 
     @property
     def unreported(self) -> int:
-        """The number of accesses with releases that have not yet been seen on the chain."""
+        """The number of accesses with key releases whose report has not yet been seen on the chain."""
         return len(self._unreported)
 
     def holder(self, active: ActiveKey) -> LongTermHolder | None:
-        """Return this validator's share holder for an active key, or None if it has no share of this sharing."""
+        """Return the object that releases this validator's share of an active key, or None if it has no
+        current share.
+        """
         held = self._held(active)
         return None if held is None else held.holder
 
@@ -241,11 +243,14 @@ class KeyKeeper:
     # Events
 
     def entered(self, totals: Mapping[bytes, int]) -> None:
-        """Note that release entries are durable. `totals` has the number of distinct records so far, by access id."""
+        """Note that the entries for some key releases are stored durably, so that they will be reported.
+
+        `totals` maps each access id to the number of distinct records released so far.
+        """
         self._unreported.update(totals)
 
     def wished(self, wish: CeremonyRequest) -> None:
-        """Note an operator's request for a ceremony. It must already be durable."""
+        """Note an operator's request for a DKG or resharing. The request must already be stored durably."""
         self._wishes.add(wish)
 
     def step(self, sight: KeeperInput) -> list[KeeperEffect]:

@@ -13,7 +13,7 @@ from p2pledger.medicines.epcis.vocabulary import DISPOSITIONS, ERRORS, PARTIES, 
 from p2pledger.primitives.errors import InvalidInput
 
 Context = Mapping[str, Any]
-"""The definitions by term, as the document wrote them."""
+"""The definitions in a JSON-LD `@context`, by term, as the document wrote them."""
 _PROTECTED = FIELD_NAMES | STEPS.all | DISPOSITIONS.all | TRANSACTIONS.all | PARTIES.all | ERRORS.all
 _STANDARD = re.compile(r"(?:epcis:|cbv:|https://(?:ref|ns)\.gs1\.org/(?:epcis|cbv)/)(?:\w+-)?(\w+)")
 _OTHER_NAMES = {"source": "sourceOrDestination", "destination": "sourceOrDestination"}

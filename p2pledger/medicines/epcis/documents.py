@@ -56,7 +56,7 @@ class EpcisDocument:
 
     @property
     def warnings(self) -> list[str]:
-        """What the sender should know although the document is valid."""
+        """Warnings for the sender about a document that is nevertheless valid."""
         names = ", ".join(name[:_SHOWN_MAX] for name in self.unread[:_NAMES_SHOWN_MAX])
         names += " and more" if len(self.unread) > _NAMES_SHOWN_MAX else ""
         unread = [f"only events are read and stored, so these parts are not: {names}"] if self.unread else []
@@ -85,14 +85,14 @@ def parse_json(data: bytes) -> EpcisDocument:
 
 
 def read_stored(data: bytes) -> Event:
-    """Return the event of a document that `write_stored` wrote, without the checks that later releases added."""
+    """Parse an EPCIS event that `write_stored` wrote, skipping the input checks that later releases added."""
     document = msgspec.json.decode(data)
     (fields,) = document["epcisBody"]["eventList"]
     return event_of({**fields, "@context": read_context(document["@context"])})
 
 
 def write_stored(event: Event) -> bytes:
-    """Return an event as a compact document of its own."""
+    """Serialise an EPCIS event as a compact document of its own, for storage."""
     return msgspec.json.encode(_document([event], event.event_time, None))
 
 

@@ -15,7 +15,7 @@ from p2pledger.medicines.epcis.vocabulary import DISPOSITIONS, ERRORS, PARTIES, 
 _URI = r"[A-Za-z][A-Za-z0-9+.-]*:\S+"
 _TIME = r"[0-9]{4}-[0-9][0-9]-[0-9][0-9]T[0-9][0-9]:[0-9][0-9]:[0-9][0-9](?:\.[0-9]+)?(?:Z|[+-][0-9][0-9]:[0-9][0-9])"
 FORMS: dict[str, str] = {}
-"""For each pattern below, a description for error messages."""
+"""A readable description of each field pattern in this module, for error messages."""
 
 
 def _form(pattern: str, words: str) -> Meta:

@@ -26,7 +26,7 @@ _AS_TYPED = str.maketrans({"\u241d": _SEPARATOR, "\x1e": _SEPARATOR, "\xe8": _SE
 
 @dataclass(frozen=True, slots=True)
 class Gs1Code:
-    """The fields of a code. Those that it does not have are None."""
+    """The fields of a GS1 barcode. Fields that the barcode does not have are None."""
 
     gtin: str | None = None
     serial: str | None = None

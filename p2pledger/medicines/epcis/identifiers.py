@@ -96,7 +96,10 @@ def canonical(uri: str) -> str:
 
 @lru_cache(32_768)
 def thing(uri: str) -> Gs1Code:
-    """Return the GTIN with its serial or lot, or the SSCC, of an identifier. Raises InvalidInput for anything else."""
+    """Parse an EPC URN or Digital Link into its GTIN with serial number or lot, or into its SSCC.
+
+    Raises InvalidInput for any other identifier.
+    """
     link = canonical(uri)
     plain = _PLAIN_SGTIN.fullmatch(link)
     if plain and check_digit(plain[1][:-1]) == plain[1][-1]:

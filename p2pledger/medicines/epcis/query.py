@@ -72,7 +72,7 @@ _COMPANY = re.compile(r"urn:epc:idpat:(sgtin|sscc):(?:([0-9]{6,12})|\*)(?:\.\*)+
 
 @dataclass(frozen=True, slots=True)
 class EventQuery:
-    """A validated query."""
+    """A validated EPCIS SimpleEventQuery."""
 
     tests: tuple[_Test, ...]
     order_by: str
@@ -83,7 +83,10 @@ class EventQuery:
     """The maxEventCount: it is an error if more events match."""
 
     mentioning: frozenset[str] | None = None
-    """If set, a matching event mentions one of these SSCCs or "GTIN serial" names, so others need not be parsed."""
+    """An optional prefilter: the SSCCs or "GTIN serial" names of which a matching event must mention one.
+
+    Events that mention none of them need not be parsed.
+    """
 
     def matches(self, event: Fields) -> bool:
         """Return whether an event matches all parameters."""

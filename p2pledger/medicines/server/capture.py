@@ -22,9 +22,12 @@ from p2pledger.medicines.server.problems import EpcisProblem, body_of, not_found
 from p2pledger.primitives.errors import InvalidInput, Refused, Unavailable
 
 Steps: TypeAlias = Iterator[CaptureOutcome]
-"""A blocking iterator that captures one event for each item."""
+"""A blocking iterator that captures one EPCIS event on each iteration."""
 Planner: TypeAlias = Callable[[Sequence[Event], Mapping[str, str]], Steps]
-"""A function from events and request parameters to steps. It raises InvalidInput before anything is done."""
+"""A function that takes EPCIS events and request parameters, and returns an iterator that captures the events.
+
+For invalid input it raises InvalidInput before anything is captured.
+"""
 
 WAITING_MAX, JOBS_MAX, ERRORS_MAX = 8, 1_000, 100
 BEHAVIOUR = "GS1-Capture-Error-Behaviour"

@@ -34,7 +34,7 @@ RESOURCES = {
 }
 PAGE, PAGE_MAX, QUERY_BYTES_MAX = 30, 1_000, 64 * 1024
 NAMED = "medicine queries"
-"""The table of named queries. A deleted query has an empty value."""
+"""The name of the database table of EPCIS named queries. A deleted query has an empty value."""
 _TOKEN = "nextPageToken"  # noqa: S105 (the name of a parameter)
 _Place = tuple[int, str]
 
@@ -153,7 +153,7 @@ class EpcisQueryHandler:
 
 
 def collection(members: Sequence[str], headers: dict[str, str] | None = None) -> Response:
-    """Return a response that lists these members."""
+    """Return an HTTP response with an EPCIS collection that lists these items."""
     return JSONResponse({"@context": CONTEXT, "type": "Collection", "member": members}, headers=headers)
 
 

@@ -10,14 +10,14 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.trials.design import canonical
 
 WHOLE_CHARACTERS_MAX = 256 * 1024 * 1024
-"""The limit for a JSON document, which has to be parsed in one piece. The other formats are streamed."""
+"""The most characters in a JSON export, which has to be parsed in one piece. Other formats are streamed."""
 ROW_CHARACTERS_MAX = 64 * 1024 * 1024
 """The limit for one row. ODM exports can embed uploaded files, and REDCap projects can have thousands of fields."""
 
 
 @dataclass(frozen=True, slots=True)
 class ExportEntry:
-    """A row as a reader found it, before the checks that apply to every format."""
+    """A row of clinical data as a format's parser found it, before the checks that apply to every format."""
 
     where: str
     """The file and the line or row, for error messages."""

@@ -22,7 +22,7 @@ _HEADER_PIECES = 4
 """How many pieces (of 1 MiB) are searched for the header line of an NDJSON file."""
 
 TextSource = Callable[[], Iterator[str]]
-"""Reads the file from its start, each time it is called."""
+"""A function that reads an export file from its start each time it is called."""
 
 
 class _RoundedFloat(float):

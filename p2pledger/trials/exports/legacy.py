@@ -40,7 +40,7 @@ def read_legacy_rows(path: Path, participant: str | None) -> tuple[Iterator[byte
 
 
 def is_legacy_odm_row(row: bytes) -> bool:
-    """Check if a committed row came from ODM and lacks the context that newer cuts have."""
+    """Return whether a committed row was read from CDISC ODM by release 0.2.0, and so lacks its context."""
     if b'"StudyEventRepeatKey":' not in row:
         return False
     try:
