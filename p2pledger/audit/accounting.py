@@ -177,7 +177,9 @@ def account(
     """
     start = years_before(made_ms, YEARS_BACK) if from_ms is None else from_ms
     if start >= made_ms:
-        raise InvalidInput(f"an accounting from {moment(start)}, made at {moment(made_ms)}, covers no time")
+        raise InvalidInput(
+            f"an accounting from {moment(start)}, made at {moment(made_ms)}, covers no time: the start must be earlier"
+        )
     rows = [
         row
         for row in proven.rows

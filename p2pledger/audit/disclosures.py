@@ -240,9 +240,9 @@ def named(
     terms = {found.terms.consent_id: found.terms for found in consents}
     for card in openings.cards.values():
         if card.consent_id not in terms:
-            raise InvalidInput(f"the card names no consent of this patient: {card.consent_id.hex()}")
+            raise InvalidInput(f"the consent card names no consent of this patient: {card.consent_id.hex()}")
         if terms[card.consent_id].doc_commit != card.commitment:
-            raise InvalidInput(f"the card is not the document of consent {card.consent_id.hex()} on the chain")
+            raise InvalidInput(f"the consent card is not the document of consent {card.consent_id.hex()} on the chain")
     home = organisations.get(custodian, custodian.hex())
     return [_named(line, organisations, (custodian, home), openings, terms, releases) for line in lines]
 

@@ -137,7 +137,7 @@ class _Checkpoint:
 
     def __init__(self, values: Sequence[StateReply], charters: EpochConfigs) -> None:
         if not values:
-            raise ProofError("state proof: there is none")
+            raise ProofError("state proof: there is none in the file")
         header = check_final(values[0].anchor, charters)
         self._values, self._root = iter(values), state_root_at(header, values[0].height)
         self.at: tuple[int, int] = values[0].height, header.time_ms
@@ -146,7 +146,7 @@ class _Checkpoint:
         """Verify and return the next value, which must be for `key`. It is empty if the key is proven to be absent."""
         reply = next(self._values, None)
         if reply is None:
-            raise ProofError("state proof: one is missing")
+            raise ProofError("state proof: one is missing, so the file does not prove every value that it needs")
         check_value(reply.proof, key, reply.value, self._root)
         return reply.value or b""
 
@@ -201,7 +201,9 @@ def _vitals(proofs: ExtractProofs, charters: EpochConfigs) -> Iterator[_Line]:
         events = map(decode_event, executed.known)
         anchors = [one for one in events if isinstance(one, VitalsAnchored) and one.gateway == proofs.identifier]
         if not anchors:
-            raise ProofError("receipt: it has no anchor of this gateway")
+            raise ProofError(
+                "receipt: it has no anchor of this gateway (no commitment to the vitals collector's samples)"
+            )
         for one in anchors:
             if last is not None and one.number - one.skipped != last + 1:
                 raise ProofError(f"receipt: the anchor after number {last} is left out")

@@ -92,7 +92,9 @@ class Backups:
         try:
             return self._read(self._key(set_id))
         except FileNotFoundError as error:
-            raise Rejected(Code.E_NOT_FOUND, f"no key of a backup {set_id.hex()} in {self._root}") from error
+            raise Rejected(
+                Code.E_NOT_FOUND, f"there is no key of a backup {set_id.hex()} in {self._root}, so it cannot be read"
+            ) from error
 
     def moved(self, one: BackupSet, folder: Path) -> BackupSet:
         """Durably record that a backup's file has moved to `folder`. Raises InvalidInput if the file is not there."""

@@ -289,7 +289,7 @@ class VaultProcess:
         if isinstance(question, Briefing):
             # Accept terms even on a full disk: they replace the old ones, and say what is withheld.
             if not isinstance(question, StandInTerms) and not has_room(self.home, self.home.layout.root):
-                raise Rejected(Code.E_BUSY, "this vault has no room for more cards and keys")
+                raise Rejected(Code.E_BUSY, "this vault has no room for more consent cards and manifest keys")
             return await self._stand_in(owner).learn(question)
         answer = await self._copies.answer(owner, question)
         if isinstance(question, PutObject) and owner in self._standing_in:

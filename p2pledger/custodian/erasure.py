@@ -99,7 +99,9 @@ class EraseLetter(Record, frozen=True):
         """
         letter = decode(EraseLetter, box.open(sealed), _FILE_BYTES_MAX)
         if letter.request(asked.asker) != asked:
-            raise InvalidInput(f"the letter is not about the records of request {asked.erase_id.hex()}")
+            raise InvalidInput(
+                f"the letter (the list of records to erase) is not about the records of request {asked.erase_id.hex()}"
+            )
         return letter
 
 
@@ -238,10 +240,10 @@ def check_order(data: bytes, chain: ChainId, account: bytes, asked: Erasure) -> 
     if not verify(
         account, signed_bytes(Domain.ERASE_ORDER, chain, encode((order, signed.manifests))), signed.signature
     ):
-        raise InvalidInput(f"order {order.erase_id.hex()} is not signed by account {account.hex()}")
+        raise InvalidInput(f"erasure order {order.erase_id.hex()} is not signed by account {account.hex()}")
     decided = () if asked.decided is None else asked.decided.terms.parts
     if (order.erase_id, order.custodian, order.parts) != (asked.request.erase_id, asked.custodian, decided):
-        raise InvalidInput(f"order {order.erase_id.hex()} does not match the chain's decision")
+        raise InvalidInput(f"erasure order {order.erase_id.hex()} does not match the chain's decision")
     return signed
 
 

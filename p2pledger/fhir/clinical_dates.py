@@ -86,7 +86,7 @@ _KINDS = ("", "DateTime", "Date", "Instant", "Period", "Timing")
 """The suffixes that the name of a choice element such as `effective[x]` can have."""
 _OF_SCHEDULES = ("event", "repeat", "boundsPeriod")
 MONTH_FIRST, MONTH_LAST = 190001, 299912
-"""Of records: others are refused."""
+"""The earliest and the latest month that a record may have. Records dated outside this range are refused."""
 
 
 def clinical_date(resource: Resource) -> str | None:

@@ -71,9 +71,10 @@ class CodeTable:
 
 
 def judge(resource: Mapping[str, Any], tables: Sequence[CodeTable]) -> tuple[set[Label], bool]:
-    """Return the labels that a resource's codes imply, and whether it has clinical codes but none that a table knows.
+    """Return the security labels that a resource's clinical codes imply, and whether the resource is unclassified.
 
-    Codes count at any depth, except in `meta`.
+    It is unclassified if it has clinical codes, but none that a code table knows. Codes count at any depth, except in
+    `meta`.
     """
     found: set[Label] = set()
     is_clinical = is_judged = False

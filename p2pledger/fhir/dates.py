@@ -16,9 +16,9 @@ _TIME = re.compile(
 
 
 def instants(text: object, where: str) -> tuple[int, int]:
-    """Return the start and the exclusive end of a FHIR dateTime of any precision.
+    """Return the start and the exclusive end of a FHIR dateTime of any precision, in milliseconds since 1970.
 
-    Raises InvalidInput, which refers to the value as `where`.
+    Raises InvalidInput, mentioning `where`, if the text is not a valid date or time.
     """
     match = _TIME.fullmatch(text) if isinstance(text, str) else None
     if match is None:

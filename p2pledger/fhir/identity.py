@@ -28,12 +28,12 @@ def name_of(item: ExtractedResource) -> str | None:
 
 
 def is_server_id(name: str) -> bool:
-    """Return whether the name is a FHIR id, and therefore unique on its server."""
+    """Return whether a record's name (see `name_of`) is a FHIR id, and therefore unique on its server."""
     return "|" not in name and not name.startswith(BY_BYTES)
 
 
 BY_BYTES = "#"
-"""The prefix of the content-derived name of a record that has neither an id nor an identifier."""
+"""The prefix of the substitute id, derived from the content, of a record with neither an id nor an identifier."""
 
 
 def server_named(text: str) -> str:
@@ -59,7 +59,7 @@ def source_of(item: ExtractedResource, stated: str = "") -> str:
 
 
 def clearer(source: str, other: str) -> str:
-    """Return the more informative of two descriptions of the same source."""
+    """Return the more informative of two descriptions of the same source FHIR server."""
     return source if source and not source.startswith(_ORIGIN) else other or source
 
 
@@ -69,12 +69,12 @@ def may_be_same_source(source: str, other: str) -> bool:
 
 
 def is_another(server: str, sources: Collection[str]) -> bool:
-    """Return whether a server is certainly different from all of these sources."""
+    """Return whether a FHIR server is certainly different from all of these source servers."""
     return not any(may_be_same_source(_plain(server), source) for source in sources)
 
 
 def are_several(sources: Collection[str]) -> bool:
-    """Return whether at least two of the sources are certainly different."""
+    """Return whether at least two of these source FHIR servers are certainly different."""
     return any(not may_be_same_source(one, other) for one in sources for other in sources)
 
 

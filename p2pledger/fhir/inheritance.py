@@ -48,7 +48,10 @@ REFERRERS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
         "DocumentReference": ("related",),
     },
 }
-"""For a resource type, the types that pass labels to it by referring to it, and R4's search parameters for that."""
+"""For each resource type, the types whose labels it inherits when they refer to it.
+
+Each comes with the R4 search parameters that find such references.
+"""
 _REFERENCE_MEMBERS = frozenset({"id", "extension", "reference", "type", "identifier", "display"})
 _PEOPLE_AND_PLACES = frozenset(
     {"actor", "asserter", "assigner", "attester", "authenticator", "author", "beneficiary", "custodian", "enterer"}
@@ -69,7 +72,7 @@ def nothing() -> Iterable[EarlierRecord]:
 
 @dataclass(frozen=True, slots=True)
 class RecordLinks:
-    """A record's type, names and references: all that is needed to find out which labels it inherits."""
+    """A record's type, ids, identifiers and references, from which the labels that it inherits are worked out."""
 
     kind: str
     names: frozenset[str]
@@ -93,12 +96,12 @@ def sources(item: ExtractedResource) -> frozenset[tuple[str | None, str]]:
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """A reference that must be followed to label a record."""
+    """A reference that must be followed to find the security labels that a record inherits."""
 
     kind: str | None
     """The target's resource type, if the record gives it."""
     name: str
-    """An id, or an identifier as `system|value`. Empty for a conditional reference that has neither."""
+    """The target's id, or its identifier as `system|value`. Empty for a conditional reference that has neither."""
     is_required: bool
     """Whether the target must exist. False for an attachment's URL, and for what only resembles a Reference."""
     server: str = ""

@@ -83,14 +83,14 @@ class PcfConsent:
     base: Literal["permit", "deny"]
     whole: Provision
     exceptions: tuple[Provision, ...]
-    """Provisions of the opposite type to `base`."""
+    """The provisions that deny within a permitting consent, or permit within a denying one."""
     btg: Literal["policy", "named", "never"]
     btg_actors: tuple[NamedReference, ...]
     valid_from_ms: int
     valid_to_ms: int
     """End of the validity period, exclusive."""
     default_policy: str | None
-    """Which of PCF's four policies the consent is given under, if any."""
+    """Which of IHE PCF's four default policies the Consent names in `policy`, if any."""
 
     @property
     def is_own(self) -> bool:

@@ -22,7 +22,7 @@ A consent's exception can hold only 32 labels, so only HL7's health-related code
 LABELS: Mapping[str, Label] = {label: label for label in get_args(Label)}
 SENSITIVE: frozenset[str] = frozenset(LABELS) - {"N", "R"}
 FIRST: frozenset[str] = frozenset({"R", "ETH", "ETHUD", "OPIOIDUD", "PSY", "SDV", "HIV", "SEX"})
-"""The labels of release 0.1.0. Consents and names files from that release use no others."""
+"""The security labels that release 0.1.0 knew. Consents and files from that release use no other labels."""
 _OTHER_CODES: Mapping[str, Label] = {
     "SICKLE": "SCA",
     **dict.fromkeys(("TBOO", "IDS", "DEMO", "DOB", "LIVARG", "MARST", "PATLOC", "RACE", "REL"), "R"),
@@ -31,7 +31,7 @@ _OTHER_CODES: Mapping[str, Label] = {
     ),
 }
 CODES: Mapping[str, Label] = {label: label for label in get_args(Label) if label not in ("N", "R")} | {**_OTHER_CODES}
-"""The label for each code in the value set."""
+"""The security label for each code in HL7's value set InformationSensitivityPolicy."""
 
 _CHILDREN: Mapping[Label, tuple[Label, ...]] = {
     "SPI": ("BH", "MH", "PSY", "PSYTHPN", "SUD"),
@@ -77,9 +77,9 @@ def excluded(label: Label) -> tuple[Label, ...]:
 
 
 def restricted(found: Iterable[Label]) -> tuple[Label, ...]:
-    """Return a record's full, sorted labels, given those that were found: `N` if none, else `R` and implied ones too.
+    """Complete and sort the labels that were found on a record: `N` if there are none, else add `R` and implied labels.
 
-    If there are more than a leaf can hold, the labels that most consents name are kept.
+    If there are more than a record's Merkle leaf can hold, the labels that most consents name are kept.
     """
     sensitive = set(found) - {"N"}
     if not sensitive:

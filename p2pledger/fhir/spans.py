@@ -52,7 +52,7 @@ class ExtractedResource:
     around: Resource = field(default_factory=dict, repr=False)
     """The enclosing Bundle, without its entries."""
     place: str = ""
-    """Its position for error messages, such as "line 7" or "line 7, entry 2". Entries are counted from 0."""
+    """The resource's position for error messages, such as "line 7" or "line 7, entry 2". Entries count from 0."""
     media_type: str = "application/fhir+json"
     """The media type of `data`. If that is not a FHIR resource, `resource` describes it."""
 
@@ -125,7 +125,10 @@ def extract_ndjson(data: bytes) -> list[ExtractedResource]:
 
 
 def read_whole(data: bytes, what: str) -> list[FileItem]:
-    """Return everything in a file that is held in memory. `what` names the file in errors."""
+    """Return the resources, skipped items and Bundle ends of a FHIR file that is held in memory.
+
+    Error messages refer to the file as `what`.
+    """
     if len(data) > limits.FHIR_FILE_BYTES_MAX:
         _refuse(what, f"{len(data)} bytes, the limit is {limits.FHIR_FILE_BYTES_MAX}")
     try:

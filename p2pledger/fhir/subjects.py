@@ -31,7 +31,7 @@ ABOUT: Mapping[str, tuple[str, ...]] = {
     "Task": ("for",),
 }
 USUALLY = ("subject", "patient")
-"""The elements in which all other resource types name their patient, if they have one."""
+"""The elements that name a resource's patient, for resource types that have no list of their own."""
 INVOLVED: Mapping[str, tuple[str, ...]] = {
     "AllergyIntolerance": ("asserter", "recorder"),
     "Basic": ("author",),
@@ -58,9 +58,9 @@ INVOLVED: Mapping[str, tuple[str, ...]] = {
     "ServiceRequest": ("performer",),
     "Task": ("focus",),
 }
-"""The compartment's other elements, used only if those above name nobody.
+"""The elements that name a patient who is only involved, used if no element names the record's subject.
 
-For example, a mother who reports a condition for her child appears here, but the record is not about her.
+For example, a mother who reports a condition for her child appears in such an element, but the record is not about her.
 """
 _ATTACHED: Mapping[str, tuple[str, ...]] = {
     "AuditEvent": ("entity.what",),
@@ -77,7 +77,7 @@ _MIXED = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Subjects:
-    """The names that one record uses for its subjects. `PatientResolver` resolves them to patients."""
+    """The references and identifiers by which a record names its subjects. `PatientResolver` maps them to patients."""
 
     names: frozenset[str] = frozenset()
     """Each is an id, `https://server/Patient/id` if the server is known, `system|value`, or `?` if unidentified.
@@ -85,7 +85,7 @@ class Subjects:
     Alternative names for the same patient are joined with newlines.
     """
     perhaps: frozenset[str] = frozenset()
-    """Names that could also refer to a thing or to somebody who is not a patient."""
+    """References to subjects that may be patients, but could also be things or other people."""
     element: str = ""
     """The element in which the names were found."""
 
@@ -95,7 +95,7 @@ class Subjects:
 
 UNKNOWN = "?"
 SEVERAL = "several people"
-"""The subject of a Group with more than one member. A list of people belongs in nobody's chart."""
+"""The placeholder subject of a Group with more than one member. A list of people belongs in nobody's chart."""
 
 
 def subjects_of(resource: Resource, full_url: str | None = None) -> Subjects:

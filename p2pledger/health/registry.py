@@ -194,7 +194,9 @@ def _check_together(operations: tuple[AnyOperation, ...]) -> None:
     if not operations:
         raise Rejected(Code.E_FORMAT, "the transaction has no operations")
     if len(operations) > limits.OPERATIONS_MAX:
-        raise Rejected(Code.E_TOO_LARGE, f"{len(operations)} operations, the limit is {limits.OPERATIONS_MAX}")
+        raise Rejected(
+            Code.E_TOO_LARGE, f"the transaction has {len(operations)} operations, the limit is {limits.OPERATIONS_MAX}"
+        )
     if len(operations) > 1 and consent_contracts.AccessRequest in map(type, operations):
         raise Rejected(
             Code.E_ALONE, f"the transaction has {len(operations)} operations, but an access request must be sent alone"

@@ -451,7 +451,9 @@ class _Planner:
         if is_listed and quantities and all(one is not None and 0 < one == int(one) < 2**32 for one in quantities):
             return U64(sum(int(one or 0) for one in quantities))
         if self.unsaid.units is None:
-            raise InvalidInput("say with --units how many packages were counted")
+            raise InvalidInput(
+                "the receiver must confirm the quantity: say with --units how many packages were counted"
+            )
         return U64(self.unsaid.units)
 
     # Objects without serial numbers

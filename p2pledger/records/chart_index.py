@@ -55,7 +55,9 @@ class ChartIndex:
         """
         owners = {(manifest.pid, manifest.custodian) for manifest in manifests}
         if len(owners) != 1:
-            raise InvalidInput(f"{len(manifests)} batches of {len(owners)} charts; an index covers exactly one chart")
+            raise InvalidInput(
+                f"cannot index {len(manifests)} batches of {len(owners)} charts; an index covers exactly one chart"
+            )
         ((pid, custodian),) = owners
         lineage = Lineage(manifests)
         entries = (entry for manifest in manifests for entry in _entries(manifest))

@@ -76,7 +76,8 @@ def grant_of_document(
         raise InvalidInput(f"the consent is about {read.patient}, not about {patient.reference}")
     if read.default_policy not in (None, default_policy):
         raise unenforceable(
-            "Consent.policy[0].uri", f"it is given under {read.default_policy}, the chain's policy is {default_policy}"
+            "Consent.policy[0].uri",
+            f"the consent assumes the default policy {read.default_policy}, but the chain's policy is {default_policy}",
         )
     openings = _openings(read, names)
     salt = secrets.token_bytes(SALT_BYTES)
@@ -165,7 +166,7 @@ def _lasting(scope: dict[str, Any], names: Names, element: str) -> Iterator[dict
     if len(found) > _LASTING_MAX:
         raise unenforceable(
             element,
-            f"{len(found)} records that had begun before lasted into this period; the limit is {_LASTING_MAX}. "
+            f"{len(found)} records began before this excluded period and lasted into it; the limit is {_LASTING_MAX}. "
             "Exclude their authors, encounters or classes instead. With protocol version 2, the custodian can mark "
             "them with 'p2pledger record reseal --excluding MONTHS' and then write a new names file",
         )
@@ -182,7 +183,10 @@ def _lasting(scope: dict[str, Any], names: Names, element: str) -> Iterator[dict
 
 def _at_most(most: int, parts: tuple[T, ...], element: str) -> tuple[T, ...]:
     if len(parts) > most:
-        raise unenforceable(element, f"with all copies it has {len(parts)} parts, the limit is {most}")
+        raise unenforceable(
+            element,
+            f"covering all copies of its records takes {len(parts)} parts, the limit is {most}; name fewer records",
+        )
     return parts
 
 

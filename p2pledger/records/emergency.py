@@ -98,7 +98,7 @@ def seal_summary(
     Raises InvalidInput if the summary is empty or too long.
     """
     if not 0 < len(content) <= SUMMARY_BYTES_MAX:
-        raise InvalidInput(f"a summary of {len(content)} bytes; it must have 1 to {SUMMARY_BYTES_MAX}")
+        raise InvalidInput(f"the emergency summary has {len(content)} bytes; it must have 1 to {SUMMARY_BYTES_MAX}")
     key = new_key()
     blank = EmergencyCapsule(
         chain,
@@ -171,7 +171,7 @@ class EmergencyStore:
         self._content(capsule)
         path = self._folder / "capsules" / capsule.pid.hex()
         if path.exists() and read_capsule(read_private(path, _FILE_BYTES_MAX)).made_ms > capsule.made_ms:
-            raise InvalidInput(f"a newer capsule of patient {capsule.pid.hex()} is kept already")
+            raise InvalidInput(f"a newer capsule (emergency summary) of patient {capsule.pid.hex()} is already stored")
         height, value = await ledger.state(state_keys.identity(capsule.pid))
         identity = None if value is None else decode(Identity, value, limits.STATE_VALUE_BYTES_MAX)
         if identity is None or identity.kind != "patient" or identity.key != capsule.patient:

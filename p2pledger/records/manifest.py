@@ -242,7 +242,9 @@ class Manifest(Record, frozen=True):
         if any(entry.index == index for entry in self.erased):
             raise Rejected(Code.E_ERASED, f"record {self.ref(index)}: it was erased")
         size = len(self.entries) + len(self.erased)
-        raise Rejected(Code.E_NOT_FOUND, f"record {self.ref(index)}: its batch has {counted(size, 'record')}")
+        raise Rejected(
+            Code.E_NOT_FOUND, f"record {self.ref(index)}: not found, as its batch has {counted(size, 'record')}"
+        )
 
     def without(self, indices: Collection[int]) -> "Manifest":
         """Return a copy with these records erased: their salts, object names and descriptions are all removed."""
@@ -357,7 +359,7 @@ def _key_in(parts: _Sealed, reader: BoxKey) -> bytes:
             return reader.open(box)
         except InvalidInput:
             continue  # encrypted to the other recipient
-    raise InvalidInput(f"not sealed to key {reader.public.hex()}")
+    raise InvalidInput(f"cannot decrypt the data: it is not sealed to key {reader.public.hex()}")
 
 
 def _decrypted(parts: _Sealed, context: bytes, key: bytes) -> bytes:

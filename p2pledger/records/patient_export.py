@@ -146,7 +146,7 @@ async def _proof(ledger: LedgerClient, batch: OwnBatch) -> StateReply:
         raise Unavailable(f"checkpoint {reply.height} has no batch {manifest.batch_id.hex()} yet; try again later")
     terms = decode(RecordedBatch, reply.value, limits.STATE_VALUE_BYTES_MAX).terms
     if (terms.root, terms.pid) != (manifest.root(), manifest.pid):
-        raise ProofError(f"batch {manifest.batch_id.hex()}: its manifest does not lead to the chain's root")
+        raise ProofError(f"batch {manifest.batch_id.hex()}: its manifest does not match the Merkle root on the chain")
     return reply
 
 

@@ -158,7 +158,7 @@ def ask_for(
     salt, secret = secrets.token_bytes(SALT_BYTES), secrets.token_bytes(32)
     entries = index.entries
     if not entries:
-        raise InvalidInput("no record to ask for")
+        raise InvalidInput("cannot request access: the chart index lists no records")
     said = needed(card, index) | (DECLARED if declared else frozenset()) | (RECORDS if by_name else frozenset())
     operation = request_access(
         reader,
@@ -346,7 +346,7 @@ class _Opening:
             self._distrust(error.wrong, sealed.ref)
             return None
         except (InvalidInput, ProofError) as error:
-            raise Rejected(Code.E_CAPSULE, f"record {sealed.ref}: its capsule was made for something else") from error
+            raise Rejected(Code.E_CAPSULE, f"record {sealed.ref}: its key capsule was not made for it") from error
         self._distrust(opened.wrong, sealed.ref)
         return opened.content_key
 

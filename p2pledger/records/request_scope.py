@@ -83,11 +83,14 @@ def declaration(index: ChartIndex, said: frozenset[DeclaredAttribute]) -> Scope:
     records = {record_handle(ref.batch_id, ref.index) for ref in index.refs} if "records" in said else set[bytes]()
     if len(authors) > _NAMED_MAX or len(encounters) > _NAMED_MAX:
         raise InvalidInput(
-            f"{len(authors)} authors and {len(encounters)} encounters to declare, the limit is {_NAMED_MAX} each: "
-            "ask for fewer records at a time"
+            f"the access request would declare {len(authors)} authors and {len(encounters)} encounters, "
+            f"the limit is {_NAMED_MAX} each: ask for fewer records at a time"
         )
     if len(records) > _RECORDS_MAX:
-        raise InvalidInput(f"{len(records)} records to name, the limit is {_RECORDS_MAX}: ask for fewer at a time")
+        raise InvalidInput(
+            f"the access request would list {len(records)} records, the limit is {_RECORDS_MAX}: "
+            "ask for fewer at a time"
+        )
     return Scope(
         classes=tuple({entry.class_handle for entry in entries}) if "classes" in said else EVERYTHING.classes,
         records=tuple(records),

@@ -204,7 +204,9 @@ class Vault:
         for ref in refs:
             if name in names_of(self.manifest(ref.batch_id).entry(ref.index)):
                 return ref
-        raise Rejected(Code.E_NOT_FOUND, f"{name.hex()} belongs to none of {counted(len(refs), 'record')}")
+        raise Rejected(
+            Code.E_NOT_FOUND, f"object {name.hex()} belongs to none of the {counted(len(refs), 'record')} given"
+        )
 
     def wanted(self) -> list[bytes]:
         """Return the names of all objects that should exist: each manifest, and what each intact manifest lists."""

@@ -138,7 +138,7 @@ def divide(a: Scalar, b: Scalar) -> Scalar:
 
 def _not_zero(scalar: bytes) -> Scalar:
     if scalar == _ZERO:
-        raise ProofError("the scalars cancel each other out")
+        raise ProofError("the scalars cancel each other out, and zero is not a valid result")
     return Scalar(scalar)
 
 
@@ -172,7 +172,7 @@ def total(points: Iterable[Point]) -> Point:
 
 def _not_identity(point: bytes) -> Point:
     if point == _ONE:  # These bytes are also the encoding of the identity point.
-        raise ProofError("the points cancel each other out")
+        raise ProofError("the points cancel each other out, and the identity is not a valid result")
     return Point(point)
 
 

@@ -76,7 +76,9 @@ def ring_sign(key: SigningKey, keys: Sequence[bytes], context: bytes, message: b
 def check_ring(signature: RingSignature, keys: Sequence[bytes], context: bytes, message: bytes) -> None:
     """Verify that one of `keys` signed. Raises ProofError, or InvalidInput for an invalid point or scalar."""
     if len(signature.answers) != len(keys):
-        raise ProofError(f"the ring signature has {len(signature.answers)} answers for {len(keys)} keys")
+        raise ProofError(
+            f"the ring signature has {len(signature.answers)} answers for {len(keys)} keys; it needs one per key"
+        )
     ring, tag = [as_point(one) for one in keys], as_point(signature.tag)
     base = hashed_point(Domain.RING_TAG, context)
     statement = encode((message, tuple(ring), base, tag))

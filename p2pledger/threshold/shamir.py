@@ -89,7 +89,7 @@ def check_share(share: Scalar, commitments: Sequence[Point], index: int) -> None
 def lagrange(indices: Sequence[int]) -> dict[int, Scalar]:
     """Return the λ_i for each index, such that p(0) = Σ λ_i·p(i). Raises InvalidInput for a duplicate index."""
     if len(set(indices)) != len(indices):
-        raise InvalidInput(f"indices {sorted(indices)} are not distinct")
+        raise InvalidInput(f"the share indices {sorted(indices)} are not distinct")
     return dict(_coefficients(tuple(indices)))
 
 

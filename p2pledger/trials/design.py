@@ -170,7 +170,9 @@ def check_design(paper: DesignVersion, study: bytes, design: Design) -> None:
         if registered.pop(handle, None) not in said.endpoints:
             raise ProofError(f"outcome {one.name!r}: does not match the commitment on the chain")
     if registered:
-        raise ProofError(f"outcomes: the chain has {len(registered)} more than the design file")
+        raise ProofError(
+            f"outcomes: the chain has {len(registered)} more than the design file, so the file is incomplete"
+        )
 
 
 def _outcomes(parts: Mapping[str, Any]) -> tuple[OutcomeDefinition, ...]:

@@ -140,7 +140,8 @@ def _design(folder: StudyFolder, history: StudyHistory, number: int) -> DesignVe
 def _run(folder: StudyFolder, history: StudyHistory, number: int) -> AnalysisSummary:
     if number > len(history.runs):
         raise ProofError(
-            f"analysis {number}: the chain has {counted(len(history.runs), 'analysis', 'analyses')} of this study"
+            f"analysis {number}: the chain has {counted(len(history.runs), 'analysis', 'analyses')} of this study, "
+            "and none with that number"
         )
     paper, run = folder.run(number), history.runs[number - 1].run
     said = (paper.cut, paper.code, paper.environment, paper.committed)

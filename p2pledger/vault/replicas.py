@@ -171,7 +171,9 @@ class Replicas:
 
         await self._for_each_holder(at)
         if failures:
-            raise Unavailable(f"copies may still be there: {'; '.join(sorted(failures))}")
+            raise Unavailable(
+                f"not all holders confirmed the deletion, so copies may still be there: {'; '.join(sorted(failures))}"
+            )
 
     async def audit(self, names: Sequence[bytes], sample: int, unlisted: Sequence[bytes] = ()) -> list[Finding]:
         """Check that our own store and every holder have `sample` objects, chosen at random from `names`.
@@ -303,7 +305,10 @@ async def _all_names(connection: VaultConnection) -> list[bytes]:
 
 def _check_count(holder: VaultAddress, proofs: Sequence[bytes | None], names: Sequence[bytes]) -> None:
     if len(proofs) != len(names):
-        raise PeerFault(holder.node, f"gave {len(proofs)} proofs for {len(names)} names")
+        raise PeerFault(
+            holder.node,
+            f"gave {len(proofs)} proofs for {len(names)} names; it must give one proof of possession per object",
+        )
 
 
 def _reason(holder: VaultAddress, error: Exception) -> str:

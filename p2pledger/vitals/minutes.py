@@ -244,7 +244,7 @@ class GatewayFolder:
         try:
             sealed = (self._root / f"{number}.minute").read_bytes()
         except OSError as error:
-            raise InvalidInput(f"minute {number} cannot be read: {error.strerror}") from error
+            raise InvalidInput(f"the batch of samples for minute {number} cannot be read: {error.strerror}") from error
         return decode_any_release(GatewayMinute, self._box.open(sealed))
 
     @contextmanager
@@ -307,7 +307,9 @@ class GatewayFolder:
         try:
             return (self._root / f"{number}.proof").read_bytes()
         except OSError as error:
-            raise InvalidInput(f"the anchor of minute {number} is not on the chain yet") from error
+            raise InvalidInput(
+                f"the anchor of minute {number} is not on the chain yet, so its samples cannot be proven; try later"
+            ) from error
 
     def keep_proof(self, number: int, evidence: bytes) -> None:
         """Store the proven receipt of the commitment to a batch of samples, and delete the pending transaction."""

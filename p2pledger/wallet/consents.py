@@ -146,7 +146,9 @@ class ConsentCard:
             shown = parts.get("format") if isinstance(parts, dict) else type(parts).__name__
             raise InvalidInput(f"not a consent card: format {shown!r}, this version reads {_FORMAT!r}")
         if set(parts) - _DOCUMENT != _FIELDS:
-            raise InvalidInput(f"not a consent card: fields {', '.join(sorted(set(parts) - _DOCUMENT ^ _FIELDS))}")
+            raise InvalidInput(
+                f"not a consent card: missing or unknown fields {', '.join(sorted(set(parts) - _DOCUMENT ^ _FIELDS))}"
+            )
         return ConsentCard(
             consent_id=_bytes(parts, "consent", 16),
             pid=_bytes(parts, "pid", 16),

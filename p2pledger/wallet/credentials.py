@@ -80,7 +80,9 @@ def issue(issuer: Signer, subject: bytes, role: Role, licence: str, valid_from_m
     Raises InvalidInput if the licence is empty or too long.
     """
     if not 0 < len(licence) <= LICENCE_CHARACTERS_MAX:
-        raise InvalidInput(f"a licence of {len(licence)} characters; it must have 1 to {LICENCE_CHARACTERS_MAX}")
+        raise InvalidInput(
+            f"cannot issue a licence of {len(licence)} characters; it must have 1 to {LICENCE_CHARACTERS_MAX}"
+        )
     holder = str(Did(issuer.did.chain, subject))
     claims = {
         "@context": [_CONTEXT],
@@ -107,7 +109,9 @@ def present(holder: Signer, token: str, audience: str, nonce: str, now_s: int, f
     Raises InvalidInput if the presentation would be valid for more than ten minutes.
     """
     if not 0 < for_s <= PRESENTATION_S_MAX:
-        raise InvalidInput(f"a presentation for {for_s} s; its lifetime must be 1 to {PRESENTATION_S_MAX} s")
+        raise InvalidInput(
+            f"cannot present a credential for {for_s} s; a presentation's lifetime must be 1 to {PRESENTATION_S_MAX} s"
+        )
     envelope = {"@context": _CONTEXT, "id": _ENVELOPE + token, "type": "EnvelopedVerifiableCredential"}
     claims = {
         "@context": [_CONTEXT],
@@ -153,7 +157,9 @@ async def verify_credential(ledger: LedgerClient, token: str, now_ms: int) -> St
     if held is None or held.licence_commit != commitment(token):
         raise Rejected(Code.E_COMMIT_MISMATCH, f"checkpoint {height} does not have this credential of {said.subject}")
     if (held.valid_from_ms, held.valid_to_ms) != (said.valid_from_ms, said.valid_to_ms):
-        raise Rejected(Code.E_COMMIT_MISMATCH, f"the chain has another period for this credential of {said.subject}")
+        raise Rejected(
+            Code.E_COMMIT_MISMATCH, f"the chain has another validity period for this credential of {said.subject}"
+        )
     if held.revoked is not None:
         raise Rejected(Code.E_REVOKED, f"the credential was revoked at height {held.revoked}")
     if now_ms < held.valid_from_ms:
@@ -182,10 +188,13 @@ async def verify_presentation(ledger: LedgerClient, token: str, audience: str, n
         raise Rejected(Code.E_EXPIRED, f"the presentation expired at {_instant(ends * 1000)}, or lasts too long")
     shown = _claim(claims, "verifiableCredential", list)
     if len(shown) != 1 or not isinstance(shown[0], dict) or not str(shown[0].get("id")).startswith(_ENVELOPE):
-        raise Rejected(Code.E_FORMAT, f"a presentation of {len(shown)} credentials; expected one, enveloped")
+        raise Rejected(
+            Code.E_FORMAT,
+            f"the presentation has {len(shown)} credentials; it must have exactly one enveloped credential",
+        )
     said = await verify_credential(ledger, str(shown[0]["id"]).removeprefix(_ENVELOPE), now_ms)
     if said.subject != holder:
-        raise Rejected(Code.E_SIG, f"{holder} shows the credential of {said.subject}")
+        raise Rejected(Code.E_SIG, f"{holder} presented somebody else's credential, that of {said.subject}")
     return said
 
 
@@ -235,7 +244,7 @@ def _statement(claims: Mapping[str, Any], issuer: Did) -> Statement:
         or claims.get("issuer") != str(issuer)
         or claims.get("sub") != subject.get("id")
     ):
-        raise Rejected(Code.E_FORMAT, "the names in the credential disagree about issuer or subject")
+        raise Rejected(Code.E_FORMAT, "the credential's claims contradict each other about its issuer or subject")
     return Statement(
         issuer,
         _parsed(parse_did, subject.get("id")),

@@ -86,7 +86,7 @@ async def resolve(ledger: LedgerClient, did: Did) -> ResolvedDid:
         found = await _resolve_once(ledger, did)
         if found is not None:
             return found
-    raise Unavailable(f"checkpoints pass faster than the keys of {did} can be fetched; try again")
+    raise Unavailable(f"new checkpoints arrive faster than the keys of {did} can all be fetched from one; try again")
 
 
 async def _resolve_once(ledger: LedgerClient, did: Did) -> ResolvedDid | None:

@@ -72,7 +72,11 @@ def unseal(path: Path, text: bytes, passphrase: str, form: str) -> bytes:
     if parts["format"] != form or parts["kdf"] != "argon2id":
         raise ConfigError(f"key file {path} is of format {parts['format']!r}, this version reads {form!r}")
     if not 1 <= operations <= OPERATIONS_MAX or not 8192 <= memory <= MEMORY_MAX:
-        raise ConfigError(f"key file {path} asks for {operations} passes over {memory} bytes, more than is ever used")
+        raise ConfigError(
+            f"key file {path} asks for {operations} Argon2id passes over {memory} bytes, more than is ever used or "
+            f"below the minimum. The limits are 1 to {OPERATIONS_MAX} passes and 8192 to {MEMORY_MAX} bytes; "
+            "restore the file from a backup"
+        )
     if checksum != _checksum(parts):
         raise ConfigError(f"key file {path} is damaged: the file was changed after it was written; restore a backup")
     normal = _normal(passphrase)

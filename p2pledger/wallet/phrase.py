@@ -36,7 +36,7 @@ def secret_of(phrase: str) -> bytes:
     """
     given = phrase.lower().split()
     if len(given) not in _LENGTHS:
-        raise InvalidInput(f"a backup phrase of {counted(len(given), 'word')}; it must have 12, 15, 18, 21 or 24")
+        raise InvalidInput(f"the backup phrase has {counted(len(given), 'word')}; it must have 12, 15, 18, 21 or 24")
     number = 0
     for place, word in enumerate(given, start=1):
         index = _index().get(word[:_PREFIX])

@@ -126,7 +126,9 @@ async def _send_capsules(
                 question = Deposit(_ID, tuple(openings[place] for place in places))
                 reply = await ledger.ask_one(node, question, DepositReply)
                 if reply.validator != validator:
-                    raise PeerFault(node.key, f"answers for validator {reply.validator.hex()}, which is not its own")
+                    raise PeerFault(
+                        node.key, f"replied on behalf of validator {reply.validator.hex()}, which is not its own"
+                    )
                 bad += len(reply.bad)
         except _FAULTS as error:
             late = isinstance(error, trio.TooSlowError)

@@ -342,7 +342,9 @@ def prepare_part(
     """Prepare a batch of one patient's records. Raises Rejected(E_FHIR_INVALID) naming the entry and the rule."""
     custodian, items = origin.custodian, part.items
     if len(items) > limits.FHIR_ENTRIES_MAX:
-        raise Rejected(Code.E_FHIR_INVALID, f"{len(items)} records, the limit is {limits.FHIR_ENTRIES_MAX}")
+        raise Rejected(
+            Code.E_FHIR_INVALID, f"the batch would have {len(items)} records, the limit is {limits.FHIR_ENTRIES_MAX}"
+        )
     batch_id, handles = batch_id_of(part, origin, patient), Handles(custodian, patient.pid)
     judged = part.judged or judge(part, origin, patient)
     stays = cache(partial(origin.stays, patient.pid))

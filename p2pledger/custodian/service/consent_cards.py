@@ -33,7 +33,7 @@ class Cards:
         card = ConsentCard.load(text)
         consents = {one.terms.consent_id: one for one in await self.ledger().consents(card.pid)}
         if card.consent_id not in consents:
-            raise Rejected(Code.E_NOT_FOUND, f"no consent {card.consent_id.hex()} of this patient")
+            raise Rejected(Code.E_NOT_FOUND, f"the chain has no consent {card.consent_id.hex()} of this patient")
         card.check(consents[card.consent_id].terms)
         kept = {(one.consent_id, one.actor): one for one in await self.of(card.pid)}  # one for each reader
         now_ms = self.ledger().time.now_ms()
@@ -43,7 +43,9 @@ class Cards:
             if consent_id in consents and not consents[consent_id].revoked and now_ms < one.valid_to_ms
         ]
         if len(lasting) > CARDS_MAX:
-            raise Rejected(Code.E_TOO_LARGE, f"{len(lasting)} consent cards of one patient, the limit is {CARDS_MAX}")
+            raise Rejected(
+                Code.E_TOO_LARGE, f"cannot store {len(lasting)} consent cards of one patient, the limit is {CARDS_MAX}"
+            )
         rows = {card.pid: encode(tuple(lasting))}
         await trio.to_thread.run_sync(self.tables.put, TABLE, rows)
 

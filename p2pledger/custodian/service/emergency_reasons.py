@@ -31,7 +31,10 @@ class EmergencyReasons:
         except InvalidInput as error:
             raise Rejected(Code.E_COMMIT_MISMATCH, str(error)) from error
         if slip.access_id != request.access_id:
-            raise Rejected(Code.E_COMMIT_MISMATCH, f"the access statement is for access {slip.access_id.hex()}")
+            raise Rejected(
+                Code.E_COMMIT_MISMATCH,
+                f"the access statement is for access {slip.access_id.hex()}, not for this access",
+            )
         kept = [one for one in await self.of(request.pid) if AccessStatement.load(one).access_id != slip.access_id]
         rows = {request.pid: encode((*kept, slip.dump())[-SLIPS_MAX:])}
         await trio.to_thread.run_sync(self.tables.put, TABLE, rows)

@@ -240,6 +240,7 @@ def _read(question: TakeIn) -> Charts:
         reasons = "; ".join(f"{why}: {reason}" for why, reason in charts.left_out.items())
         raise Rejected(
             Code.E_FHIR_INVALID,
+            "nothing was ingested, because every record must be about a patient whom the request names. It has "
             f"records about {len(strangers)} patients who are not named, and about {len(charts.patients)} in all"
             f"{'; left out would be ' if reasons else ''}{reasons}",
         )

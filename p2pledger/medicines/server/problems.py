@@ -55,6 +55,6 @@ async def body_of(request: Request, bytes_max: int, kind: str) -> bytes:
         async for piece in request.stream():
             data += piece
             if len(data) > bytes_max:
-                raise EpcisProblem(413, kind, f"the limit is {bytes_max} bytes")
+                raise EpcisProblem(413, kind, f"the request body is too large: the limit is {bytes_max} bytes")
         return bytes(data)
-    raise EpcisProblem(408, kind, f"the limit is {BODY_S_MAX} seconds")
+    raise EpcisProblem(408, kind, f"the request body arrived too slowly: the limit is {BODY_S_MAX} seconds")
