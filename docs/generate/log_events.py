@@ -17,7 +17,9 @@ _METHODS = ("debug", "info", "warning", "error", "critical")
 
 def page() -> list[str]:
     """List every event that a daemon logs. Fail if one has no description, or if a described one is never logged."""
-    levels, fields = defaultdict(set), defaultdict(set)
+    # The log file itself writes `log_lines_lost`, without going through a logger.
+    levels = defaultdict(set, log_lines_lost={"warning"})
+    fields = defaultdict(set, log_lines_lost={"lines"})
     for _, call in source.calls(*_DAEMONS, "vitals"):
         for name, level, keys in _events(call):
             levels[name].add(level)

@@ -90,7 +90,9 @@ def test_records_that_are_more_sensitive_today_are_listed_and_withheld(town, bat
     labels.mkdir()
     (labels / "own.csv").write_text("http://snomed.info/sct,300916003,HIV\n")  # for the test, latex allergy
     batches = ("record", "list", *town.as_organisation())
-    assert "1 batch was labelled with other sensitivity tables than the current ones" in run(*batches).stderr
+    count = len(json.loads(run(*batches, "--output", "json").stdout))  # Earlier tests may have added batches.
+    counted = "1 batch was" if count == 1 else f"{count} batches were"
+    assert f"{counted} labelled with other sensitivity tables than the current ones" in run(*batches).stderr
     command = ("record", "relabel", batch["pid"], *town.as_organisation(), "--output", "json")
     listing = run(*command)
     rows = json.loads(listing.stdout)
