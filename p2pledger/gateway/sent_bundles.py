@@ -1,4 +1,4 @@
-"""Bundles that clients send: several requests in one, together (`transaction`) or each by itself (`batch`)."""
+"""Parse the `transaction` and `batch` Bundles that clients send, and write the response to a transaction."""
 
 import json
 from collections.abc import Sequence
@@ -10,14 +10,14 @@ from p2pledger.gateway.http.errors import Ended, Fault
 from p2pledger.primitives.codec import prepared
 
 ENTRIES_MAX = 1_000
-MALFORMED_BUNDLE = Fault(400, "invalid", f"This is no Bundle of 1 to {ENTRIES_MAX} requests that can be carried out.")
+MALFORMED_BUNDLE = Fault(400, "invalid", f"The body is not a Bundle of 1 to {ENTRIES_MAX} supported requests.")
 NO_CONDITIONS = Fault(
     400, "not-supported", "A conditional create is not supported in a transaction, or for records in vaults."
 )
 
 
 class EntryRequest(msgspec.Struct, omit_defaults=True):
-    """What one entry wants."""
+    """The `request` element of an entry."""
 
     method: Literal["GET", "POST", "PUT", "DELETE"]
     url: str
@@ -28,16 +28,16 @@ class EntryRequest(msgspec.Struct, omit_defaults=True):
 
 
 class SentEntry(msgspec.Struct):
-    """One request."""
+    """One entry of a Bundle."""
 
     request: EntryRequest
     resource: msgspec.Raw = msgspec.Raw()
-    """As it was written; empty where there is none."""
+    """The resource's exact text; empty if the entry has none."""
     full_url: str = msgspec.field(default="", name="fullUrl")
 
 
 class SentBundle(msgspec.Struct, tag_field="resourceType", tag="Bundle"):
-    """All of them."""
+    """A transaction or a batch."""
 
     type: Literal["transaction", "batch"]
     entry: list[SentEntry]
@@ -57,7 +57,7 @@ class SentBundle(msgspec.Struct, tag_field="resourceType", tag="Bundle"):
 
 
 def kind_of(data: bytes) -> str:
-    """The type of a Bundle. Raises Ended."""
+    """Return a Bundle's type. Raises Ended."""
     try:
         return msgspec.json.decode(data, type=prepared(_Kind)).type
     except (msgspec.DecodeError, RecursionError) as error:
@@ -69,6 +69,6 @@ class _Kind(msgspec.Struct, tag_field="resourceType", tag="Bundle"):
 
 
 def answered(kind: str, responses: Sequence[dict[str, Any]]) -> bytes:
-    """The Bundle that says what became of each request, and nothing else."""
+    """Return a Bundle that contains only the response to each request."""
     entries = [{"response": one} for one in responses]
     return json.dumps({"resourceType": "Bundle", "type": kind, "entry": entries}).encode()

@@ -14,37 +14,37 @@ from p2pledger.health.consent.purposes import Purpose
 
 T = TypeVar("T")
 _PURPOSES: dict[str, Purpose] = {purpose: purpose for purpose in get_args(Purpose)}
-_NO_PURPOSE = Fault(400, "invalid", "This needs a purpose of use that the gateway can ask for.")
+_NO_PURPOSE = Fault(400, "invalid", "The purpose of use is missing, unknown or not allowed. Set Purpose-Of-Use.")
 
 
 @dataclass(frozen=True, slots=True)
 class Enquiry:
-    """One request of somebody."""
+    """One request by an authenticated caller."""
 
     caller: Bearer
     purpose: str | None
-    """As the request's header has it."""
+    """The value of the `Purpose-Of-Use` header."""
     now_ms: int
     reason: str | None = None
-    """For breaking the glass."""
+    """The reason given for breaking the glass."""
     may_wait: bool = True
-    """Whether an answer may leave that the chain decides on later."""
+    """Whether records may be sent before the chain has decided, with the access kept in the journal."""
 
     @property
     def named_purpose(self) -> str | None:
-        """The token's counts before the header's."""
+        """The purpose in the token, or else the one in the header."""
         return self.caller.purpose or self.purpose
 
     def ends_ms(self, for_ms: int) -> int:
-        """An access never outlives the token."""
+        """Return when an access ends. It never outlives the token."""
         return min(self.now_ms + for_ms, int(self.caller.ends_s * 1000))
 
     def is_about(self, patient: str) -> bool:
-        """Whether the token lets its bearer ask about this patient."""
+        """Return whether the token allows requests about this patient."""
         return self.caller.patient in (None, patient)
 
     def requester(self, member: Practitioner, for_ms: int) -> Requester:
-        """Raises Ended for a purpose that is none, or that needs more than a request."""
+        """Return who asks the chain and why. Raises Ended for a purpose that is unknown or not allowed."""
         remit, is_clinical = self.caller.scopes.remit, not CLINICAL_ROLES.isdisjoint(member.reader.roles)
         unsaid = remit.purposes[0] if remit.purposes else "TREAT" if is_clinical else ""
         purpose = _PURPOSES.get(self.named_purpose or unsaid)

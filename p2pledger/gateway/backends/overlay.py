@@ -1,7 +1,7 @@
-"""Reading from the server behind: it is asked, what came is judged, the chain decides, and then the answer leaves.
+"""Read from the upstream server: fetch the records, check them against consents, and answer once the chain has decided.
 
-What a caller may not see looks like what is not there, in the answer and in what it takes: as many questions go to the
-server behind, to the office and to the chain before the answer.
+A hidden record looks like one that does not exist. The answer is the same, and the gateway makes the same requests to
+the custodian service and waits as long, except where a decision needs further records from the upstream server.
 """
 
 from collections.abc import Sequence
@@ -29,12 +29,12 @@ from p2pledger.gateway.upstream import FORBIDDEN_UPSTREAM, Upstream
 
 _PATIENTS_AT_ONCE = 16
 _ACCESS_MS = 60_000
-"""An access lasts no longer than its answer needs."""
+"""An access lasts only as long as its answer needs."""
 
 
 @dataclass(frozen=True, slots=True)
 class OverlayReading:
-    """The house's records, as others may see them."""
+    """Serves the upstream server's records as far as consents allow."""
 
     upstream: Upstream
     desk: FrontDesk
@@ -45,7 +45,7 @@ class OverlayReading:
     documents: BinaryDocuments = field(default_factory=BinaryDocuments)
 
     async def read(self, enquiry: Enquiry, *path: str) -> Visible:
-        """A resource or a version of it. Raises NOT_FOUND alike for what is hidden and for what is not there."""
+        """Return a resource or one version of it. Raises NOT_FOUND whether it is hidden or does not exist."""
         resource_type = path[0]
         member = await self._member(enquiry, resource_type)
         is_shared = OVERLAY.types[resource_type].source == "directory"
@@ -76,7 +76,7 @@ class OverlayReading:
         return Visible((binary,), 1, shown.is_journalled)
 
     async def history(self, enquiry: Enquiry, *path: str) -> Visible:
-        """All versions that may be seen; raises as `read` does."""
+        """Return the versions that the reader may see. Raises as `read` does."""
         member = await self._member(enquiry, path[0])
         try:
             items = await self.upstream.search((*path, "_history"))
@@ -91,7 +91,7 @@ class OverlayReading:
     async def _of_owner(
         self, enquiry: Enquiry, member: Practitioner | None, items: Sequence[ExtractedResource]
     ) -> Visible:
-        """Of one patient, whom the records name."""
+        """Return the records that the reader may see. Raises NOT_FOUND if there are none, or if patients are mixed."""
         self.documents.note(self.upstream, items)
         records, kind = await in_charts(self.upstream, items), items[0].resource_type
         owners = {one.patient for one in records}.union(*map(self.upstream.owners, items))
@@ -125,7 +125,7 @@ class OverlayReading:
         items: Sequence[ExtractedResource],
         labels: Sequence[Sequence[str]],
     ) -> Asked:
-        """Raises NOT_FOUND where nothing of it may be seen; the patient's log has that soon after the answer."""
+        """Return the access requests to send. If none would be allowed, queue the denial and raise NOT_FOUND."""
         index = await self.desk.index(pid, items, deciding_consents(chart, asker), labels)
         requests = chart.plan(asker, index)
         if not any(one.is_foreseen for one in requests):
@@ -137,9 +137,9 @@ class OverlayReading:
     async def _chart_of(
         self, member: Practitioner | None, patient: str | None, resource_type: str
     ) -> tuple[bytes, Chart]:
-        """The patient's pid, and what decides about the chart. Raises NOT_FOUND for nobody, and without a record.
+        """Return the patient's pid and consents. Raises NOT_FOUND if the patient is None or unknown.
 
-        Then the office was asked as much as about a hidden one.
+        Before it raises, it asks the custodian service as often as it would for a hidden record.
         """
         if member is not None:
             pid, chart = await self.desk.chart_of(patient or NOBODY)
@@ -150,7 +150,7 @@ class OverlayReading:
         raise Ended(NOT_FOUND)
 
     def _shown(self, enquiry: Enquiry, items: Sequence[ExtractedResource], part: Slice) -> Visible:
-        """What needs no leave of the chain: a patient's own chart, which is no disclosure, and the directory."""
+        """Apply only the token's scopes, as for the directory or a patient's own chart."""
         return part.page([item for item in items if enquiry.caller.scopes.show(item.resource)])
 
     async def _eligible(self, enquiry: Enquiry, member: Practitioner | None, records: Sequence[ChartRecord]) -> Visible:
@@ -181,7 +181,7 @@ class OverlayReading:
         return await chart.select(asker, await self.labeller.begin(patient, items, asker.purpose), part)
 
     async def named(self, enquiry: Enquiry, identifier: str) -> str | None:
-        """By the house's table and by the server behind, if that finds patients by identifiers; always by both."""
+        """Resolve an identifier with both the patient index and the upstream server, if that supports the search."""
         known = await self.desk.identifiers(identifier)
         ids = {value for system, value in known if system == self.desk.people}
         if finds(await self.upstream.stated(), "Patient", "identifier"):
@@ -197,7 +197,7 @@ class OverlayReading:
         parameters: Sequence[tuple[str, str]],
         part: Slice,
     ) -> Visible:
-        """A patient's records. Raises DENIED alike for who may see nothing of them, and for nobody's id."""
+        """Search one patient's records. An unknown patient is refused like one who has not consented."""
         member = await self._member(enquiry, resource_types[0])
         pid = await self.desk.pid(patient)
         if not enquiry.is_about(patient) or (pid is None and member is not None):
@@ -295,7 +295,7 @@ class OverlayReading:
     async def shared(
         self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
     ) -> Visible:
-        """What is about no patient."""
+        """Search the directory, whose records belong to no patient."""
         await self._member(enquiry, resource_type)
         found = await self.upstream.find((resource_type,), parameters)
         if any(item.resource_type != resource_type for item in found.items):
@@ -303,9 +303,9 @@ class OverlayReading:
         return replace(self._shown(enquiry, found.items, part), remarks=remarks_of(found.warnings))
 
     async def _member(self, enquiry: Enquiry, resource_type: str) -> Practitioner | None:
-        """Who of the staff it is; None: the patient. Raises Ended for a purpose with which no chart can be read.
+        """Return the staff member, or None if the caller is a patient. Raises Ended for an unusable purpose.
 
-        Later, that answer would tell what is there from what is not.
+        The purpose is checked first, because a later refusal would reveal that the record exists.
         """
         if enquiry.caller.is_patient:
             return None
@@ -329,7 +329,7 @@ def _by_patient(records: Sequence[ChartRecord]) -> dict[str, list[ChartRecord]]:
 
 
 def _is_called(item: ExtractedResource, token: str) -> bool:
-    """Whether it is a patient with this identifier: `VALUE`, or `SYSTEM|VALUE`."""
+    """Return whether the item is a Patient with this identifier: `VALUE` or `SYSTEM|VALUE`."""
     wanted_system, bar, wanted = token.rpartition("|")
     names = identifiers_in([item.resource]) if item.resource_type == "Patient" else []
     return any(value == wanted and (not bar or system == wanted_system) for system, value in names)

@@ -1,7 +1,7 @@
-"""Writing to the server behind: a record about one patient of the house is passed on, and the chain is not asked.
+"""Write to the upstream server. Each record must be about one registered patient; the chain is not asked about a write.
 
-No write tells of a hidden record: whoever changes one, or refers to one, must be allowed to read it, and answers have
-no body.
+No write reveals a hidden record: the writer must be allowed to read any record that it changes or refers to, and the
+server's response bodies are not passed on.
 """
 
 import json
@@ -38,15 +38,15 @@ RESOURCE_BYTES_MAX = 16 * 1024 * 1024
 _REFERENCES_MAX = 16
 _REFERENCES_OF_BUNDLE_MAX = 64
 _IDENTIFIERS_MAX = 4
-"""Each is a search."""
+"""Each reference by identifier costs a search."""
 _VERSION = re.compile(r'(?:W/)?"([A-Za-z0-9.-]{1,64})"')
 _MADE = re.compile(r"/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
 _REFERENCE = re.compile(r"(?:^|/)([A-Z][A-Za-z]+)/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
-MALFORMED = Fault(400, "invalid", "This is no resource of the type and id in the address.")
-_ONE_PATIENT = Fault(422, "invalid", "A record is about one patient, who stays the same.")
-REFERS = Fault(422, "not-found", "It refers to something that is not there, or that you may not see.")
-_REFUSED = Fault(422, "invalid", "The server behind does not take this resource.")
-CHANGED = Fault(412, "conflict", "Name the version that you have read, with If-Match: it may have changed since.")
+MALFORMED = Fault(400, "invalid", "The body is not a resource with the type and id that the URL names.")
+_ONE_PATIENT = Fault(422, "invalid", "A record must be about exactly one patient, and an update cannot change who.")
+REFERS = Fault(422, "not-found", "The record refers to something that does not exist or that you may not see.")
+_REFUSED = Fault(422, "invalid", "The upstream server has rejected this resource.")
+CHANGED = Fault(412, "conflict", "The record may have changed. Read it again, and send its version in If-Match.")
 _AMBIGUOUS = Fault(412, "conflict", "Several records match If-None-Exist. Use a more specific query.")
 _UNREADABLE = Fault(
     403,
@@ -54,12 +54,12 @@ _UNREADABLE = Fault(
     "If-None-Exist needs a search scope and a consent that let you read this record. Nothing was stored.",
 )
 _TOLD = {400: _REFUSED, 422: _REFUSED, 409: CHANGED, 412: CHANGED, 405: NO_METHOD, 501: NO_METHOD}
-"""What the caller is told of the answers of the server behind, whose words may be about other records."""
+"""The gateway's answers to upstream statuses. The server's own texts may mention other records."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """What the server behind made of it."""
+    """The result of a write."""
 
     identifier: str | None
     tag: str | None
@@ -70,24 +70,24 @@ class Stored:
 
 @dataclass(frozen=True, slots=True)
 class OverlayWriting:
-    """All calls raise Ended."""
+    """Creates and updates records on the upstream server. All methods raise Ended."""
 
     upstream: Upstream
     desk: FrontDesk
     records: OverlayReading
     base: str
-    """By which clients know the gateway."""
+    """The gateway's public base URL."""
     _creating: WeakValueDictionary[str, trio.Lock] = field(default_factory=WeakValueDictionary)
     """By patient, so that a retry that overlaps the first attempt does not create a second record."""
 
     async def offered(self, interface: Interface) -> Interface:
-        """What of it the server behind has, too; all, while it does not answer."""
+        """Return the part of the interface that the upstream server supports; all of it while that is unknown."""
         with suppress(Ended):
             return interface.in_front_of(await self.upstream.stated())
         return interface
 
     async def can_transact(self) -> bool:
-        """Whether the server behind carries out a Bundle as a whole or not at all. Raises NO_UPSTREAM."""
+        """Return whether the upstream server supports transactions. Raises NO_UPSTREAM."""
         return "transaction" in OVERLAY.in_front_of(await self.upstream.stated()).bundles
 
     async def create(self, enquiry: Enquiry, resource_type: str, data: bytes) -> Stored:
@@ -133,7 +133,7 @@ class OverlayWriting:
     async def update(
         self, enquiry: Enquiry, resource_type: str, identifier: str, data: bytes, match: str | None
     ) -> Stored:
-        """Only over the version that the caller has read."""
+        """Replace a record, provided that the caller has read its latest version."""
         item = self._parsed(data, resource_type)
         if item.resource.get("id") != identifier:
             raise Ended(MALFORMED)
@@ -143,7 +143,7 @@ class OverlayWriting:
         return await self._send("PUT", (resource_type, identifier), item.data, {"If-Match": tag})
 
     async def transact(self, enquiry: Enquiry, data: bytes) -> bytes:
-        """All of a Bundle or nothing, as the server behind promises. The transaction-response, without records."""
+        """Pass a transaction upstream, and return a transaction-response that contains no records."""
         if not await self.can_transact():
             raise Ended(NO_METHOD)
         entries, named = list[dict[str, object]](), set[tuple[str, str]]()
@@ -160,7 +160,7 @@ class OverlayWriting:
         return answered("transaction-response", _responses(body, len(entries)))
 
     async def _request(self, enquiry: Enquiry, entry: SentEntry) -> tuple[EntryRequest, set[tuple[str, str]]]:
-        """What the server behind is asked to do for an entry, and the records that this one refers to."""
+        """Check one entry, and return its upstream request and the records that it refers to."""
         asked = entry.request
         kind, _, identifier = asked.url.removeprefix(f"{self.upstream.base}/").strip("/").partition("/")
         if asked.method not in ("POST", "PUT") or kind not in OVERLAY.chart_types:
@@ -180,7 +180,7 @@ class OverlayWriting:
         return EntryRequest("PUT", f"{kind}/{identifier}", self._replaced(earlier, item, asked.if_match)), referred
 
     def _replaced(self, earlier: ExtractedResource, item: ExtractedResource, match: str | None) -> str:
-        """The tag of the version that is replaced: the last one, of the same patient, which the caller has read."""
+        """Return the ETag of the version to replace. Raises Ended if it is stale or the patient would change."""
         if self.upstream.owners(earlier) != self.upstream.owners(item):
             raise Ended(_ONE_PATIENT)
         version = version_read(match, item)
@@ -189,7 +189,7 @@ class OverlayWriting:
         return f'W/"{version}"'
 
     def _parsed(self, data: bytes, resource_type: str) -> ExtractedResource:
-        """With addresses of the gateway leading to the server behind."""
+        """Parse a resource, with the gateway's URLs replaced by the upstream server's."""
         return parsed(self._translated(data), resource_type)
 
     def _translated(self, data: bytes) -> bytes:
@@ -198,7 +198,7 @@ class OverlayWriting:
     async def _referred(
         self, enquiry: Enquiry, deed: Deed, item: ExtractedResource, earlier: ExtractedResource | None = None
     ) -> set[tuple[str, str]]:
-        """The records that it refers to. It needs a scope, and is about one patient of this house."""
+        """Check the record's scope and patient, and return the records that it refers to."""
         if not enquiry.caller.scopes.let(deed, item.resource):
             raise Ended(NO_SCOPE)
         is_staff = not enquiry.caller.is_patient
@@ -220,9 +220,10 @@ class OverlayWriting:
     async def _require_identified(
         self, enquiry: Enquiry, patient: str, named: Sequence[tuple[str | None, str]]
     ) -> None:
-        """Raises REFERS for an identifier of no record that the caller may see.
+        """Raise REFERS unless each identifier belongs to a record that the caller may see.
 
-        A record is as sensitive as what it refers to: its writer would learn of a hidden one by not seeing it again.
+        A record is as sensitive as what it refers to, so a writer who could not read it back would learn of a hidden
+        one.
         """
         if len(named) > _IDENTIFIERS_MAX:
             raise Ended(REFERS)
@@ -235,7 +236,7 @@ class OverlayWriting:
                 raise Ended(REFERS)
 
     async def _require_visible(self, enquiry: Enquiry, named: set[tuple[str, str]], most: int) -> None:
-        """Raises REFERS where the caller may not see one of them, or it is not there."""
+        """Raise REFERS if one of these records is hidden from the caller or does not exist."""
         if len(named) > most:
             raise Ended(REFERS)
         hidden = list[Ended]()
@@ -258,7 +259,7 @@ class OverlayWriting:
             async with self.upstream.http.stream(
                 method, url, content=data, headers=self._headers() | headers
             ) as answer:
-                status, told = int(answer.status_code), answer.headers  # its words may be about other records
+                status, told = int(answer.status_code), answer.headers  # The body may mention other records.
         except (httpx2.HTTPError, OSError) as error:
             raise Ended(NO_UPSTREAM) from error
         if status not in (200, 201):
@@ -271,7 +272,7 @@ class OverlayWriting:
 
 
 def _responses(data: bytes, most: int) -> Sequence[dict[str, str]]:
-    """Of a transaction-response what says nothing of other records: where each record is now, in which version."""
+    """Return only the status, location and version of each entry in a transaction-response."""
     try:
         found = [one["response"] for one in json.loads(data)["entry"]]
         told = [(str(one["status"]), str(one.get("location", "")), str(one.get("etag", ""))) for one in found]
@@ -289,7 +290,7 @@ def _responses(data: bytes, most: int) -> Sequence[dict[str, str]]:
 
 
 def parsed(data: bytes, resource_type: str) -> ExtractedResource:
-    """One resource of this type. Raises MALFORMED."""
+    """Parse one resource of this type. Raises MALFORMED."""
     try:
         found = list(read([text_of(data, "resource", 2 * RESOURCE_BYTES_MAX)]))
     except InvalidInput as error:
@@ -300,9 +301,9 @@ def parsed(data: bytes, resource_type: str) -> ExtractedResource:
 
 
 def _references(value: Any) -> Iterator[tuple[str, str]]:
-    """Records of charts to which something refers. Raises Ended for types that are not served, and so cannot be judged.
+    """Yield the patient records that a value refers to. Raises REFERS for a type that the gateway cannot check.
 
-    The server behind may take any address for its own, so only the end of it counts.
+    Only the end of a URL counts, because the upstream server may treat any base URL as its own.
     """
     if isinstance(value, list):
         for one in value:
@@ -320,7 +321,7 @@ def _references(value: Any) -> Iterator[tuple[str, str]]:
 
 
 def version_read(match: str | None, item: ExtractedResource) -> str | None:
-    """Which the caller has read: by the header, else by the resource, as some clients have it."""
+    """Return the version that the caller has read, from `If-Match` or else from the resource's `meta`."""
     if match is None:
         return _meta_version(item)
     found = _VERSION.fullmatch(match.strip())

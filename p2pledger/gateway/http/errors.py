@@ -75,7 +75,7 @@ NO_SCOPE = Fault(
     403, "forbidden", "The token's scopes do not cover this.", challenge='Bearer error="insufficient_scope"'
 )
 NEEDS_PATIENT = Fault(
-    400, "invalid", "A search names its patient: add patient=ID, and for Patient _id=ID or identifier=SYSTEM|VALUE."
+    400, "invalid", "This search must name one patient: add patient=ID, or for Patient _id or identifier."
 )
 TOO_MANY = Fault(400, "too-costly", "There is too much for one search: narrow it by date or type.")
 NO_FORMAT = Fault(406, "not-supported", "Answers are application/fhir+json.")

@@ -1,4 +1,4 @@
-"""A Bundle of the type `batch`: each of its requests is answered as if it had come alone."""
+"""Answer a `batch` Bundle, treating each of its requests as if it had been sent alone."""
 
 import json
 from collections.abc import Sequence
@@ -20,16 +20,16 @@ _OF_THE_BUNDLE = (b"content-length", b"content-type", b"transfer-encoding", b"ac
 
 @dataclass(slots=True)
 class Batches:
-    """Of one FHIR interface."""
+    """Dispatches batch entries to the routes of one FHIR interface."""
 
     path: str
-    """Where it begins."""
+    """The path prefix of the interface."""
     base: str
-    """Its address."""
+    """The public base URL of the interface."""
     routes: list[Route] = field(default_factory=list)
 
     async def answer(self, request: Request, entries: Sequence[SentEntry]) -> bytes:
-        """The batch-response; what fails does so by itself."""
+        """Return the batch-response. A failed entry does not affect the others."""
         found, limit = [b""] * len(entries), trio.Semaphore(_AT_ONCE)
 
         async def one(place: int, entry: SentEntry) -> None:
@@ -57,7 +57,7 @@ class Batches:
         return Response(fault.body, fault.status, media_type=FHIR_JSON)
 
     def _scope(self, request: Request, entry: SentEntry) -> dict[str, object]:
-        """The request as it would have come by itself, from the same client."""
+        """Return the ASGI scope that the entry would have had as a separate request from the same client."""
         url = urlsplit(entry.request.url.removeprefix(f"{self.base}/"))
         path, headers = f"{self.path}/{unquote(url.path).lstrip('/')}", list(request.scope["headers"])
         headers = [
@@ -77,7 +77,7 @@ class Batches:
 
 
 def _entry(answer: Response) -> bytes:
-    """A resource as it is, or why there is none."""
+    """Return the response entry, with the resource or the OperationOutcome."""
     body, headers = bytes(answer.body), answer.headers
     said: dict[str, object] = {"status": str(answer.status_code)}
     said |= {name: headers[name] for name in ("location", "etag") if name in headers}

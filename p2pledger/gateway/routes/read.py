@@ -1,4 +1,4 @@
-"""The FHIR interface over HTTP: what each route asks of the records, and how the answer is written."""
+"""The routes of the FHIR interface: authenticate each request, and hand it to the code that reads or searches."""
 
 import json
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -37,13 +37,13 @@ from p2pledger.gateway.search.subsets import subset, subset_in
 from p2pledger.health.vocabulary import Role
 
 _PROVIDER_S = 2.0
-"""Clients ask for the CapabilityStatement first; it does not wait longer for where tokens come from."""
+"""How long `metadata` waits for the identity provider. Clients request it before anything else."""
 _FORM_BYTES_MAX = 64 * 1024
 
 
 @dataclass(frozen=True, slots=True)
 class Fhir:
-    """What the gateway answers."""
+    """One FHIR interface of the gateway."""
 
     base: str
     interface: Interface
@@ -51,24 +51,24 @@ class Fhir:
     desk: PeopleDesk
     records: RecordReading
     changes: OverlayWriting | VaultWriting | ReadOnly | None
-    """None: another house's records, which are read only."""
+    """None for another organisation's records, which are read-only."""
     writer: Writer
     cursors: Cursors
     started: str
     now_s: Callable[[], float]
     beside: Sequence[Routed] = ()
-    """Whatever else is answered."""
+    """Further groups of routes."""
     remits: Remits = field(default_factory=Remits)
     smart_capabilities: Sequence[str] = ()
     has_cors: bool = False
     orders: PageOrders = field(default_factory=PageOrders)
 
     def app(self, path: str, door: Gate) -> Starlette:
-        """Everything below a path."""
+        """Return an application that serves all routes below a path."""
         return Starlette(routes=self.routes(path, door), exception_handlers={404: door.unknown, 405: door.unknown})
 
     def routes(self, path: str, door: Gate) -> list[Route]:
-        """The same, to stand beside others."""
+        """Return all routes below a path."""
         routes: dict[str, Handler] = {
             "/metadata": self.metadata,
             "/.well-known/smart-configuration": self.smart_configuration,
@@ -103,11 +103,11 @@ class Fhir:
         return HttpReply(interface.capability_statement(self.base, self.started, security(described, self.has_cors)))
 
     async def _offered(self) -> Interface:
-        """What works now."""
+        """Return the part of the interface that works at the moment."""
         return self.interface if self.changes is None else await self.changes.offered(self.interface)
 
     async def smart_configuration(self, request: Request) -> HttpReply:
-        """From the provider's own document: where clients get a token."""
+        """Tell clients where to get a token, based on the identity provider's discovery document."""
         found = configuration(await self.provider.described(), self.smart_capabilities)
         return HttpReply(json.dumps(found).encode(), media_type="application/json")
 
@@ -171,14 +171,14 @@ class Fhir:
         return SearchPages(interface, self.desk, self.records, self.writer, self.cursors, self.orders, enquiry)
 
     async def accounting(self, request: Request) -> HttpReply:
-        """To whom a patient's records were disclosed, as a document."""
+        """Return a document that lists who has accessed a patient's records."""
         enquiry, patient = await self._enquiry(request, "AuditEvent", "s"), request.path_params["id"]
         pid = await whose(self.desk, enquiry, patient)
         ours = LedgerRecords(self.desk.office, self.desk.ledger)
         return HttpReply(await ours.accounting(pid, await self.desk.chart(pid)), media_type="text/html")
 
     async def _enquiry(self, request: Request, kind: str | None, deed: Deed) -> Enquiry:
-        """Who asks, with a scope for it. Raises NO_TOKEN, BAD_TOKEN, NO_SCOPE."""
+        """Authenticate the caller and check the scope. Raises NO_TOKEN, BAD_TOKEN or NO_SCOPE."""
         now_ms, caller = int(self.now_s() * 1000), await self.provider.caller(request.headers.get("authorization"))
         _require_scope(caller, kind, deed)
         if not caller.is_patient:
@@ -188,7 +188,7 @@ class Fhir:
         return Enquiry(caller, purpose, now_ms, reason)
 
     async def _roles(self, caller: Bearer) -> Collection[Role]:
-        """None for who is not on the staff: all that this concerns is refused later."""
+        """Return the caller's roles. Somebody who is not on the staff list has none, and is refused later."""
         try:
             return (await self.desk.member(caller)).reader.roles
         except Ended as ended:
@@ -204,13 +204,13 @@ def _require_scope(caller: Bearer, kind: str | None, deed: Deed) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Elsewhere:
-    """Another house's records, below a path of their own."""
+    """Another organisation's records, served below `/at/NAME`."""
 
     name: str
     fhir: Fhir
 
     def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
-        """Beside ours."""
+        """Return the routes for that organisation."""
         return self.fhir.routes(f"{path}/at/{self.name}", door)
 
 

@@ -1,4 +1,4 @@
-"""What clients may change through the gateway: the routes for it, and who answers each."""
+"""The routes that create, update and delete records and consents."""
 
 import json
 import re
@@ -36,21 +36,21 @@ _STORED = json.dumps(
     }
 ).encode()
 Enquire = Callable[[Request, str | None, Deed], Awaitable[Enquiry]]
-"""Who asks, with a scope for it; without a type each record is looked at later. Raises Ended."""
+"""Authenticates a request and checks its scope; without a type, each record's scope is checked later. Raises Ended."""
 
 
 class Routed(Protocol):
     """A part of the interface that has routes of its own."""
 
     def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
-        """Below a path."""
+        """Return the routes below a path."""
 
 
 class ReadOnly:
-    """Where no records are changed; those that come here have been refused already, as the interface has none."""
+    """Refuses every change to records. The interface normally refuses these first."""
 
     async def offered(self, interface: Interface) -> Interface:
-        """All of it."""
+        """Return the interface unchanged."""
         return interface
 
     async def create(self, enquiry: Enquiry, resource_type: str, data: bytes) -> Stored:
@@ -67,7 +67,7 @@ class ReadOnly:
 
 @dataclass(frozen=True, slots=True)
 class Writing:
-    """The changing half of the interface."""
+    """Handles the requests that change something."""
 
     interface: Interface
     enquire: Enquire
@@ -78,7 +78,7 @@ class Writing:
     reading: RecordReading
 
     def routes(self, path: str, door: Gate) -> list[Route]:
-        """Beside those that read."""
+        """Return the routes below a path."""
         handlers: list[tuple[str, str, Handler]] = [
             ("GET", "/Consent/{id}/$draft", self.draft),
             ("GET", "/Consent/{id}", self.consent),
@@ -96,7 +96,7 @@ class Writing:
         return HttpReply(self.writer.resource(await self.consents.read(enquiry, request.path_params["id"])))
 
     async def draft(self, request: Request) -> HttpReply:
-        """For `p2pledger tx sign`."""
+        """Return a proposed consent as a draft for `p2pledger tx sign`."""
         enquiry = await self.enquire(request, "Consent", "r")
         text = await self.consents.draft(enquiry, request.path_params["id"])
         return HttpReply(text.encode(), media_type="application/json")
@@ -129,7 +129,7 @@ class Writing:
         return _STORED if wanted == "operationoutcome" else b""
 
     async def transact(self, request: Request) -> HttpReply:
-        """All of a Bundle or nothing; of a batch each request by itself."""
+        """Carry out a transaction as a whole, or a batch request by request."""
         enquiry = await self.enquire(request, None, "c")
         data = await body_of(request, RESOURCE_BYTES_MAX)
         if kind_of(data) == "batch":
@@ -153,7 +153,7 @@ class Writing:
         return HttpReply(waits(), status=202)
 
     async def _proposed(self, request: Request, replaced: str | None) -> HttpReply:
-        """A changed consent has an id of its own: what was signed stays as it was."""
+        """Propose a consent. A changed consent gets a new id, because what was signed must not change."""
         enquiry = await self.enquire(request, "Consent", "c" if replaced is None else "u")
         made = await self.consents.propose(enquiry, await body_of(request, BYTES_MAX), replaced)
         if made is None:
@@ -180,7 +180,7 @@ def _tag(stored: Stored) -> dict[str, str]:
 
 
 async def body_of(request: Request, most: int) -> bytes:
-    """Raises Ended for more bytes than that, and as `hold` does."""
+    """Read the request body. Raises Ended if it is longer than `most` bytes, or if `hold` does."""
     body = bytearray()
     async for chunk in request.stream():
         hold(len(chunk))
