@@ -75,7 +75,7 @@ class House(Connection):
             if self.breaks_off:
                 raise Unavailable("the line is dead")
 
-        return trio.run(work, SimpleNamespace(current=current, submit=submit, told=told))
+        return trio.run(work, SimpleNamespace(current=current, submit=submit, ask_unverified=told))
 
     def captures(self, data: bytes, **options: Any) -> None:
         file = self.folder / "document"
