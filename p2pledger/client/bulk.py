@@ -150,7 +150,7 @@ class BulkSubmission:
                     if unanswered:
                         raise PeerFault(node.key, f"left out {len(unanswered)} of {len(places)} transactions")
                     return
-        raise Unavailable(f"{node} disconnected with {len(unanswered)} of {len(places)} transactions undecided")
+        raise Unavailable(f"{node} disconnected with {len(unanswered)} of {len(places)} transactions pending")
 
     def _take(self, node: Node, places: list[int], unanswered: set[int], outcomes: Outcomes) -> None:
         for number, executed in outcomes.receipts:

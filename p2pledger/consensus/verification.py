@@ -134,7 +134,7 @@ def _check_headers(message: NewView, tip: Claim | None) -> None:
     if not headers:
         return
     if tip is None or headers[-1].hash != tip.block_hash or headers[-1].height != tip.height:
-        raise InvalidInput("the headers of a NEW-VIEW do not end at its tip")
+        raise InvalidInput("the headers of a NEW-VIEW do not end at its tip, the block with the highest claim")
     for parent, child in zip(headers, headers[1:], strict=False):  # noqa: RUF007
         if child.parent != parent.hash or child.height != parent.height + 1:
             raise InvalidInput(f"header {child.height} of a NEW-VIEW does not follow header {parent.height}")

@@ -226,7 +226,7 @@ class _DecryptingReader:
             header = file.read(_HEADER_BYTES)
             crypto_secretstream_xchacha20poly1305_init_pull(self._state, header, one.key)
         except (CryptoError, ValueError, TypeError) as error:
-            raise ProofError(f"{one.path} is cut short") from error
+            raise ProofError(f"{one.path} is truncated") from error
 
     def read(self, size: int) -> bytes:
         while len(self._ready) < size and not self.is_complete:
@@ -240,7 +240,7 @@ class _DecryptingReader:
         try:
             chunk, tag = crypto_secretstream_xchacha20poly1305_pull(self._state, sealed, self._set.set_id)
         except (CryptoError, ValueError, TypeError) as error:
-            raise ProofError(f"{self._set.path} was changed or cut short") from error
+            raise ProofError(f"{self._set.path} was changed or truncated") from error
         self.is_complete = tag == crypto_secretstream_xchacha20poly1305_TAG_FINAL
         return bytes(chunk)
 

@@ -54,7 +54,7 @@ async def kill_the_primary(stage: DemoStage) -> int:
     narrator.check(
         f"{status.primary}, the current primary, was killed with SIGKILL",
         in_flight >= IN_FLIGHT,
-        f"{survivor} still had {counted(in_flight, 'undecided transaction')}",
+        f"{survivor} still had {counted(in_flight, 'pending transaction')}",
     )
     narrator.check(
         "it died in the middle of consensus, having voted for blocks that it had not committed",
@@ -88,7 +88,7 @@ async def kill_the_primary(stage: DemoStage) -> int:
 
 
 async def _pending(stage: DemoStage, name: str) -> int:
-    """Return the number of undecided transactions that a node holds, not counting those still in our clients."""
+    """Return the number of pending transactions that a node holds, not counting those still in our clients."""
     return int((await stage.clients[name].status(stage.cluster.address(name))).pending_transactions)
 
 

@@ -5,6 +5,8 @@ Every element is either understood or refused by name. Nothing is ignored, narro
 informed consent is missing, the code is E_CONSENT_INCOMPLETE; if the chain cannot enforce one, it is E_UNENFORCEABLE.
 The result still uses FHIR references and codes, not handles.
 
+The *base* is the Consent's top-level provision, which either permits or denies.
+
 - PCF's advanced consents nest a permission inside a permitting base. On the chain, exceptions always have the opposite
   type to the base, so this is translated to an equivalent denying base with both permissions as exceptions.
 - PCF's labels are N (normal), R (restricted) and the reasons for R. On the chain a record is normal if it has no
@@ -264,7 +266,7 @@ def _with_permit(read: PcfConsent, nested: Sequence[tuple[dict[str, Any], str]])
         return replace(read, whole=_sensitive_only(read.whole), exceptions=tuple(denied))
     if denied:
         raise _unenforceable(
-            f"{element}.provision", "a permitting base cannot have both nested permissions and nested denials"
+            f"{element}.provision", "a top-level 'permit' cannot have both nested permissions and nested denials"
         )
     every = tuple(_sensitive_only(one) for one in (read.whole, *permitted))
     return replace(read, base="deny", whole=Provision(purposes=read.whole.purposes), exceptions=every)
@@ -274,9 +276,12 @@ def _with_deny(read: PcfConsent, nested: Sequence[tuple[dict[str, Any], str]]) -
     """Apply the nested permissions to a denying base. Denying treatment also forbids breaking the glass by default."""
     element = "Consent.provision"
     if read.whole != Provision(purposes=read.whole.purposes):
-        raise _unenforceable(element, "a denying base can be limited only by purposes")
+        raise _unenforceable(element, "a top-level provision of type 'deny' can be limited only by purposes")
     if read.whole.purposes == ("BTG",):
-        raise _unenforceable(f"{element}.purpose", "a denying base cannot have BTG as its only purpose")
+        raise _unenforceable(
+            f"{element}.purpose",
+            "a top-level provision of type 'deny' cannot have BTG (break the glass) as its only purpose",
+        )
     is_forbidden = not read.whole.purposes or not _BTG_AND_ANCESTORS.isdisjoint(read.whole.purposes)
     read = replace(
         read,

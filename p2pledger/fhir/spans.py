@@ -354,7 +354,7 @@ class _Text:
             self._pass(self._at + 1)
             return False
         if not is_first:
-            self._take(",", where, f"a comma is missing at {self.place}, or the file is cut off")
+            self._take(",", where, f"a comma is missing at {self.place}, or the file is truncated")
         return True
 
     def _take(self, character: str, where: str, otherwise: str) -> None:

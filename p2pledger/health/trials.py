@@ -201,7 +201,7 @@ def decode_version(data: bytes) -> StudyVersion:
 
 
 def decode_cut(data: bytes) -> RecordedCut:
-    """Decode the state value of a data cut. Raises InvalidInput."""
+    """Decode the chain's entry for a data cut (a snapshot of a study's data). Raise InvalidInput if malformed."""
     return decode(RecordedCut, data, 256)
 
 

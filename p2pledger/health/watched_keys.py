@@ -68,7 +68,11 @@ def of_organisation(organisation: bytes, state: StateView) -> Iterator[bytes]:
 
 
 def has_unsearched(state: StateView) -> bool:
-    """Return whether more reviews or erasures are open than `of_organisation` searches."""
+    """Return whether the result of `of_organisation` may be incomplete.
+
+    That function examines only the first `DUE_MAX` open reviews of emergency accesses and the first `DUE_MAX` open
+    erasure requests on the whole chain. This one returns True if there are more of either.
+    """
     return any(
         list(islice(state.scan(due), DUE_MAX, DUE_MAX + 1)) for due in (state_keys.REVIEW_DUE, state_keys.ERASURE_DUE)
     )

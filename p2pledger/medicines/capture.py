@@ -68,7 +68,7 @@ class CaptureOptions:
 
 
 def read_partners(text: str, source: str) -> dict[str, AccountKey]:
-    """Read a CSV table with the columns gln and address. Raises InvalidInput with the line."""
+    """Read a CSV table with the columns `gln` and `address`. Raises InvalidInput with the line."""
     found: dict[str, AccountKey] = {}
     for line, (gln, address) in read_rows(text, source, ("gln", "address")):
         if not re.fullmatch("[0-9]{13}", gln):

@@ -61,9 +61,10 @@ class HashedEvent:
 
     @property
     def row(self) -> bytes:
-        """The key of the event's database row.
+        """The key under which this EPCIS event is stored in the database.
 
-        An error declaration has the same hash ID as the original event, but a row of its own.
+        An error declaration (a copy of an earlier event that marks it as wrong) has the same hash ID as that event. Its
+        key therefore also covers the time of the declaration, so that both can be stored.
         """
         declaration = self.event.error_declaration
         return _row(self.id, "" if declaration is None else declaration.declaration_time)

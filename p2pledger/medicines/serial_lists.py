@@ -22,7 +22,7 @@ _COLUMNS = {
     "sscc": r"sscc|case|pack",
     "row": r"|no|nr|row|line|index",
 }
-"""Patterns for the headings that we understand, in lower case and without punctuation or a suffix like (21)."""
+"""Patterns for the column names that we understand, in lower case and without punctuation or a suffix like (21)."""
 _ROUNDED = re.compile(r"[0-9](?:[.,][0-9]+)?[Ee]\+[0-9]+")
 _FORMATTED = re.compile(r"[0-9]+\.0|[0-9]{1,3}(?:,[0-9]{3})+")
 _PLACEHOLDER = re.compile(r"\W+|n/a|nan|-?inf|null|none", re.IGNORECASE)
@@ -30,7 +30,7 @@ _TOTAL = re.compile(r"(?:grand)?total:?|sum(?:me)?:?|gesamt:?", re.IGNORECASE)
 _TEXT_FORMULA = re.compile(r'="(.*)"')
 """How programs export a number so that Excel keeps its leading zeros."""
 _QUOTED = re.compile(r'"((?:[^"]|"")*)"')
-_ADD_HEADING = "put the heading 'serial' above the serial numbers"
+_ADD_HEADING = "put a header row 'serial' above the serial numbers"
 _Line = tuple[int, str]
 
 
@@ -66,7 +66,7 @@ def _problem(serial: str) -> str | None:
             f"a spreadsheet has rounded this serial number to {serial}; format the column as text and export it again"
         )
     if _TOTAL.fullmatch(serial) or _column(serial) == "serial":
-        return f"{serial!r} is a total or a repeated heading, not a serial number; remove the line"
+        return f"{serial!r} is a total or a repeated header row, not a serial number; remove the line"
     if _PLACEHOLDER.fullmatch(serial) and len(serial) <= _PLACEHOLDER_MAX:
         return f"{serial!r} stands for a missing value, not a serial number; correct or remove the line"
     if not SERIAL.fullmatch(serial):
@@ -83,7 +83,7 @@ def _column(heading: str) -> str | None:
 
 
 def _heading(lines: Sequence[_Line]) -> tuple[int, str] | None:
-    """Return the position of the heading among these lines, and its separator."""
+    """Return the position of the header row among these lines, and its separator."""
     for at, (_, line) in enumerate(lines):
         for separator in sorted(_SEPARATORS, key=line.count, reverse=True):
             if any(_column(cell) == "serial" for cell in line.split(separator)):
@@ -94,7 +94,7 @@ def _heading(lines: Sequence[_Line]) -> tuple[int, str] | None:
 def _table(lines: Sequence[_Line], at: int, separator: str, source: str, expected: Gs1Code) -> Iterator[_Line]:
     for number, line in lines[:at]:
         if SERIAL.fullmatch(text := line.strip(f' "{_SEPARATORS}')) and re.search("[0-9]", text):
-            raise InvalidInput(f"{source}, line {number}: this looks like a serial number, but is above the heading")
+            raise InvalidInput(f"{source}, line {number}: this looks like a serial number, but is above the header row")
     headings = _cells(lines[at], separator, source)
     columns = [*map(_column, headings)]
     for heading, column in zip(headings, columns, strict=True):
@@ -151,7 +151,7 @@ def _agrees(column: str | None, value: str, expected: Gs1Code) -> bool:
 
 
 def _plain_list(lines: Sequence[_Line], source: str) -> list[_Line]:
-    """Read a file without a heading, in which each line is one serial number, perhaps in CSV quotes."""
+    """Read a file without a header row, in which each line is one serial number, perhaps in CSV quotes."""
     texts = [(number, line.strip()) for number, line in lines]
     for separator in ",;":
         # The last line is left out, because a wrapped list may end with a single serial number.
@@ -159,14 +159,14 @@ def _plain_list(lines: Sequence[_Line], source: str) -> list[_Line]:
             raise InvalidInput(
                 f"{source}, line {texts[0][0]}: {separator!r} may separate columns or be part of the serial number. "
                 f"Write one serial number on each line, in double quotes if it contains {separator!r}, or name the "
-                "columns in a heading such as 'serial,lot'"
+                "columns in a header row such as 'serial,lot'"
             )
     serials = [(number, _unquoted(text, f"{source}, line {number}")) for number, text in texts]
     has_digit = [bool(re.search("[0-9]", serial)) for _, serial in serials]
     if len(serials) > 1 and not has_digit[0] and all(has_digit[1:]):
         raise InvalidInput(
-            f"{source}, line {serials[0][0]}: {serials[0][1][:40]!r} looks like a heading. Remove it; or, if it is a "
-            f"serial number, {_ADD_HEADING}"
+            f"{source}, line {serials[0][0]}: {serials[0][1][:40]!r} looks like a header row. Remove it; or, if it is "
+            f"a serial number, {_ADD_HEADING}"
         )
     return serials
 

@@ -110,7 +110,7 @@ class SubmitMany(Record, frozen=True, tag=20):
         Meta(min_length=1, max_length=limits.BATCH_TRANSACTIONS_MAX),
     ]
     timeout_ms: U64
-    """At most 60,000. On timeout every undecided transaction gets E_BUSY, although it may still be committed."""
+    """At most 60,000. On timeout every pending transaction gets E_BUSY, although it may still be committed."""
 
 
 class GetBlock(Record, frozen=True, tag=13):

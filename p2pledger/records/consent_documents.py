@@ -185,7 +185,9 @@ def _at_most(most: int, parts: tuple[T, ...], element: str) -> tuple[T, ...]:
     if len(parts) > most:
         raise unenforceable(
             element,
-            f"covering all copies of its records takes {len(parts)} parts, the limit is {most}; name fewer records",
+            f"this provision is too large for the chain: it expands to {len(parts)} entries (exceptions, or the "
+            f"records, authors or encounters that it lists, counting every copy), and the limit is {most}; "
+            "list fewer of them in the Consent",
         )
     return parts
 

@@ -147,13 +147,16 @@ def ask_for(
     declared: bool = False,
     by_name: bool = False,
 ) -> tuple[AccessRequest, Ticket]:
-    """Build an access request for all records in an index, and the ticket to save before submitting it.
+    """Build an access request for all records in a chart index. Return it with its access ticket, which the caller must
+    save before submitting the request.
 
-    The request declares compartments, sensitive labels and whatever the card's FHIR Consent requires (see
-    `request_scope.py`). `declared` also forces classes, months, authors and encounters, and `by_name` lists each
-    record. All members can see these declarations, as handles.
+    The request states some attributes of the records, so that the chain can compare them with the patient's consents.
+    It always states their compartments and sensitive security labels, and any attribute by which the FHIR Consent in
+    the consent card `card` is limited (see `request_scope.py`). With `declared`, it also states their classes, months,
+    authors and encounters. With `by_name`, it also lists each record. All members can see what is stated, with handles
+    in place of names.
 
-    Raises InvalidInput like `request_access`, or if the declarations do not fit in one request.
+    Raise InvalidInput in the same cases as `request_access`, or if these attributes do not fit in one request.
     """
     salt, secret = secrets.token_bytes(SALT_BYTES), secrets.token_bytes(32)
     entries = index.entries

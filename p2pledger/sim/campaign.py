@@ -134,7 +134,7 @@ def demand_progress(world: World, heights: int = 0) -> None:
         missing = sum(1 for key in fresh if not world.observer.is_executed(key))
         raise InvariantBroken(
             f"7: no progress or nodes still behind {bound_ms} ms after healing: {missing} of {len(fresh)} new "
-            f"transactions are undecided; heights {world.heights()}"
+            f"transactions are still pending; heights {world.heights()}"
         )
     while max(world.heights()) < heights:
         before = max(world.heights())

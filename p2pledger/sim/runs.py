@@ -199,7 +199,7 @@ def _append(journal: Path, kind: Kind, chunk: range, tally: Tally) -> None:
 
 
 def _finished(journal: Path, kind: Kind) -> dict[tuple[int, int], Tally]:
-    """Return the journal's finished chunks of this kind, ignoring a last line that was cut off."""
+    """Return the journal's finished chunks of this kind, ignoring a truncated last line."""
     if not journal.exists():
         return {}
     found: dict[tuple[int, int], Tally] = {}

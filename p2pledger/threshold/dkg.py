@@ -151,11 +151,11 @@ class Ceremony(Record, frozen=True):
         return self.qualified if self.source is None else selected(self.qualified, self.source.threshold)
 
     def receiver(self, validator: bytes) -> int:
-        """Return a validator's index as a receiver. Raises Refused(E_ROLE) if it is not one."""
+        """Return a validator's index as a receiver. Raises Refused(E_ROLE) if it has no such role."""
         return _index(self.receivers, validator)
 
     def dealer(self, validator: bytes) -> int:
-        """Return a validator's index as a dealer. Raises Refused(E_ROLE) if it is not one."""
+        """Return a validator's index as a dealer. Raises Refused(E_ROLE) if it has no such role."""
         return _index(self.dealers, validator)
 
     def at(self, time_ms: int) -> "Ceremony":

@@ -10,6 +10,7 @@ chain.
 
 import json
 import re
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from hashlib import blake2b, sha256
@@ -181,7 +182,8 @@ def _outcomes(parts: Mapping[str, Any]) -> tuple[OutcomeDefinition, ...]:
         raise InvalidInput(f"outcomes must be a list of 1 to {OUTCOMES_MAX} outcomes")
     found = [read_outcome(number, row) for number, row in enumerate(rows, start=1)]
     if len({one.name for one in found}) != len(found):
-        raise InvalidInput("outcomes: two have the same id")
+        repeated = Counter(one.name for one in found).most_common(1)[0][0]
+        raise InvalidInput(f"outcomes: several have the same id {repeated!r}; give each outcome its own id")
     return tuple(found)
 
 

@@ -4,6 +4,7 @@ The design that counts is the last version before unblinding. Earlier amendments
 Texts are compared by meaning (see `equivalence`).
 """
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
@@ -59,7 +60,8 @@ def read_report(text: str) -> tuple[ReportedOutcome, ...]:
         )
     found = [_reported(number, row) for number, row in enumerate(rows, start=1)]
     if len({one.outcome.name for one in found}) != len(found):
-        raise InvalidInput("outcomes: two have the same id")
+        repeated = Counter(one.outcome.name for one in found).most_common(1)[0][0]
+        raise InvalidInput(f"outcomes: several have the same id {repeated!r}; report each outcome once")
     return tuple(found)
 
 

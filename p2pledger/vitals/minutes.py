@@ -172,7 +172,7 @@ class GatewayFolder:
             yield samples
 
     def _entries(self) -> Iterator[bytes]:
-        """Yield the complete entries. An entry that a crash cut short was never acknowledged."""
+        """Yield the complete entries. An entry that a crash truncated was never acknowledged."""
         data = self._waiting.read_bytes() if self._waiting.exists() else b""
         at = 0
         while at + _LENGTH <= len(data):

@@ -325,7 +325,7 @@ def _value_cell(row: Mapping[str, str]) -> dict[str, str | None]:
     value, fields = row.get("value"), dict[str, str | None]()
     if value is not None and (compared := _COMPARED.fullmatch(value)):
         if row.get("comparator", compared[1]) != compared[1]:
-            raise InvalidInput("the columns value and comparator have different comparators")
+            raise InvalidInput("the comparator in the column 'value' (as in <30) differs from the column 'comparator'")
         fields["comparator"], value = compared.groups()
     fields["value"] = value.replace(",", ".") if value and _DECIMAL_COMMA.fullmatch(value) else value
     return fields

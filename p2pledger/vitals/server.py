@@ -101,7 +101,7 @@ class VitalsService:
             return
         finally:
             self._senders.remove(sender)
-            self._take(bytes(rest))  # The last line may lack its newline. If it was cut off, it is refused.
+            self._take(bytes(rest))  # The last line may lack its newline. If it is truncated, it is refused.
 
     def keep(self, lines: list[bytes]) -> None:
         """Accept lines of samples from an MQTT broker. They are stored durably when this returns."""

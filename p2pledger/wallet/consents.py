@@ -353,7 +353,10 @@ def events_of(executed: Executed) -> list[AnyEvent]:
 
 
 def decision_of(executed: Executed) -> AccessDecided:
-    """Return the decision on an access request. Raises InvalidInput if the transaction failed or was not one."""
+    """Return the chain's decision on the access request in an executed transaction.
+
+    Raise InvalidInput if the transaction failed, or contained no access request.
+    """
     decided = next((event for event in events_of(executed) if isinstance(event, AccessDecided)), None)
     if decided is None:
         raise InvalidInput(f"transaction {executed.receipt.transaction.hex()} decided no access")

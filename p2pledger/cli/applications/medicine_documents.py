@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 @click.argument("file", type=FILE)
 @click.option("--pack", metavar="SSCC", help="The case for new packages that no event in the document packs.")
 @click.option("--to", type=Hex(32), metavar="ADDRESS", help="The receiver of shipments, from their 'medicine address'.")
-@click.option("--partners", type=FILE, help="A CSV file with the columns gln and address, to use instead of --to.")
+@click.option("--partners", type=FILE, help="A CSV file with the columns 'gln' and 'address', to use instead of --to.")
 @click.option("--units", type=click.IntRange(min=1), help="The number of packages that you counted in a delivery.")
 @click.option("--tell", multiple=True, metavar="ORGANISATION", help="As for 'medicine receive'.")
 @click.option("--keep-only", is_flag=True, help="Store the events without changing the ledger, as for a partner's.")

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 @click.option("--listen", default="127.0.0.1:7428", show_default=True, help="The address to listen on.")
 @click.option("--token", type=FILE, required=True, help="The file with the bearer token; created if it is missing.")
 @click.option("--certificate", type=FILE, help="A PEM file with the TLS certificate and key; required off loopback.")
-@click.option("--partners", type=FILE, help="A CSV file with the columns gln and address, to route shipments.")
+@click.option("--partners", type=FILE, help="A CSV file with the columns 'gln' and 'address', to route shipments.")
 @click.option("--tell", multiple=True, metavar="ORGANISATION", help="As for 'medicine receive'.")
 @with_connection
 def serve(

@@ -15,8 +15,8 @@ from p2pledger.client.plurals import counted
 def import_identifiers(connection: Connection, table: Path) -> None:
     """Import patient identifiers, so that this organisation's gateways can look patients up.
 
-    TABLE is a CSV file with the columns system, value and pid, followed by the custodian's name if that is another
-    organisation. Existing identifiers are replaced. They are stored encrypted in the home.
+    TABLE is a CSV file with the columns 'system', 'value' and 'pid', followed by the custodian's name if that is
+    another organisation. Existing identifiers are replaced. They are stored encrypted in the home.
     """
     from p2pledger.custodian.service.database import Tables
     from p2pledger.custodian.service.patient_index import PeopleTable, read_people

@@ -192,8 +192,8 @@ def reason(access_id: bytes, folder: Path, text: str, target: Path) -> None:
 def sign(connection: Connection, table: Path, target: Path) -> None:
     """Sign the names of this organisation's staff, so that patients can see who read their records.
 
-    TABLE is a CSV file with the columns id and name. Give the signed file to every member that runs a portal. Anyone
-    who knows an id can then look up its name there.
+    TABLE is a CSV file with the columns 'id' and 'name'. Give the signed file to every member that runs a portal.
+    Anyone who knows an id can then look up its name there.
     """
     from p2pledger.node.home.home import write_new
     from p2pledger.portal.names import FILE_BYTES_MAX, people_in, sign_names

@@ -275,7 +275,10 @@ class Charts:
     # Charts
 
     def parts(self, patient: str) -> Iterator[ChartPart]:
-        """Yield everything that belongs to a patient, in parts that fit into memory and within the batch limits."""
+        """Yield the FHIR resources of the given patient, including the shared resources that the patient's chart needs.
+
+        A large chart is split into several parts, so that each fits into memory and into one record batch.
+        """
         own, digest = self._own[patient], hashlib.sha256()
         is_alone = len(self._own) == 1
         wanted = {index for index, one in enumerate(self._shared) if one.is_bundled} if is_alone else set()

@@ -72,7 +72,7 @@ class PeopleTable:
 
 
 def read_people(text: str, own: bytes, others: Mapping[str, bytes]) -> dict[tuple[str, str], Person]:
-    """Parse a CSV table with the columns system, value, pid and optionally custodian (a member's name).
+    """Parse a CSV table with the columns `system`, `value`, `pid` and optionally `custodian` (a member's name).
 
     Rows without a custodian get `own`. Raises InvalidInput with the line number and the reason.
     """

@@ -32,8 +32,10 @@ _BYTES = ("chain", "validator", "block", "certificate", "signature")
 
 @dataclass(frozen=True, slots=True)
 class ClosingStatementFile:
-    """The file that a member sends to the other members during a chain recovery: its signed closing statement, and the
-    certificate of the block that the statement names.
+    """The file that a member sends to the other members during a chain recovery.
+
+    It holds the closing statement, in which the member's validator promises never to vote on the old chain again and
+    names the highest certified block that it knows. It also holds that block's certificate, as proof.
     """
 
     chain: ChainId

@@ -140,7 +140,11 @@ class Receipts:
         return self.now().monotonic_ms + min(timeout_ms, WAIT_MS_MAX)
 
     def note_submitted(self, transaction: Transaction) -> None:
-        """Remember a submission, so that its receipt can be found by nonce even if it does not use up the nonce."""
+        """Remember the sender and nonce of a submitted transaction, so that a client can look up its receipt later.
+
+        Receipts are normally indexed by sender and nonce. A transaction that fails without consuming its nonce is
+        missing from that index, so its receipt is kept in `unindexed` under the sender and nonce remembered here.
+        """
         remember(self._submitted, transaction.id, (transaction.body.sender, transaction.body.nonce))
 
     def wait(self, waiting: ReceiptWaiter, place: int, transaction: Transaction) -> None:

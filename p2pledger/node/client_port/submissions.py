@@ -26,8 +26,8 @@ from p2pledger.primitives.errors import Code, Rejected
 SUBMISSIONS_MAX = 4_000
 """With this many unverified transactions queued, the node answers E_BUSY."""
 BULK_MAX = 40_000
-"""The maximum number of undecided transactions across all bulk requests. It is half of the node's overall limit on
-undecided transactions.
+"""The maximum number of pending transactions across all bulk requests. It is half of the node's overall limit on
+pending transactions.
 """
 BULK_OF_SESSION_MAX, BULK_OF_STRANGER_MAX = 2_000, 200
 """Per session. A gateway carries many senders, each with its own nonce window; an unregistered client only needs to
@@ -71,7 +71,7 @@ class _Bulk:
         return self.sees_all or transaction.body.sender == self.session.account
 
     def settle(self, place: int, executed: Executed) -> None:
-        """Record an undecided transaction's receipt, without its events if this session may not see them."""
+        """Record an pending transaction's receipt, without its events if this session may not see them."""
         transaction = self.open.pop(place)
         self.receipts.append((place, executed if self.may_see(transaction) else executed.pruned()))
 

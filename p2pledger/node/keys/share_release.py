@@ -164,7 +164,9 @@ class ShareReleaseHandler:
         judged = self._judged(request)
         if isinstance(judged, Code):
             raise Rejected(
-                judged, f"no share for access {request.access_id.hex()} may be released at height {self._height}"
+                judged,
+                f"this validator refuses to release key shares for access {request.access_id.hex()} at height "
+                f"{self._height}; 'p2pledger explain {judged.name}' gives the reason",
             )
         return judged
 

@@ -38,7 +38,7 @@ def unpack(data: bytes) -> Any:
 
 
 def _refuse_map(entries: Any) -> Any:
-    raise Unreadable(f"found a map with {len(entries)} entries, but every record must be an array")
+    raise Unreadable(f"found a map with {len(entries)} entries, but every `Record` struct must be encoded as an array")
 
 
 def unframed(stream: bytes) -> list[tuple[int, bytes]]:

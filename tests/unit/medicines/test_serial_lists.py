@@ -34,10 +34,10 @@ def test_quotes_protect_punctuation() -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("Packages\nA1\nA2", "line 1: .* looks like a heading"),
+        ("Packages\nA1\nA2", "line 1: .* looks like a header row"),
         ("A1\nA2\nTotal", "line 3: .* a total"),
-        ("serial\nA1\nserial\nA2", "line 3: .* repeated heading"),
-        ("A1\nserial\nA2", "line 1: .* above the heading"),
+        ("serial\nA1\nserial\nA2", "line 3: .* repeated header row"),
+        ("A1\nserial\nA2", "line 1: .* above the header row"),
         ("A1,A2,A3", "line 1: ',' may separate columns"),
         ("A1;L1\nA2;L1", "line 1: ';' may separate columns"),
         ("A1\nA2,\nA3", "line 2: .* punctuation"),
