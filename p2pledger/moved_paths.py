@@ -605,6 +605,7 @@ NAMES: dict[str, str] = {
     "client.guardian_status.Guarding": "client.guardian_status.GuardianStatus",
     "client.guardian_status.read_guarding": "client.guardian_status.decode_guardian_status",
     "client.ledger.Standing": "client.ledger.AccountRole",
+    "client.ledger.Told": "client.bulk.UnprovenResult",
     "client.members.StillMissing": "client.members.ProposalProgress",
     "client.node_survey.Visit": "client.node_survey.NodeSurvey",
     "client.node_survey.visit_all": "client.node_survey.survey_nodes",

@@ -74,6 +74,7 @@ from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16, Height, ValidatorId
 
 __all__ = ["AccountRole", "LedgerClient", "Outcome", "Receipt", "UnprovenResult", "open_ledger"]
+__all__ += ["Standing", "Told"]  # noqa: F822  # Released names, which `__getattr__` forwards.
 
 _ID = 0
 """A placeholder request id. The connection assigns the real one."""

@@ -95,3 +95,8 @@ def test_what_never_existed_is_not_found():
         module("health.nothing")
     with pytest.raises(ModuleNotFoundError):
         module("client.wallet.nothing")
+
+
+def test_a_star_import_gives_the_old_names_of_a_module_that_lists_its_exports():
+    names = star_import("client.ledger")
+    assert (names["Standing"], names["Told"]) == (names["AccountRole"], names["UnprovenResult"])
