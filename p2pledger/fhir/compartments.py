@@ -54,6 +54,46 @@ _CLASS_OF: Mapping[str, ResourceClass] = {
     "RelatedPerson": "demographics",
     "ServiceRequest": "procedure",
 }
+RELATED_CLASSES: Mapping[str, tuple[ResourceClass, ...]] = {
+    "Account": ("billing",),
+    "AdverseEvent": ("allergy", "condition", "medication"),
+    "Appointment": ("encounter",),
+    "AppointmentResponse": ("encounter",),
+    "BodyStructure": ("condition", "procedure"),
+    "ChargeItem": ("billing",),
+    "ClinicalImpression": ("condition", "document"),
+    "Communication": ("document",),
+    "CommunicationRequest": ("document",),
+    "CoverageEligibilityRequest": ("billing",),
+    "CoverageEligibilityResponse": ("billing",),
+    "DetectedIssue": ("allergy", "medication"),
+    "DocumentManifest": ("document",),
+    "EnrollmentRequest": ("billing",),
+    "Flag": ("allergy", "condition"),
+    "ImmunizationEvaluation": ("immunization",),
+    "ImmunizationRecommendation": ("immunization",),
+    "Invoice": ("billing",),
+    "List": ("allergy", "condition", "medication"),
+    "MeasureReport": ("report",),
+    "Media": ("document", "report"),
+    "MolecularSequence": ("laboratory", "report"),
+    "NutritionOrder": ("allergy", "careplan"),
+    "Person": ("demographics",),
+    "QuestionnaireResponse": ("document", "observation", "social-history"),
+    "RequestGroup": ("careplan", "medication", "procedure"),
+    "RiskAssessment": ("condition", "observation"),
+    "Schedule": ("encounter",),
+    "Specimen": ("laboratory",),
+    "SupplyDelivery": ("device", "medication"),
+    "SupplyRequest": ("device", "medication"),
+    "Task": ("careplan", "medication", "procedure"),
+    "VisionPrescription": ("device",),
+}
+"""For types of the class `other`, the classes whose information they can contain.
+
+Stored records and signed consents fix each type's class, so an Invoice cannot be moved to `billing`. But a patient who
+excludes billing means invoices too, so the gateway shows these types only if the related classes are allowed as well.
+"""
 _OBSERVATIONS: Mapping[str, ResourceClass] = {
     "vital-signs": "vital-signs",
     "laboratory": "laboratory",

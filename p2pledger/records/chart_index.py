@@ -36,6 +36,8 @@ class IndexEntry:
     authors: tuple[bytes, ...]
     encounter: bytes | None
     month: int
+    related_classes: tuple[bytes, ...] = ()
+    """Further class handles that a request declares. Only the gateway sets them, for records outside any vault."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -81,6 +81,7 @@ def declaration(index: ChartIndex, said: frozenset[DeclaredAttribute]) -> Scope:
     authors = {author for entry in entries for author in entry.authors} if "authors" in said else set[bytes]()
     encounters = {entry.encounter for entry in entries} if "encounters" in said else set[bytes | None]()
     records = {record_handle(ref.batch_id, ref.index) for ref in index.refs} if "records" in said else set[bytes]()
+    classes = {handle for entry in entries for handle in (entry.class_handle, *entry.related_classes)}
     if len(authors) > _NAMED_MAX or len(encounters) > _NAMED_MAX:
         raise InvalidInput(
             f"the access request would declare {len(authors)} authors and {len(encounters)} encounters, "
@@ -92,7 +93,7 @@ def declaration(index: ChartIndex, said: frozenset[DeclaredAttribute]) -> Scope:
             "ask for fewer at a time"
         )
     return Scope(
-        classes=tuple({entry.class_handle for entry in entries}) if "classes" in said else EVERYTHING.classes,
+        classes=tuple(classes) if "classes" in said else EVERYTHING.classes,
         records=tuple(records),
         authors=tuple(authors),
         encounters=EVERYTHING.encounters if None in encounters else tuple(one for one in encounters if one is not None),

@@ -14,7 +14,7 @@ from typing import TypeAlias
 from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
 from p2pledger.custodian.ingest.seal import compartment_name
 from p2pledger.fhir.clinical_dates import months_of
-from p2pledger.fhir.compartments import class_of
+from p2pledger.fhir.compartments import RELATED_CLASSES, class_of
 from p2pledger.fhir.origins import OriginResolver
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.chart_labels import UNRESOLVED
@@ -53,7 +53,13 @@ class Marking:
         """Return an entry for each record, in order, given their labels. Raises what the custodian service does."""
         handles = self._handles(pid)
         marks = _Marks(
-            handles, set(), excluded(consents), excluded_months(consents), _denials(consents), OriginResolver.of(items)
+            handles,
+            set(),
+            excluded(consents),
+            excluded_months(consents),
+            _denials(consents),
+            OriginResolver.of(items),
+            limits_classes(consents),
         )
         entries = marks.entries(items, labels, self._organisation)
         names = sorted(marks.missing) or [_SOMETHING]
@@ -84,6 +90,14 @@ def has_readable_date(item: ExtractedResource) -> bool:
     return True
 
 
+def limits_classes(consents: Sequence[Consent]) -> bool:
+    """Return whether a consent that is not revoked, or one of its exceptions, names classes or compartments."""
+    terms = [one.terms for one in consents if one.revoked is None]
+    named = [(one.classes, one.compartments) for one in terms]
+    named += [(part.classes, part.compartments) for one in terms for part in one.exceptions]
+    return any(limits != (None, None) for limits in named)
+
+
 def _months(item: ExtractedResource) -> tuple[int, int]:
     """Return the record's first and last month. A record without a readable date belongs to the current month."""
     with suppress(Rejected):
@@ -108,6 +122,7 @@ class _Marks:
     excluded_months: Collection[Months]
     denials: Sequence[PolicyException]
     origins: OriginResolver
+    limits_classes: bool
 
     def of(self, kind: HandleKind, name: str) -> bytes:
         if len(name) > HANDLE_NAME_MAX:
@@ -130,6 +145,8 @@ class _Marks:
         authors = {self.of("author", name) for name in self.origins.authors(resource, AUTHORS_MAX)}
         compartment = self.of("compartment", compartment_name(resource_class, labels))
         further = list(self._further(item, first, last))
+        related = RELATED_CLASSES.get(item.resource_type, ()) if self.limits_classes else ()
+        further += (self.of("compartment", compartment_name(one, labels)) for one in related)
         label_handles = {self.of("label", label) for label in labels if label != "N"}
         if UNRESOLVED in labels:  # It could have any label, so every exception for a label or compartment applies.
             label_handles.update(one.labels[0] for one in self.denials if one.labels)
@@ -143,6 +160,7 @@ class _Marks:
             authors=tuple(sorted(authors)) or (organisation,),
             encounter=self.of("encounter", encounter_name(self.origins.encounter(resource))),
             month=first,
+            related_classes=tuple(self.of("class", one) for one in related),
         )
 
     def _further(self, item: ExtractedResource, first: int, last: int) -> Iterator[bytes]:

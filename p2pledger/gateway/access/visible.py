@@ -82,22 +82,27 @@ class PatientChart:
         index = await self.desk.index(self.pid, items, deciding_consents(self.rules, asker), labels)
         requests = self.rules.plan(asker, index) if items else []
         foreseen = _foreseen(requests)
-        is_withheld = any(UNRESOLVED in own and place not in foreseen for place, own in enumerate(labels))
+        withheld = [places[number] for number, own in enumerate(labels) if UNRESOLVED in own and number not in foreseen]
+        # A warning about a record that is hidden whatever it inherits, for example by its class, would reveal it.
+        is_incomplete = lookup.has_failed and bool(await self._allowed_by_own_labels(asker, lookup, withheld))
         selection = self._page(asker, items, Asked(index, requests), part)
-        return replace(selection, remarks=(_WITHHELD,) if is_withheld and lookup.has_failed else ())
+        return replace(selection, remarks=(_WITHHELD,) if is_incomplete else ())
 
     async def _candidates(self, asker: Requester, lookup: LabelLookup) -> list[int]:
         """Return the places of the records that their own content does not hide.
 
         Nothing is looked up for the others, so the time that an answer takes does not reveal them.
         """
-        own = lookup.own
-        sensitive = [place for place, labels in enumerate(own) if labels != ("N",)]
-        items, labels = [lookup.items[place] for place in sensitive], [own[place] for place in sensitive]
-        index = await self.desk.index(self.pid, items, self.rules.consents, labels)
-        allowed = _foreseen(self.rules.plan(asker, index) if items else [])
-        hidden = {place for number, place in enumerate(sensitive) if number not in allowed}
+        sensitive = [place for place, labels in enumerate(lookup.own) if labels != ("N",)]
+        hidden = set(sensitive) - await self._allowed_by_own_labels(asker, lookup, sensitive)
         return [place for place in decidable(self.rules, asker, lookup.items) if place not in hidden]
+
+    async def _allowed_by_own_labels(self, asker: Requester, lookup: LabelLookup, places: Sequence[int]) -> set[int]:
+        """Return those of these places whose records would be allowed if they inherited no label."""
+        own = lookup.own
+        items, labels = [lookup.items[place] for place in places], [own[place] for place in places]
+        index = await self.desk.index(self.pid, items, self.rules.consents, labels)
+        return {places[number] for number in _foreseen(self.rules.plan(asker, index) if items else [])}
 
     def _page(self, asker: Requester, items: Sequence[ExtractedResource], whole: Asked, part: Slice) -> ChartSelection:
         index, foreseen = whole.index, sorted(_foreseen(whole.requests))

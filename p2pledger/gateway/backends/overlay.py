@@ -21,7 +21,7 @@ from p2pledger.gateway.access.query import WHOLE, Enquiry, Slice, Visible, name_
 from p2pledger.gateway.access.timing import DecisionPace
 from p2pledger.gateway.access.visible import ChartSelection, PatientChart, decidable, deciding_consents
 from p2pledger.gateway.backends.overlay_records import BinaryDocuments, ChartRecord, in_charts, patient_records
-from p2pledger.gateway.bundles import remarks_of
+from p2pledger.gateway.bundles import PAGE, remarks_of
 from p2pledger.gateway.http.errors import NEEDS_PATIENT, NOT_FOUND, STRANGERS, Ended
 from p2pledger.gateway.r4 import OVERLAY, finds
 from p2pledger.gateway.requests import NOBODY
@@ -239,7 +239,7 @@ class OverlayReading:
     async def across_charts(
         self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
     ) -> Visible:
-        """Search without a patient, for example by name. Only the patients on the page get an entry in their log.
+        """Search without a patient, for example by name. The patients on the page or in the total get a log entry.
 
         Hidden matches are left out and are not logged as denials, or one search for a common name would fill the logs
         of strangers and use up the reader's allowance of denials.
@@ -259,7 +259,7 @@ class OverlayReading:
             remarks += (*eligible.remarks, *foreseen.remarks)
         visible = [one for one in records if name_of(one.item) in allowed]
         page = part.of(visible, lambda one: name_of(one.item))
-        decisions = await self._decide_each(enquiry, member, page)
+        decisions = await self._decide_each(enquiry, member, [*page, *_only_counted(visible, page, part)])
         decided = {name_of(item) for one in decisions for item in one.items}
         shown = [one for one in page if name_of(one.item) in decided]
         return Visible(
@@ -319,6 +319,19 @@ class OverlayReading:
         decided = await self.accesses.on(asker, chart, asked, may_wait=enquiry.may_wait)
         self.pace.took(trio.current_time() - began)
         return decided
+
+
+def _only_counted(visible: Sequence[ChartRecord], page: Sequence[ChartRecord], part: Slice) -> list[ChartRecord]:
+    """Return the matches of the patients who are in the total but not on the page, and whose log must say so.
+
+    A total tells whether a record matches the filters, so repeated counts can read its values. The exception is a long
+    list of Patient resources, or a search for a common name would write to the logs of all who have that name.
+    """
+    is_new_total = part.order is None
+    if not is_new_total or (len(visible) > PAGE and visible[0].item.resource_type == "Patient"):
+        return []
+    on_page = {one.patient for one in page}
+    return [one for one in visible if one.patient not in on_page]
 
 
 def _by_patient(records: Sequence[ChartRecord]) -> dict[str, list[ChartRecord]]:

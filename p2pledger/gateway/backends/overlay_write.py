@@ -8,7 +8,7 @@ import json
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import parse_qsl
 from weakref import WeakValueDictionary
@@ -107,8 +107,9 @@ class OverlayWriting:
         search = parse(await self.offered(OVERLAY), resource_type, given, is_strict=True, patient=patient)
         if not search.parameters or search.identifier is not None or search.patient != patient:
             raise unsupported("If-None-Exist")
-        await self._require_readable(enquiry, patient, item)
+        # References come first: whether the record is readable depends on its targets, and would reveal hidden ones.
         await self._require_visible(enquiry, referred, _REFERENCES_MAX)
+        await self._require_readable(enquiry, patient, item)
         async with self._creating.setdefault(patient, trio.Lock()):
             found = await self.records.search(enquiry, (resource_type,), patient, search.parameters, WHOLE)
             if len(found.items) > 1:
@@ -126,7 +127,9 @@ class OverlayWriting:
         if not caller.scopes.cover(item.resource_type, "s") or not caller.scopes.show(item.resource):
             raise Ended(_UNREADABLE)
         if not caller.is_patient:
-            foreseen = await self.records.preview(enquiry, await self.desk.member(caller), patient, [item])
+            # The server assigns the id. With the writer's id, the record would get the labels of a stored namesake.
+            new = replace(item, resource={name: value for name, value in item.resource.items() if name != "id"})
+            foreseen = await self.records.preview(enquiry, await self.desk.member(caller), patient, [new])
             if not foreseen.items:
                 raise Ended(_UNREADABLE)
 

@@ -10,6 +10,7 @@ import trio
 
 from p2pledger.client.times import instant
 from p2pledger.custodian.client import CustodianClient
+from p2pledger.fhir.compartments import RELATED_CLASSES
 from p2pledger.fhir.meta import with_meta
 from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.access.break_glass import refusal, requester
@@ -35,6 +36,10 @@ _TOO_MANY_TO_OPEN = Fault(
     f"A vault cannot filter or sort more than {_OPENED_MAX} records of one type. Search by patient alone.",
 )
 _NO_TIMES = Fault(400, "not-supported", "Records in vaults cannot be searched by the time of their last update.")
+_CLASSES_LIMITED = (
+    "Types without a consent class of their own, such as Invoice, Flag or Media, may be missing, because the consent "
+    "covers only part of the chart."
+)
 _PART = 50
 """Records of an export that are opened together."""
 _PARTICIPANT = "http://terminology.hl7.org/CodeSystem/provenance-participant-type"
@@ -157,7 +162,7 @@ class VaultReading:
             raise Ended(_NO_TIMES)
         search, asker = LocalSearch.of(resource_types[0], filters), await self._asker(enquiry)
         readable, silent = await self._readable(enquiry, asker, patient)
-        remarks = self._remarks(silent)
+        remarks = self._remarks(silent, readable, resource_types)
         if not readable:
             raise refusal(enquiry, await self.desk.member(enquiry.caller))
         found = [one for one in readable if one.record.resource_type in resource_types and _is_named(one, parameters)]
@@ -172,11 +177,15 @@ class VaultReading:
         provenance, order = tuple(self._provenance(one, enquiry) for one, _ in shown), tuple(map(_name, found))
         return Visible(tuple(item for _, item in shown), len(found), False, provenance, remarks, order)
 
-    def _remarks(self, silent: Collection[str]) -> tuple[ExtractedResource, ...]:
+    def _remarks(
+        self, silent: Collection[str], readable: Sequence[Readable], resource_types: Sequence[str]
+    ) -> tuple[ExtractedResource, ...]:
         """One OperationOutcome about all that may be missing, or none."""
         texts = [f"{name} does not answer just now." for name in sorted(silent)]
         copied = (house.name for house in self.houses if house.is_from_copies and house.name not in silent)
         texts += [f"Records of {name} may come from a copy, which can lack the newest." for name in copied]
+        if any(one.may_limit_classes for one in readable) and not RELATED_CLASSES.keys().isdisjoint(resource_types):
+            texts.append(_CLASSES_LIMITED)
         return remarks_of(texts)
 
     async def committed(
@@ -190,7 +199,7 @@ class VaultReading:
         readable, silent = await self._readable(enquiry, asker, patient)
         if not readable:
             raise refusal(enquiry, await self.desk.member(enquiry.caller))
-        yield [(one, None) for one in self._remarks(silent)]
+        yield [(one, None) for one in self._remarks(silent, readable, resource_types)]
         found = [one for one in readable if one.record.resource_type in resource_types]
         for start in range(0, len(found), _PART):
             opened = await self.sessions.open(asker, found[start : start + _PART])

@@ -13,6 +13,7 @@ from secrets import token_bytes
 import trio
 
 from p2pledger.custodian.client import CustodianClient, RequestableRecords
+from p2pledger.fhir.compartments import RELATED_CLASSES
 from p2pledger.gateway.access.decisions import Decisions
 from p2pledger.gateway.access.ledgers import Ledgers
 from p2pledger.gateway.access.precheck import Request, Requester, slip_of
@@ -23,6 +24,7 @@ from p2pledger.primitives.ids import ChainId
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.records.manifest import SealedRecord
 from p2pledger.records.reader import OpenedRecord, Source, ask_for, read_records
+from p2pledger.records.request_scope import needed
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault_service import VaultSource
 from p2pledger.vault.custodian_wire import AllowedRecord
@@ -87,6 +89,8 @@ class Readable:
     record: AllowedRecord
     ticket: Ticket
     office: CustodianClient
+    may_limit_classes: bool = False
+    """Whether the consent behind this access may be limited by class, so that some types are withheld."""
 
 
 @dataclass(slots=True)
@@ -160,7 +164,7 @@ class VaultSessions:
         self, asker: Requester, pid: bytes, office: CustodianClient, parts: Sequence[RequestableRecords]
     ) -> tuple[Readable, ...]:
         requests, records = list[Request](), list[list[Readable]]()
-        for part in filter(None, (one.only(asker.remit.has) for one in parts)):
+        for part in filter(None, (_served(asker, one) for one in parts)):
             operation, ticket = ask_for(
                 asker.persona,
                 self._chain,
@@ -174,7 +178,8 @@ class VaultSessions:
             )
             slip = slip_of(ticket, asker.reason)
             requests.append(Request(operation, frozenset({len(requests)}), is_foreseen=True, slip=slip))
-            records.append([Readable(record, ticket, office) for record in part.records])
+            is_limited = _may_limit_classes(asker, part)
+            records.append([Readable(record, ticket, office, is_limited) for record in part.records])
         if not requests:
             index = unknown_record(pid, office.organisation)
             operation, ticket = ask_for(
@@ -213,6 +218,21 @@ class VaultSessions:
         for session in self._sessions.values():
             if any(one.ticket.access_id == access_id for one in session.records):
                 session.until_ms, session.records = 0, ()
+
+
+def _may_limit_classes(asker: Requester, part: RequestableRecords) -> bool:
+    """Return whether the request declares its records' classes, which every consent that is limited by class needs."""
+    return asker.purpose != "BTG" and (part.declared or "classes" in needed(part.card, part.index))
+
+
+def _served(asker: Requester, part: RequestableRecords) -> RequestableRecords | None:
+    """Return the records that the gateway serves to this reader, out of those that the chain would allow.
+
+    A stored Invoice has only the class `other`, and another custodian's consents are not known here. So the types that
+    have related classes are withheld under any limit on classes.
+    """
+    withheld = RELATED_CLASSES if _may_limit_classes(asker, part) else {}
+    return part.only(lambda kind, month: kind not in withheld and asker.remit.has(kind, month))
 
 
 def unknown_record(pid: bytes, custodian: bytes) -> ChartIndex:

@@ -39,6 +39,9 @@ class IncludedRecords:
         await self._add_by_id(wanted, patient)
         for value in dict.fromkeys(value for name, value in includes if name == "_revinclude"):
             source, parameter, *_ = value.split(":")
+            if matches and not self.enquiry.caller.scopes.cover(source, "s"):  # A read scope does not allow listing.
+                self.remarks.append(_not_included(source))
+                continue
             for some in comma_lists(map(name_of, matches)):
                 await self._search(source, patient, [(parameter, some)])
 
@@ -82,7 +85,7 @@ class IncludedRecords:
                 raise
             shown = None
         if shown is None:
-            self.remarks.append(incomplete([f"{resource_type or 'Some'} records cannot be included for you here."]))
+            self.remarks.append(_not_included(resource_type))
             return
         self.items |= {name_of(item): item for item in shown.items}
         self.remarks += shown.remarks
@@ -99,3 +102,7 @@ class IncludedRecords:
         if types and patient is not None and types[0] in self.interface.chart_types:
             return await self.records.search(self.enquiry, types, patient, parameters, WHOLE)
         return None
+
+
+def _not_included(resource_type: str) -> ExtractedResource:
+    return incomplete([f"{resource_type or 'Some'} records cannot be included for you here."])

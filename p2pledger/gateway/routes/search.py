@@ -156,7 +156,7 @@ class SearchPages:
             return await self.records.search(self.enquiry, types, cursor.patient, cursor.parameters, part)
         if served is not None and served.source == "directory":
             return await self.records.shared(self.enquiry, resource_type, cursor.parameters, part)
-        page = part if cursor.count else Slice(0, 0)  # A bare total is no access to every match's chart.
+        page = part if cursor.count else Slice(0, 0)  # A bare total shows no record.
         return await self.records.across_charts(self.enquiry, resource_type, cursor.parameters, page)
 
     async def _versions(self, cursor: PageCursor, part: Slice) -> Visible:

@@ -112,3 +112,9 @@ async def test_allergies_cost_the_same_requests_with_ten_observations_and_with_a
         assert ids(await place.get("AllergyIntolerance?patient=ann")) == ["nuts"]
         costs.append(len(place.behind.asked))
     assert costs == [1, 1]
+
+
+async def test_a_failed_lookup_does_not_reveal_a_record_that_its_class_hides(place: Place) -> None:
+    ann = place.patient("ann", order("scan", "broken"))
+    place.consent("ann", scope=Scope(classes=await place.running.desk.office.handles(ann.did, [("class", "allergy")])))
+    assert ids(await place.get(ORDERS)) == []

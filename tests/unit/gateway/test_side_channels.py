@@ -1,0 +1,91 @@
+"""Related types, totals, warnings, includes and conditional creates stay within consents, scopes and the log."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from p2pledger.fhir.compartments import RELATED_CLASSES, class_of
+from p2pledger.gateway.r4 import OVERLAY
+from p2pledger.health.consent.contracts import PolicyException
+from p2pledger.primitives.errors import Code
+from p2pledger.wallet.consents import grant_consent
+from tests.unit.gateway.place import HOUR_MS, Place, ids, observation
+from tests.unit.gateway.test_overlay import HIV
+from tests.unit.gateway.test_overlay_write import ANN, send
+from tests.unit.gateway.vaults import finding, vault_place
+from tests.unit.health.world import PID
+
+INVOICE = {"resourceType": "Invoice", "id": "bill", **ANN}
+FLAG = {"resourceType": "Flag", "id": "falls", **ANN}
+
+
+def test_every_type_without_a_class_has_been_considered() -> None:
+    classless = {name for name in OVERLAY.chart_types if class_of({"resourceType": name}) == "other"}
+    assert classless ^ RELATED_CLASSES.keys() == {"Basic", "Group", "Provenance", "ResearchSubject"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "field"), [("class", "classes"), ("compartment", "compartments")])
+async def test_a_consent_that_excludes_billing_hides_an_invoice(place: Place, kind: Any, field: str) -> None:
+    ann, now_ms = place.patient("ann", INVOICE, FLAG), place.chain.now_ms
+    billing: dict[str, Any] = {field: await place.running.desk.office.handles(ann.did, [(kind, "billing")])}
+    grant, _ = grant_consent(ann, ann.did, (), ("TREAT",), now_ms - 1000, now_ms + HOUR_MS)
+    place.submit(ann, replace(grant, actor_commits=(), exceptions=(PolicyException(**billing),)))
+    assert ids(await place.get("Patient/ann/$everything?_type=Flag,Invoice")) == ["falls"]
+    assert [(await place.get(path)).status_code for path in ("Flag/falls", "Invoice/bill")] == [200, 404]
+
+
+@pytest.mark.slow
+async def test_a_vault_withholds_an_invoice_under_a_limit_on_classes_and_says_so(tmp_path: Path) -> None:
+    async with vault_place(tmp_path) as place:
+        await place.take(INVOICE, finding("weight"))
+        chain, billing = place.house.ward.chain, await place.office.handles(PID, [("class", "billing")])
+        terms: dict[str, Any] = {"consent_id": b"2" * 16, "purposes": ("HPAYMT",), "actor_commits": ()}
+        assert chain.grant(compartments=None, exceptions=(PolicyException(classes=billing),), **terms) == Code.OK
+        chain.tick()
+        assert ids(await place.ask("GET", "Invoice?patient=ann")) == ["bill"]
+        payment: dict[str, Any] = {"Purpose-Of-Use": "HPAYMT"}
+        (entry,) = (await place.ask("GET", "Invoice?patient=ann", **payment)).json()["entry"]
+        assert entry["resource"]["issue"][0]["code"] == "incomplete"
+        assert (await place.ask("GET", "Invoice/bill", **payment)).status_code == 404
+        assert ids(await place.ask("GET", "Observation?patient=ann&_id=weight", **payment)) == ["weight"]
+
+
+@pytest.mark.slow
+async def test_a_total_is_logged_for_every_patient_whom_it_counts(place: Place) -> None:
+    for name in ("ann", "ben"):
+        place.patient(name, observation(f"{name}s"))
+        place.consent(name)
+    for paging in ("_summary=count", "_count=1"):
+        before = [len(place.log(name)) for name in ("ann", "ben")]
+        assert (await place.get(f"Observation?_id=anns,bens&{paging}")).json()["total"] == 2
+        assert [len(place.log(name)) - 1 for name in ("ann", "ben")] == before
+
+
+@pytest.mark.slow
+async def test_a_read_scope_does_not_list_records_through_revinclude(place: Place) -> None:
+    place.patient("ann", observation("pulse"))
+    place.consent("ann")
+    for deeds, is_listed in (("r", False), ("s", True)):
+        token = place.token(scope=f"user/Patient.rs user/Observation.{deeds}")
+        assert (
+            "pulse" in ids(await place.get("Patient?_id=ann&_revinclude=Observation:subject", **token))
+        ) is is_listed
+
+
+@pytest.mark.slow
+async def test_a_conditional_create_reveals_no_hidden_record(place: Place) -> None:
+    """Neither through the id in its body, nor through a reference to another patient's record."""
+    place.patient("ann", observation("virus", **HIV))
+    place.patient("ben", observation("bens"))
+    place.consent("ann")
+
+    async def status(name: str, **more: Any) -> int:
+        body = {**observation(name, **more), **ANN}
+        return (await send(place, "POST", "Observation", body, **{"If-None-Exist": "identifier=7"})).status_code
+
+    assert [await status(name) for name in ("virus", "unused")] == [201, 201]
+    targets = ("Observation/bens", "Observation/virus", "Observation/none")
+    assert [await status("x", derivedFrom=[{"reference": one}]) for one in targets] == [422] * 3
