@@ -5,7 +5,6 @@ For each size, a Bundle or NDJSON file is generated, ingested with a real consor
 
 import argparse
 import json
-import os
 import secrets
 import subprocess
 import sys
@@ -99,20 +98,25 @@ async def _registered(cluster: Cluster) -> str:
     return f"{persona.patient.pid.hex()}:{persona.patient.box.hex()}"
 
 
+_REPORT_USAGE = """
+import resource, subprocess, sys
+subprocess.run(sys.argv[1:], check=True)
+used = resource.getrusage(resource.RUSAGE_CHILDREN)
+print(used.ru_utime + used.ru_stime, used.ru_maxrss)
+"""
+"""Runs a command and prints its CPU time and peak memory.
+
+Linux starts a child's peak memory at that of its parent, so the command must be started from a small process.
+"""
+
+
 def _taken_in(cluster: Cluster, file: Path, patient: str, records: int) -> IngestCost:
     home = cluster.homes[cluster.names[0]]
     command = [sys.executable, "-m", "p2pledger", "record", "ingest", "--without-release", str(file)]
     began_s = time.perf_counter()
-    process = subprocess.Popen([*command, "--patient", patient, "--home", str(home)])
-    try:
-        _, status, spent = os.wait4(process.pid, 0)
-    except KeyboardInterrupt:
-        process.kill()
-        raise
-    process.returncode = os.waitstatus_to_exitcode(status)
-    assert process.returncode == 0, f"record ingest exited with status {process.returncode}"
-    wall_s = time.perf_counter() - began_s
-    return IngestCost(records, wall_s, spent.ru_utime + spent.ru_stime, spent.ru_maxrss * 1024)
+    launcher = [sys.executable, "-c", _REPORT_USAGE, *command, "--patient", patient, "--home", str(home)]
+    cpu_s, peak_kib = subprocess.check_output(launcher).splitlines()[-1].split()
+    return IngestCost(records, time.perf_counter() - began_s, float(cpu_s), int(peak_kib) * 1024)
 
 
 def main(arguments: Sequence[str] | None = None) -> None:

@@ -216,7 +216,7 @@ class ConsortiumDiagnosis:
             yield Problem(ProblemKind.MEMBER_AWAY, f"{name} cannot be reached", AWAY, member=name)
         has_quorum = status.n - len(away) >= status.q
         if not has_quorum:
-            reached = f"only {status.n - len(away)} of {status.n} validators are reachable and the quorum is {status.q}"
+            reached = f"{status.n - len(away)} of {status.n} validators can be reached, {status.q} are needed"
             missing = f"{reached}; missing: {', '.join(away)}"
             yield Problem(ProblemKind.QUORUM_MISSING, missing, MISSING, Check.QUORUM_LINKED)
         newest = max(other.height for _, other, _ in self.answers)

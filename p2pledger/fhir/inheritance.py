@@ -2,8 +2,9 @@
 
 A bill for a sensitive condition is as sensitive as the condition, and a scanned letter as the record that presents it.
 People and places pass on no labels, or a whole chart would be as sensitive as its patient. An encounter is as sensitive
-as the diagnoses made during it. It passes its labels to its documents, prescriptions, orders, care plans and bills, but
-not to measurements and other diagnoses, since a body weight, for example, reveals nothing about the ward.
+as the diagnoses made during it. It passes its labels to its documents, questionnaires, assessments, prescriptions,
+orders, care plans and bills, but not to measurements and other diagnoses, since a body weight, for example, reveals
+nothing about the ward.
 
 `inherited` applies these rules to records that are at hand. `links` and `REFERRERS` tell a caller that has only some
 records of a chart which others it must fetch first.
@@ -34,6 +35,7 @@ _OF_THE_EPISODE = frozenset(
     {"MedicationRequest", "MedicationDispense", "MedicationAdministration", "MedicationStatement", "ServiceRequest"}
     | {"DeviceRequest", "NutritionOrder", "RequestGroup", "CarePlan", "CareTeam", "Goal", "Task", "Provenance"}
     | {"Claim", "ClaimResponse", "ExplanationOfBenefit", "ChargeItem", "Invoice", "Encounter"}
+    | {"QuestionnaireResponse", "RiskAssessment", "Flag", "List", "CommunicationRequest", "Media"}
 )
 """Resource types that reveal what an encounter or episode was about, even if no table knows their codes."""
 _CONTENTS = frozenset({"Binary", "Media", "Medication", "Substance"})

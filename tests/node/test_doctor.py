@@ -21,8 +21,10 @@ async def test_a_process_that_stands_still_is_named_from_afar_and_at_home(consor
     frozen.send_signal(signal.SIGSTOP)
     os.waitpid(frozen.pid, os.WUNTRACED)
     try:
-        from_afar = await diagnosis(cluster.homes[here])
-        assert (from_afar["chain"], from_afar["spare"]) == ("moves", 0)
+        with trio.fail_after(120):  # The other nodes need a moment to notice the silence.
+            while (from_afar := await diagnosis(cluster.homes[here]))["spare"] != 0:
+                assert from_afar["spare"] == 1
+        assert from_afar["chain"] == "moves"
         assert [(one["member"], "did not answer" in one["reason"]) for one in from_afar["findings"]] == [(there, True)]
         at_home = await diagnosis(cluster.homes[there])
         assert f"kill -CONT {frozen.pid}" in at_home["findings"][0]["remedy"]

@@ -37,7 +37,7 @@ def test_every_cheat_is_tried_and_fails(kind: type[Cheats], wanted: set[str]) ->
     ("kind", "heedless", "noticed"),
     [
         (Dispensers, (medicines_contracts, "_there", stock.unit_of), "dispensed twice"),
-        (LyingGateway, (vitals, "_house_of", lambda call, state: bytes(16)), "another house"),
+        (LyingGateway, (vitals, "_organisation_of_sender", lambda call, state: bytes(16)), "another house"),
         (SwitchingSponsor, (trials, "_own_study", lambda study, _, state: trials.study_of(study, state)), "a rival"),
     ],
 )

@@ -132,7 +132,7 @@ def test_a_wallet_is_lost_and_recovered_past_a_thief(family: Town) -> None:
     run("recovery", "finalize", *owner(town, "newest"))
     assert status(town, "newest")["recovery"] == "final"
     run("wallet", "who", *owner(town, "patient.wallet"), expect=6)
-    assert "kept" in said(run("recovery", "open", card(town, "copy"), *owner(town, "newest"), expect=4))
+    assert "were saved" in said(run("recovery", "open", card(town, "copy"), *owner(town, "newest"), expect=4))
 
 
 def test_guardians_look_with_their_own_card(family: Town) -> None:

@@ -54,10 +54,11 @@ def test_people_pass_nothing_on_and_a_ward_only_to_what_tells_of_it() -> None:
 
 def test_a_diagnosis_labels_its_visit_and_the_prescriptions_plans_and_bills_of_that_visit() -> None:
     """Measurements and other diagnoses of the visit stay normal, or the label would spread through the whole chart."""
-    kinds = ("MedicationRequest", "CarePlan", "Claim", "Observation", "Condition")
+    revealing = ("MedicationRequest", "CarePlan", "Claim", "QuestionnaireResponse", "RiskAssessment", "Flag", "Media")
+    kinds = (*revealing, "Observation", "Condition")
     chart = [a(kind, kind, encounter=to("Encounter/e")) for kind in kinds]
     found = labelled([*chart, a("Encounter", "e"), CONDITION | {"encounter": to("Encounter/e")}], "c")
-    assert {name for name, labels in found.items() if labels} == {"c", "e", "MedicationRequest", "CarePlan", "Claim"}
+    assert {name for name, labels in found.items() if labels} == {"c", "e", *revealing}
 
 
 def test_a_result_passes_on_the_labels_of_its_report() -> None:

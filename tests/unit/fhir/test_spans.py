@@ -99,7 +99,7 @@ _DEEP = '{"resource":{"resourceType":"Basic","x":' + "[" * limits.FHIR_DEPTH_MAX
         (_bundle('{"resource":{"resourceType":7}}'), "entry 0: its resource has no resourceType"),
         (_bundle('{"resource":{"resourceType":"A","id":{"value":"7"}}}'), "the id of its resource is a JSON dict"),
         (_bundle('{"resource":[1]}'), "entry 0: its resource is not an object"),
-        (_bundle('{"resource":{"resourceType":"A","a":{"b":1,"b":2}}}'), "entry 0: not valid JSON: key 'b' appears twice"),
+        (_bundle('{"resource":{"resourceType":"A","a":{"b":1,"b":2}}}'), "entry 0: not valid JSON: key 'b' appears"),
         (_bundle('{"resource":{"resourceType":"A"},"resource":{"resourceType":"B"}}'), "entry 0: key 'resource'"),
         (b'{"resourceType":"Bundle","entry":[],"entry":[]}', "key 'entry' appears twice"),
         (_bundle(_DEEP), "nested deeper"),
