@@ -99,7 +99,7 @@ STATE_WANTED = BlockHash(sha256(b"p2pledger/state-wanted/1"))
 
 
 class HeaderRequest(Record, frozen=True, tag=9):
-    """A request for the header with this hash. The special hashes above give the height a different meaning."""
+    """A request for the header with this hash. Reserved hashes make other requests; see docs/reference/formats.md."""
 
     height: Height
     block_hash: BlockHash

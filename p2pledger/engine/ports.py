@@ -147,7 +147,7 @@ class LedgerStore(Protocol):
         """Return the bytes of an unpruned batch, or None."""
 
     def pruned(self, batch: BatchId) -> PrunedBatch | None:
-        """Return the pruned form of a batch, or None."""
+        """Return what remains of a pruned transaction batch, or None if the store has no such batch."""
 
     def gone(self) -> Height:
         """Return the height up to which blocks may have only a header and a certificate."""
@@ -253,7 +253,7 @@ class StagingStore(Protocol):
     """The staging store for state sync. It holds the verified rows received so far, and survives a restart (P21)."""
 
     def put(self, rows: Mapping[bytes, bytes | None]) -> None:
-        """Write rows durably. None deletes a row."""
+        """Write rows durably. A row whose value is None is deleted."""
 
     def get(self, key: bytes) -> bytes | None:
         """Return a key's value, or None."""

@@ -118,7 +118,7 @@ class Proposer:
             self._build = None
 
     def ask_build(self, question: do.BuildProposal) -> None:
-        """Note a request to build a block. `build_due` answers it."""
+        """Record a request to build a block. `build_due` builds the block later."""
         self._build = question
 
     def check(self, question: do.CheckProposal) -> Iterator[EngineEffect]:

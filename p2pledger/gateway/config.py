@@ -12,6 +12,7 @@ from msgspec import Meta
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.vocabulary import Role
+from p2pledger.moved import names_of
 from p2pledger.node.config import CONFIG_BYTES_MAX, Address, read_toml
 from p2pledger.node.home.home import read_bounded
 from p2pledger.primitives.errors import ConfigError, InvalidInput
@@ -110,7 +111,7 @@ class CustodianSection(_Section, frozen=True):
     """The failover replica to use while that vault is down, as HOST:PORT=NODE: one of its `vault.stand_ins`."""
 
 
-class HouseSection(_Section, frozen=True):
+class RemoteGatewaySection(_Section, frozen=True):
     """Another member whose gateway your staff can read from, at `/at/NAME`. It must list you in `overlay.welcome`."""
 
     member: str
@@ -132,7 +133,7 @@ class VaultsSection(_Section, frozen=True):
     """Other custodians whose vaults are read too, each under a name of your choice."""
 
 
-class RemitSection(_Section, frozen=True):
+class RoleLimitsSection(_Section, frozen=True):
     """Limits on what a role or a program may ask for. Consents decide within these limits."""
 
     types: tuple[str, ...] = ()
@@ -175,13 +176,15 @@ class GatewayConfig(_Section, frozen=True):
     """Whether the records are on an upstream FHIR server (overlay) or in vaults."""
     overlay: OverlaySection | None = None
     vault: VaultsSection = VaultsSection()
-    houses: dict[Annotated[str, Meta(pattern="^[a-z0-9-]{1,32}$")], HouseSection] = msgspec.field(default_factory=dict)
+    houses: dict[Annotated[str, Meta(pattern="^[a-z0-9-]{1,32}$")], RemoteGatewaySection] = msgspec.field(
+        default_factory=dict
+    )
     """Other members' gateways, each under a name of your choice."""
-    services: dict[str, RemitSection] = msgspec.field(default_factory=dict)
+    services: dict[str, RoleLimitsSection] = msgspec.field(default_factory=dict)
     """Limits for programs that sign in by themselves, by the `sub` claim of their tokens. They must be on the staff
     list too.
     """
-    roles: dict[Role, RemitSection] = msgspec.field(default_factory=dict)
+    roles: dict[Role, RoleLimitsSection] = msgspec.field(default_factory=dict)
     """Limits for people, by their role on the ledger."""
     relay: bool = False
     """Whether browsers can reach the nodes in `ledger.nodes` through the gateway, by a WebSocket at `/ledger/NODE`."""
@@ -265,7 +268,7 @@ def _check_credentials(overlay: OverlaySection) -> None:
     _check_url("overlay.oauth.token_url", overlay.oauth.token_url.partition("?")[0], ("https",))
 
 
-def _named(table: str, remits: Mapping[Any, RemitSection]) -> Iterator[tuple[str, RemitSection]]:
+def _named(table: str, remits: Mapping[Any, RoleLimitsSection]) -> Iterator[tuple[str, RoleLimitsSection]]:
     return ((f"{table}.{name}", remit) for name, remit in remits.items())
 
 
@@ -286,3 +289,6 @@ def _check_url(name: str, url: str, schemes: Sequence[str]) -> None:
         raise ConfigError(f"{name} = {url!r} is not an {' or '.join(schemes)} address")
     if not parts.hostname or parts.query or parts.fragment or parts.username or parts.password:
         raise ConfigError(f"{name} = {url!r} needs a host, and has no query, fragment or password")
+
+
+__getattr__ = names_of(__name__)

@@ -31,14 +31,14 @@ from p2pledger.gateway.access.member_directory import Practitioner, deciding
 from p2pledger.gateway.access.precheck import Chart, Colleague
 from p2pledger.gateway.auth.scopes import Scopes
 from p2pledger.gateway.auth.tokens import Bearer
-from p2pledger.gateway.backends.vault_read import VaultHouse, VaultReading
+from p2pledger.gateway.backends.vault_read import VaultCustodian, VaultReading
 from p2pledger.gateway.backends.vault_sessions import VaultSessions
 from p2pledger.gateway.bundles import Cursors, Writer
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.gateway.http.errors import BAD_TOKEN, DENIED, NOT_FOUND, Ended
 from p2pledger.gateway.http.middleware import Gate
 from p2pledger.gateway.r4 import VAULT
-from p2pledger.gateway.routes.export import ExportDesk
+from p2pledger.gateway.routes.export import ExportHandler
 from p2pledger.gateway.routes.export_files import ExportFolder
 from p2pledger.gateway.routes.export_jobs import Exports
 from p2pledger.gateway.routes.read import Fhir
@@ -108,7 +108,7 @@ class OwnToken:
 
 
 @dataclass(frozen=True, slots=True)
-class OwnDesk:
+class WalletDirectory:
     """Knows one person at one custodian."""
 
     office: CustodianClient
@@ -167,10 +167,10 @@ async def _at(own: OwnGateway, custodian: OwnCustodian, base: str, task_status: 
         office = CustodianClient(
             VaultConnectionPool(nursery, founding.chain, persona.signing), custodian.office, persona.organisation
         )
-        desk = OwnDesk(office, ledger, persona, await _name_of(office, persona))
+        desk = WalletDirectory(office, ledger, persona, await _name_of(office, persona))
         ledgers, folder = Ledgers(ledger), own.folder / persona.organisation.hex()
         sessions = VaultSessions(founding.chain, ledgers, Decisions(ledgers, Journal(folder), None))
-        records, writer = VaultReading([VaultHouse(office, custodian.name, "")], desk, sessions), Writer(base, None)
+        records, writer = VaultReading([VaultCustodian(office, custodian.name, "")], desk, sessions), Writer(base, None)
         exports = Exports(ExportFolder(folder / "exports", own.now_s), records, writer, nursery, own.now_s)
         interface = VAULT.for_patients()
         fhir = Fhir(
@@ -184,7 +184,7 @@ async def _at(own: OwnGateway, custodian: OwnCustodian, base: str, task_status: 
             cursors=Cursors(blake2b(own.token.encode(), digest_size=32).digest()),
             started=datetime.now(UTC).isoformat(timespec="seconds"),
             now_s=own.now_s,
-            beside=[ExportDesk(exports, interface, writer)],
+            beside=[ExportHandler(exports, interface, writer)],
         )
         task_status.started(Mount(custodian.path, fhir.app("", Gate(LimitsSection(), CollectorRegistry()))))
         await trio.sleep_forever()

@@ -21,42 +21,42 @@ from p2pledger.client.organisations import KeyedMember
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.gateway.access.cached_directory import SteadyOffice
+from p2pledger.gateway.access.cached_directory import CachingCustodianClient
 from p2pledger.gateway.access.chart_labels import Labeller
 from p2pledger.gateway.access.coalescing import SharedAccesses
 from p2pledger.gateway.access.decisions import Decisions
-from p2pledger.gateway.access.handles import Marking
+from p2pledger.gateway.access.handles import CompartmentHandles
 from p2pledger.gateway.access.journal import Journal
 from p2pledger.gateway.access.ledgers import Ledgers
-from p2pledger.gateway.access.member_directory import FrontDesk
+from p2pledger.gateway.access.member_directory import MemberDirectory
 from p2pledger.gateway.access.query import RecordReading
-from p2pledger.gateway.auth.role_limits import Remits
+from p2pledger.gateway.auth.role_limits import RoleLimitTable
 from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.auth.tokens import Provider
 from p2pledger.gateway.auth.upstream_credentials import upstream_auth
 from p2pledger.gateway.backends.failover import Failover, FailoverLinks
 from p2pledger.gateway.backends.overlay import OverlayReading
 from p2pledger.gateway.backends.overlay_write import OverlayWriting
-from p2pledger.gateway.backends.vault_read import VaultHouse, VaultReading
+from p2pledger.gateway.backends.vault_read import VaultCustodian, VaultReading
 from p2pledger.gateway.backends.vault_sessions import VaultSessions
 from p2pledger.gateway.backends.vault_write import ChainRules, VaultWriting
 from p2pledger.gateway.bundles import Cursors, Writer
 from p2pledger.gateway.config import GatewayConfig
-from p2pledger.gateway.federation.client import OtherHouse, OtherHouseReading
-from p2pledger.gateway.federation.server import GuestDesk
+from p2pledger.gateway.federation.client import RemoteGateway, RemoteGatewayReader
+from p2pledger.gateway.federation.server import FederationHandler
 from p2pledger.gateway.folder import LABELS, STAFF
 from p2pledger.gateway.http.client import client, get
 from p2pledger.gateway.http.errors import NO_PROVIDER, Ended
 from p2pledger.gateway.r4 import ELSEWHERE, OVERLAY, VAULT
-from p2pledger.gateway.routes.export import ExportDesk
+from p2pledger.gateway.routes.export import ExportHandler
 from p2pledger.gateway.routes.export_files import ExportFolder
 from p2pledger.gateway.routes.export_jobs import Exports
-from p2pledger.gateway.routes.pix import PixDesk
+from p2pledger.gateway.routes.pix import PixHandler
 from p2pledger.gateway.routes.read import Elsewhere, Fhir
-from p2pledger.gateway.routes.subscription import SubscriptionDesk
-from p2pledger.gateway.routes.subscription_sender import Teller
+from p2pledger.gateway.routes.subscription import SubscriptionHandler
+from p2pledger.gateway.routes.subscription_sender import SubscriptionSender
 from p2pledger.gateway.routes.subscription_store import SubscriptionFolder, allowed_by
-from p2pledger.gateway.routes.summary import EmergencyDesk
+from p2pledger.gateway.routes.summary import SummaryHandler
 from p2pledger.gateway.routes.write import Routed
 from p2pledger.gateway.upstream import Upstream
 from p2pledger.node.home.home import load_seed
@@ -93,7 +93,7 @@ class GatewaySetup:
     """Our own first."""
     office: VaultAddress
     custodians: Sequence[Neighbour] = ()
-    houses: Sequence[OtherHouse] = ()
+    houses: Sequence[RemoteGateway] = ()
     welcome: frozenset[bytes] = frozenset()
     """Organisations whose people may ask here."""
     now_s: Callable[[], float] = time
@@ -124,7 +124,7 @@ class Running:
     """What a running gateway consists of."""
 
     fhir: Fhir
-    desk: FrontDesk
+    desk: MemberDirectory
     ledger: LedgerClient
     """In the gateway's own name."""
     journal: Journal
@@ -132,7 +132,7 @@ class Running:
     upstream: Upstream | None
     registry: CollectorRegistry
     exports: Exports
-    teller: Teller
+    teller: SubscriptionSender
     test_patient: str = ""
 
 
@@ -151,12 +151,12 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
         trio.open_nursery() as nursery,
     ):
         links = FailoverLinks(nursery, house.founding.chain, own.signing)
-        office = SteadyOffice(links, house.office, house.card.organisation)
+        office = CachingCustodianClient(links, house.office, house.card.organisation)
         people = config.vault.people
         if config.mode == "overlay" and config.overlay is not None and upstream is not None:
             people = config.overlay.people or upstream.base
-        marking = Marking(office.organisation, office.handles)
-        desk = FrontDesk(office, house.card.account, ledger, staff_keys, marking, people)
+        marking = CompartmentHandles(office.organisation, office.handles)
+        desk = MemberDirectory(office, house.card.account, ledger, staff_keys, marking, people)
         nursery.start_soon(_enter, desk, staff_keys)
         ledgers = Ledgers(ledger)
         decisions = Decisions(ledgers, journal, named(house.nodes, house.founding)[0])
@@ -169,7 +169,9 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
             records = OverlayReading(upstream, desk, decisions, labeller, SharedAccesses(decisions))
             changes = OverlayWriting(upstream, desk, records, base)
             if house.welcome:
-                guests.append(GuestDesk(upstream, desk, labeller, writer, house.welcome, staff_keys.offer_key()))
+                guests.append(
+                    FederationHandler(upstream, desk, labeller, writer, house.welcome, staff_keys.offer_key())
+                )
         else:
             houses = list(_custodians(house, links, office))
             records = VaultReading(houses, desk, VaultSessions(house.founding.chain, ledgers, decisions))
@@ -177,12 +179,12 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
         interface = OVERLAY if config.mode == "overlay" else VAULT
         exports = Exports(ExportFolder(house.folder / "exports", house.now_s), records, writer, nursery, house.now_s)
         told = SubscriptionFolder(house.folder / "subscriptions")
-        teller = Teller(told, desk, http, allowed_by(config.subscriptions), house.now_s)
-        guests += [EmergencyDesk(desk, decisions), PixDesk(desk, records, writer)]
-        beside: list[Routed] = [ExportDesk(exports, interface, writer), *guests]
+        teller = SubscriptionSender(told, desk, http, allowed_by(config.subscriptions), house.now_s)
+        guests += [SummaryHandler(desk, decisions), PixHandler(desk, records, writer)]
+        beside: list[Routed] = [ExportHandler(exports, interface, writer), *guests]
         if config.subscriptions:
             interface = interface.with_subscriptions()
-            beside.append(SubscriptionDesk(teller, writer))
+            beside.append(SubscriptionHandler(teller, writer))
         servers = [base, upstream.base] if config.mode == "overlay" and upstream is not None else [base]
         fhir = Fhir(
             base=base,
@@ -195,24 +197,24 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
             cursors=Cursors(staff_keys.cursor_key()),
             started=datetime.now(UTC).isoformat(timespec="seconds"),
             now_s=house.now_s,
-            remits=Remits.of(config),
+            remits=RoleLimitTable.of(config),
             smart_capabilities=config.tokens.smart_capabilities,
             has_cors=bool(config.cors_origins),
         )
-        beside += [_elsewhere(fhir, one, OtherHouseReading(one, desk, decisions, http)) for one in house.houses]
+        beside += [_elsewhere(fhir, one, RemoteGatewayReader(one, desk, decisions, http)) for one in house.houses]
         fhir = replace(fhir, beside=beside)
         patient = "" if config.overlay is None else config.overlay.test_patient
         yield Running(fhir, desk, ledger, journal, decisions, upstream, CollectorRegistry(), exports, teller, patient)
         nursery.cancel_scope.cancel()
 
 
-def _custodians(house: GatewaySetup, links: FailoverLinks, own: CustodianClient) -> Iterator[VaultHouse]:
+def _custodians(house: GatewaySetup, links: FailoverLinks, own: CustodianClient) -> Iterator[VaultCustodian]:
     """Ours first. Stand-ins become known to the links; a request has time left for them, and for the other houses."""
     request_s = house.config.limits.request_s
-    found = [VaultHouse(own, house.card.name, house.config.vault.people)]
+    found = [VaultCustodian(own, house.card.name, house.config.vault.people)]
     for other in house.custodians:
         office = CustodianClient(links, other.office, other.organisation)
-        found.append(VaultHouse(office, other.name, other.people, patience_s=0.7 * request_s))
+        found.append(VaultCustodian(office, other.name, other.people, patience_s=0.7 * request_s))
     for one in found:
         whose, address = one.office.organisation, one.office.address
         if whose in house.stand_ins:
@@ -228,7 +230,7 @@ async def _fetched(http: httpx2.AsyncClient, url: str) -> bytes:
     return body
 
 
-def _elsewhere(fhir: Fhir, other: OtherHouse, records: OtherHouseReading) -> Elsewhere:
+def _elsewhere(fhir: Fhir, other: RemoteGateway, records: RemoteGatewayReader) -> Elsewhere:
     """The same people, asking another house."""
     base = f"{fhir.base}/at/{other.name}"
     writer = Writer(base, other.base)
@@ -253,7 +255,7 @@ async def hand_over(house: GatewaySetup, cards: Sequence[ConsentCard]) -> None:
             await office.keep_card(card)
 
 
-async def _enter(desk: FrontDesk, staff_keys: StaffKeys) -> None:
+async def _enter(desk: MemberDirectory, staff_keys: StaffKeys) -> None:
     """Nodes give those whom they do not know little of their time."""
     try:
         await desk.enrol(staff_keys.persona("", GATEWAY), GATEWAY, staff_keys.attestation("", GATEWAY))

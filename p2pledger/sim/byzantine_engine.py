@@ -13,7 +13,7 @@ from p2pledger.consensus.replica import Replica
 
 
 class RollbackBlindRecovery(Recovery):
-    """A variant of a replica's rollback detection (`Recovery`) that ignores its own votes in certificates."""
+    """A deliberately broken `Recovery`: it does not notice votes of its own that its restored journal lacks."""
 
     def weigh(self, certificate: Certificate, replica: Replica) -> Iterator[Effect]:
         """Resume signing if this certificate allows it, but never stop signing because of a certificate."""

@@ -13,7 +13,7 @@ from p2pledger.state.tree import BUCKETS, bucket_of, bucket_pairs, key_hash, reb
 def audit_state(snapshot: StateSnapshot, root: bytes) -> int:
     """Check that all keys are covered by `root`, and return their number. Raises UnusableStore at the first mismatch.
 
-    `root` comes from the header that lists the state root of the snapshot's height, or from the stored tree.
+    `root` comes from the header that lists the state root of the audited height, or from the stored tree.
     """
     found = rebuilt_root(snapshot.tree)
     if found != root:

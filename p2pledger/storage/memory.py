@@ -226,7 +226,7 @@ class MemoryStateStore:
         return MemoryStateSnapshot(self._version)
 
     def let_go(self, upto: Height, keys: Sequence[tuple[int, int]]) -> None:
-        """Drop the receipts and effects of all blocks up to `upto`. Raises StoreError."""
+        """Drop the receipts and effects trees of all blocks up to `upto`. Raises StoreError."""
         if self._failure is not None:
             raise StoreError(f"this store accepts no more writes: {self._failure}")
         version = self._version.copied() if self._version.snapshots else self._version
@@ -306,7 +306,7 @@ class MemoryStateSnapshot:
         return self._open().gone
 
     def close(self) -> None:
-        """Close the snapshot. Closing twice is harmless."""
+        """Close this read-only view. Closing twice is harmless."""
         if self._is_open:
             self._is_open = False
             self._version.snapshots -= 1

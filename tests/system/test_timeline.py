@@ -20,7 +20,7 @@ from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import RULES
 from p2pledger.demo.participants import DAY_MS, MEMBERS, A, B, now_ms
 from p2pledger.demo.service import DemoVaultService, vault_service
-from p2pledger.gateway.access.query import WHOLE, Enquiry
+from p2pledger.gateway.access.query import WHOLE, RecordQuery
 from p2pledger.gateway.auth.scopes import Scopes
 from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.gateway.config import VaultsSection, load_config
@@ -62,7 +62,7 @@ async def test_a_chart_at_two_hospitals_is_one_timeline(tmp_path: Path) -> None:
         other = setups[B]
         neighbour = Neighbour(B, other.card.organisation, other.office, B)
         async with opened(dataclasses.replace(setups[A], custodians=[neighbour])) as running:
-            enquiry = Enquiry(DOCTOR, None, time.time_ns() // 1_000_000)
+            enquiry = RecordQuery(DOCTOR, None, time.time_ns() // 1_000_000)
             found = await running.fhir.records.search(enquiry, ["Observation"], "ann", [], WHOLE)
             for_ann, for_ben = (
                 dataclasses.replace(enquiry, caller=dataclasses.replace(DOCTOR, patient=name))

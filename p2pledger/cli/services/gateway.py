@@ -225,7 +225,7 @@ def load_gateway_setup(session: CommandContext, folder: Path) -> "GatewaySetup":
     """Load the gateway's settings from a folder, and resolve the member names and addresses in the settings."""
     from p2pledger.cli.records.vault import vault_address
     from p2pledger.gateway.config import load_config
-    from p2pledger.gateway.federation.client import OtherHouse
+    from p2pledger.gateway.federation.client import RemoteGateway
     from p2pledger.gateway.folder import GENESIS
     from p2pledger.gateway.wiring import GatewaySetup, Neighbour
 
@@ -243,7 +243,7 @@ def load_gateway_setup(session: CommandContext, folder: Path) -> "GatewaySetup":
             raise ConfigError(f"vault.custodians.{name}.office = {one.office!r} does not name a member's node")
         others.append(Neighbour(name, neighbour.organisation, where, one.people))
     houses = [
-        OtherHouse(name, _named(connection, f"houses.{name}.member", one.member), one.base.rstrip("/"), one.people)
+        RemoteGateway(name, _named(connection, f"houses.{name}.member", one.member), one.base.rstrip("/"), one.people)
         for name, one in config.houses.items()
     ]
     guests = () if config.overlay is None else config.overlay.welcome

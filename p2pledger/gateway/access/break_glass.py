@@ -6,10 +6,10 @@ is told depends on that person alone, never on the patient.
 
 from msgspec.structs import replace
 
-from p2pledger.gateway.access.directory import PeopleDesk
+from p2pledger.gateway.access.directory import PeopleDirectory
 from p2pledger.gateway.access.member_directory import Practitioner
 from p2pledger.gateway.access.precheck import Requester
-from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.access.query import RecordQuery
 from p2pledger.gateway.http.errors import DENIED, Ended, Fault
 
 FRESH_S = 300
@@ -30,13 +30,13 @@ _NO_FACTOR = Fault(
 )
 
 
-def refusal(enquiry: Enquiry, member: Practitioner | None) -> Ended:
+def refusal(enquiry: RecordQuery, member: Practitioner | None) -> Ended:
     """For who may see nothing of a patient."""
     may_break = member is not None and member.reader.may_break_glass and enquiry.named_purpose != "BTG"
     return Ended(_BREAKABLE if may_break else DENIED)
 
 
-def requester(enquiry: Enquiry, member: Practitioner, desk: PeopleDesk, for_ms: int) -> Requester:
+def requester(enquiry: RecordQuery, member: Practitioner, desk: PeopleDirectory, for_ms: int) -> Requester:
     """Who asks the chain, with a colleague where the glass is to be broken. Raises Ended."""
     if enquiry.named_purpose != "BTG" or not member.reader.may_break_glass:
         return enquiry.requester(member, for_ms)

@@ -26,7 +26,7 @@ _KEPT = 10_000
 _log = structlog.get_logger()
 
 
-class RememberedAnswers:
+class ReplyCache:
     """What somebody has said to each question."""
 
     def __init__(self) -> None:
@@ -57,10 +57,10 @@ class RememberedAnswers:
 
 
 @dataclass(frozen=True, slots=True)
-class SteadyOffice(CustodianClient):
+class CachingCustodianClient(CustodianClient):
     """What reading a chart needs is remembered; all else is asked as ever."""
 
-    said: RememberedAnswers = field(default_factory=RememberedAnswers)
+    said: ReplyCache = field(default_factory=ReplyCache)
 
     async def chart(self, pid: bytes) -> DescribedChart:
         return await self.said.ask(("chart", pid), partial(CustodianClient.chart, self, pid))

@@ -9,7 +9,7 @@ from p2pledger.gateway.access.precheck import Chart, Colleague
 from p2pledger.gateway.auth.tokens import Bearer
 
 
-class PeopleDesk(Protocol):
+class PeopleDirectory(Protocol):
     """Who asks, who patients are, and what decides about their charts."""
 
     @property

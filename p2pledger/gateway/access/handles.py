@@ -35,7 +35,7 @@ MakeHandles: TypeAlias = Callable[[bytes, Sequence[Names]], Awaitable[Sequence[b
 """Returns the handles for a pid and some names, in the order of the names."""
 
 
-class Marking:
+class CompartmentHandles:
     """Computes the index entries of one organisation's records."""
 
     def __init__(self, organisation: bytes, make: MakeHandles) -> None:

@@ -21,7 +21,7 @@ from p2pledger.custodian.client import CustodianClient, DescribedChart, StaffKin
 from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.cached_directory import ANSWER_S
-from p2pledger.gateway.access.handles import Marking
+from p2pledger.gateway.access.handles import CompartmentHandles
 from p2pledger.gateway.access.precheck import Chart, Colleague
 from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.auth.tokens import Bearer
@@ -82,7 +82,7 @@ def _kind(caller: Bearer) -> StaffKind:
     return "service" if caller.is_service else "practitioner"
 
 
-class FrontDesk:
+class MemberDirectory:
     """Of one gateway."""
 
     def __init__(
@@ -91,7 +91,7 @@ class FrontDesk:
         house: AccountKey,
         ledger: LedgerClient,
         staff_keys: StaffKeys,
-        marking: Marking,
+        marking: CompartmentHandles,
         people: str,
     ) -> None:
         """`house`: an account key that it has had; `people`: the system of the ids that the server behind has."""

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
-from p2pledger.gateway.auth.role_limits import EVERYTHING, Remit
+from p2pledger.gateway.auth.role_limits import EVERYTHING, RoleLimits
 from p2pledger.health.consent import evaluator
 from p2pledger.health.consent.contracts import AccessRequest, Consent
 from p2pledger.health.consent.evaluator import EvaluationContext, Reader
@@ -50,7 +50,7 @@ class Requester:
     reason: bytes | None = None
     """For breaking the glass."""
     colleague: Colleague | None = None
-    remit: Remit = EVERYTHING
+    remit: RoleLimits = EVERYTHING
     """What they may ask for at all."""
     is_waiting: bool = False
     """The chain would not know who asks, and must be told first."""

@@ -18,7 +18,7 @@ _NO_PURPOSE = Fault(400, "invalid", "The purpose of use is missing, unknown or n
 
 
 @dataclass(frozen=True, slots=True)
-class Enquiry:
+class RecordQuery:
     """One request by an authenticated caller."""
 
     caller: Bearer
@@ -113,18 +113,18 @@ class Visible:
 class RecordReading(Protocol):
     """A source of records: the upstream server, vaults, or another organisation. All methods raise Ended."""
 
-    async def read(self, enquiry: Enquiry, *path: str) -> Visible:
+    async def read(self, enquiry: RecordQuery, *path: str) -> Visible:
         """Return a resource, or one version of it."""
 
-    async def history(self, enquiry: Enquiry, *path: str) -> Visible:
+    async def history(self, enquiry: RecordQuery, *path: str) -> Visible:
         """Return all versions of a resource."""
 
-    async def named(self, enquiry: Enquiry, identifier: str) -> str | None:
+    async def named(self, enquiry: RecordQuery, identifier: str) -> str | None:
         """Return the id of the patient with this identifier, or None. The reader must not be told which it was."""
 
     async def search(
         self,
-        enquiry: Enquiry,
+        enquiry: RecordQuery,
         resource_types: Sequence[str],
         patient: str,
         parameters: Sequence[tuple[str, str]],
@@ -133,11 +133,11 @@ class RecordReading(Protocol):
         """Search one patient's records."""
 
     async def across_charts(
-        self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+        self, enquiry: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
     ) -> Visible:
         """Search the records of whichever patients match."""
 
     async def shared(
-        self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+        self, enquiry: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
     ) -> Visible:
         """Search the directory, whose records belong to no patient."""

@@ -6,7 +6,7 @@ from random import SystemRandom
 import trio
 
 
-class DecisionPace:
+class DecisionTiming:
     """What is not there takes as long as what is hidden: as one of the last decisions did."""
 
     def __init__(self) -> None:

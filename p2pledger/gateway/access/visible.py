@@ -12,7 +12,7 @@ from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.chart_labels import UNRESOLVED, LabelLookup
 from p2pledger.gateway.access.coalescing import Asked
 from p2pledger.gateway.access.handles import has_readable_date
-from p2pledger.gateway.access.member_directory import FrontDesk
+from p2pledger.gateway.access.member_directory import MemberDirectory
 from p2pledger.gateway.access.precheck import Chart, Request, Requester
 from p2pledger.gateway.access.query import Slice, name_of
 from p2pledger.health.consent.contracts import Consent
@@ -56,14 +56,14 @@ class ChartSelection:
 class PatientChart:
     """What decides about one patient's records, at the house that has them."""
 
-    desk: FrontDesk
+    desk: MemberDirectory
     pid: bytes
     rules: Chart
     ordinary: ChartIndex
     """One ordinary record of the type that was asked for."""
 
     @staticmethod
-    async def of(desk: FrontDesk, pid: bytes, resource_type: str) -> "PatientChart":
+    async def of(desk: MemberDirectory, pid: bytes, resource_type: str) -> "PatientChart":
         """As the house's office says now. Raises Unavailable."""
         return PatientChart(desk, pid, await desk.chart(pid), await desk.ordinary(pid, resource_type))
 

@@ -9,13 +9,13 @@ from datetime import UTC, datetime
 from typing import Any
 
 from p2pledger.fhir.clinical_dates import months_of
-from p2pledger.gateway.config import GatewayConfig, RemitSection
+from p2pledger.gateway.config import GatewayConfig, RoleLimitsSection
 from p2pledger.health.consent.purposes import Purpose, covers
 from p2pledger.health.vocabulary import Role
 from p2pledger.primitives.errors import Rejected
 
-_BY_ROLE: Mapping[Role, RemitSection] = {
-    "claims": RemitSection(
+_BY_ROLE: Mapping[Role, RoleLimitsSection] = {
+    "claims": RoleLimitsSection(
         types=("Patient", "Coverage", "Claim", "ExplanationOfBenefit", "Organization"), purposes=("HPAYMT",)
     )
 }
@@ -23,7 +23,7 @@ _BY_ROLE: Mapping[Role, RemitSection] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Remit:
+class RoleLimits:
     """What one reader may ask for."""
 
     types: frozenset[str] = frozenset()
@@ -52,27 +52,27 @@ class Remit:
         return not self.purposes or any(covers(one, purpose) for one in self.purposes)
 
 
-EVERYTHING = Remit()
+EVERYTHING = RoleLimits()
 
 
 @dataclass(frozen=True, slots=True)
-class Remits:
+class RoleLimitTable:
     """Those of one house."""
 
-    services: Mapping[str, RemitSection] = field(default_factory=dict)
-    roles: Mapping[Role, RemitSection] = field(default_factory=dict)
+    services: Mapping[str, RoleLimitsSection] = field(default_factory=dict)
+    roles: Mapping[Role, RoleLimitsSection] = field(default_factory=dict)
 
     @staticmethod
-    def of(config: GatewayConfig) -> "Remits":
-        return Remits(config.services, config.roles)
+    def of(config: GatewayConfig) -> "RoleLimitTable":
+        return RoleLimitTable(config.services, config.roles)
 
-    def remit(self, subject: str, roles: Collection[Role], now_ms: int) -> Remit:
+    def remit(self, subject: str, roles: Collection[Role], now_ms: int) -> RoleLimits:
         """Of a program by its name; of a person by the one role that the staff list gives."""
         known = {**_BY_ROLE, **self.roles}
         found = self.services.get(subject) or next((known[role] for role in roles if role in known), None)
         if found is None:
             return EVERYTHING
-        return Remit(frozenset(found.types), _month_before(found.months, now_ms), found.purposes)
+        return RoleLimits(frozenset(found.types), _month_before(found.months, now_ms), found.purposes)
 
 
 def _month_before(months: int, now_ms: int) -> int:

@@ -11,7 +11,7 @@ from typing import Any, Literal, TypeAlias
 from urllib.parse import parse_qsl
 
 from p2pledger.fhir.code_tables import codings
-from p2pledger.gateway.auth.role_limits import EVERYTHING, Remit
+from p2pledger.gateway.auth.role_limits import EVERYTHING, RoleLimits
 
 Asker: TypeAlias = Literal["patient", "user", "system"]
 """For whom a scope is: the patient whom the token names, a person, a program."""
@@ -48,7 +48,7 @@ class Scopes:
     """All that a token has, and what its bearer may ask for at all."""
 
     granted: tuple[SmartScope, ...]
-    remit: Remit = EVERYTHING
+    remit: RoleLimits = EVERYTHING
 
     @staticmethod
     def parse(text: str) -> "Scopes":
@@ -59,7 +59,7 @@ class Scopes:
         """Those that are for one of these."""
         return replace(self, granted=tuple(one for one in self.granted if one.who in askers))
 
-    def within(self, remit: Remit) -> "Scopes":
+    def within(self, remit: RoleLimits) -> "Scopes":
         """The same for somebody with this remit."""
         return replace(self, remit=remit)
 

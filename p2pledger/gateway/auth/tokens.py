@@ -16,7 +16,7 @@ from joserfc import jwt
 from joserfc.errors import ClaimError, MissingClaimError
 
 from p2pledger.gateway.auth.provider_keys import Fetch, ProviderKeys
-from p2pledger.gateway.auth.role_limits import Remit
+from p2pledger.gateway.auth.role_limits import RoleLimits
 from p2pledger.gateway.auth.scopes import Asker, Scopes
 from p2pledger.gateway.config import TokensSection
 from p2pledger.gateway.http.errors import BAD_TOKEN, NO_TOKEN, Ended
@@ -47,7 +47,7 @@ class Bearer:
     second_factor_s: float | None = None
     """When the person signed in with a second factor, if the token says so."""
 
-    def within(self, remit: Remit) -> "Bearer":
+    def within(self, remit: RoleLimits) -> "Bearer":
         """Return this caller, restricted to the limits of a role or program."""
         return replace(self, scopes=self.scopes.within(remit))
 

@@ -20,9 +20,9 @@ from p2pledger.custodian.client import CustodianClient
 from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.access_log import proven_log
-from p2pledger.gateway.access.directory import PeopleDesk
+from p2pledger.gateway.access.directory import PeopleDirectory
 from p2pledger.gateway.access.precheck import Chart
-from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.access.query import RecordQuery
 from p2pledger.gateway.http.errors import DENIED, Ended
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.vault.custodian_wire import ProposedConsent
@@ -77,7 +77,7 @@ class LedgerRecords:
         return named(log.lines, names, self.office.organisation, openings, chart.consents, log.released)
 
 
-async def whose(desk: PeopleDesk, enquiry: Enquiry, patient: str) -> bytes:
+async def whose(desk: PeopleDirectory, enquiry: RecordQuery, patient: str) -> bytes:
     """The pid. Raises DENIED for everybody but the patient and the house's auditors."""
     pid = await desk.pid(patient)
     is_theirs = enquiry.caller.is_patient or "auditor" in (await desk.member(enquiry.caller)).reader.roles

@@ -15,10 +15,10 @@ from p2pledger.gateway.access.break_glass import refusal, requester
 from p2pledger.gateway.access.chart_labels import Labeller
 from p2pledger.gateway.access.coalescing import Asked, SharedAccesses
 from p2pledger.gateway.access.decisions import AccessOutcome, Decisions
-from p2pledger.gateway.access.member_directory import FrontDesk, Practitioner
+from p2pledger.gateway.access.member_directory import MemberDirectory, Practitioner
 from p2pledger.gateway.access.precheck import Chart, Requester
-from p2pledger.gateway.access.query import WHOLE, Enquiry, Slice, Visible, name_of
-from p2pledger.gateway.access.timing import DecisionPace
+from p2pledger.gateway.access.query import WHOLE, RecordQuery, Slice, Visible, name_of
+from p2pledger.gateway.access.timing import DecisionTiming
 from p2pledger.gateway.access.visible import ChartSelection, PatientChart, decidable, deciding_consents
 from p2pledger.gateway.backends.overlay_records import BinaryDocuments, ChartRecord, in_charts, patient_records
 from p2pledger.gateway.bundles import PAGE, remarks_of
@@ -37,14 +37,14 @@ class OverlayReading:
     """Serves the upstream server's records as far as consents allow."""
 
     upstream: Upstream
-    desk: FrontDesk
+    desk: MemberDirectory
     decisions: Decisions
     labeller: Labeller
     accesses: SharedAccesses
-    pace: DecisionPace = field(default_factory=DecisionPace)
+    pace: DecisionTiming = field(default_factory=DecisionTiming)
     documents: BinaryDocuments = field(default_factory=BinaryDocuments)
 
-    async def read(self, enquiry: Enquiry, *path: str) -> Visible:
+    async def read(self, enquiry: RecordQuery, *path: str) -> Visible:
         """Return a resource or one version of it. Raises NOT_FOUND whether it is hidden or does not exist."""
         resource_type = path[0]
         member = await self._member(enquiry, resource_type)
@@ -65,7 +65,7 @@ class OverlayReading:
             return await self._binary(enquiry, member, item)
         return await self._of_owner(enquiry, member, [item])
 
-    async def _binary(self, enquiry: Enquiry, member: Practitioner | None, binary: ExtractedResource) -> Visible:
+    async def _binary(self, enquiry: RecordQuery, member: Practitioner | None, binary: ExtractedResource) -> Visible:
         """Return a Binary if the reader may see every document that points to it, and log an access to those."""
         documents = await self.documents.of(self.upstream, binary)
         if not documents or not enquiry.caller.scopes.show(binary.resource):
@@ -75,7 +75,7 @@ class OverlayReading:
             raise Ended(NOT_FOUND)
         return Visible((binary,), 1, shown.is_journalled)
 
-    async def history(self, enquiry: Enquiry, *path: str) -> Visible:
+    async def history(self, enquiry: RecordQuery, *path: str) -> Visible:
         """Return the versions that the reader may see. Raises as `read` does."""
         member = await self._member(enquiry, path[0])
         try:
@@ -89,7 +89,7 @@ class OverlayReading:
         return await self._of_owner(enquiry, member, items)
 
     async def _of_owner(
-        self, enquiry: Enquiry, member: Practitioner | None, items: Sequence[ExtractedResource]
+        self, enquiry: RecordQuery, member: Practitioner | None, items: Sequence[ExtractedResource]
     ) -> Visible:
         """Return the records that the reader may see. Raises NOT_FOUND if there are none, or if patients are mixed."""
         self.documents.note(self.upstream, items)
@@ -149,11 +149,13 @@ class OverlayReading:
         await self.pace.wait()
         raise Ended(NOT_FOUND)
 
-    def _shown(self, enquiry: Enquiry, items: Sequence[ExtractedResource], part: Slice) -> Visible:
+    def _shown(self, enquiry: RecordQuery, items: Sequence[ExtractedResource], part: Slice) -> Visible:
         """Apply only the token's scopes, as for the directory or a patient's own chart."""
         return part.page([item for item in items if enquiry.caller.scopes.show(item.resource)])
 
-    async def _eligible(self, enquiry: Enquiry, member: Practitioner | None, records: Sequence[ChartRecord]) -> Visible:
+    async def _eligible(
+        self, enquiry: RecordQuery, member: Practitioner | None, records: Sequence[ChartRecord]
+    ) -> Visible:
         """Return those of one patient's records that the scopes cover, and that depend on nothing hidden."""
         needed = self._shown(enquiry, [*{name_of(x): x for one in records for x in one.depends_on}.values()], WHOLE)
         if needed.items and member is not None:
@@ -163,7 +165,7 @@ class OverlayReading:
         return replace(self._shown(enquiry, eligible, WHOLE), remarks=needed.remarks)
 
     async def preview(
-        self, enquiry: Enquiry, member: Practitioner, patient: str, items: Sequence[ExtractedResource]
+        self, enquiry: RecordQuery, member: Practitioner, patient: str, items: Sequence[ExtractedResource]
     ) -> Visible:
         """Return the records that the chain would allow, without asking it. They must not be shown on this basis."""
         pid, asker = await self.desk.pid(patient), requester(enquiry, member, self.desk, _ACCESS_MS)
@@ -180,7 +182,7 @@ class OverlayReading:
     ) -> ChartSelection:
         return await chart.select(asker, await self.labeller.begin(patient, items, asker.purpose), part)
 
-    async def named(self, enquiry: Enquiry, identifier: str) -> str | None:
+    async def named(self, enquiry: RecordQuery, identifier: str) -> str | None:
         """Resolve an identifier with both the patient index and the upstream server, if that supports the search."""
         known = await self.desk.identifiers(identifier)
         ids = {value for system, value in known if system == self.desk.people}
@@ -191,7 +193,7 @@ class OverlayReading:
 
     async def search(
         self,
-        enquiry: Enquiry,
+        enquiry: RecordQuery,
         resource_types: Sequence[str],
         patient: str,
         parameters: Sequence[tuple[str, str]],
@@ -224,7 +226,7 @@ class OverlayReading:
 
     async def _found(
         self,
-        enquiry: Enquiry,
+        enquiry: RecordQuery,
         member: Practitioner | None,
         resource_types: Sequence[str],
         patient: str,
@@ -237,7 +239,7 @@ class OverlayReading:
         return eligible.items, (*remarks_of(warnings), *eligible.remarks)
 
     async def across_charts(
-        self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+        self, enquiry: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
     ) -> Visible:
         """Search without a patient, for example by name. The patients on the page or in the total get a log entry.
 
@@ -272,7 +274,7 @@ class OverlayReading:
         )
 
     async def _decide_each(
-        self, enquiry: Enquiry, member: Practitioner, records: Sequence[ChartRecord]
+        self, enquiry: RecordQuery, member: Practitioner, records: Sequence[ChartRecord]
     ) -> list[Visible]:
         """Have the chain decide on each patient's records, several patients at a time."""
         decisions, limit = list[Visible](), trio.Semaphore(_PATIENTS_AT_ONCE)
@@ -293,7 +295,7 @@ class OverlayReading:
         return decisions
 
     async def shared(
-        self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+        self, enquiry: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
     ) -> Visible:
         """Search the directory, whose records belong to no patient."""
         await self._member(enquiry, resource_type)
@@ -302,7 +304,7 @@ class OverlayReading:
             raise Ended(STRANGERS)
         return replace(self._shown(enquiry, found.items, part), remarks=remarks_of(found.warnings))
 
-    async def _member(self, enquiry: Enquiry, resource_type: str) -> Practitioner | None:
+    async def _member(self, enquiry: RecordQuery, resource_type: str) -> Practitioner | None:
         """Return the staff member, or None if the caller is a patient. Raises Ended for an unusable purpose.
 
         The purpose is checked first, because a later refusal would reveal that the record exists.
@@ -314,7 +316,7 @@ class OverlayReading:
             requester(enquiry, member, self.desk, _ACCESS_MS)
         return member
 
-    async def _decided(self, enquiry: Enquiry, asker: Requester, chart: Chart, asked: Asked) -> AccessOutcome:
+    async def _decided(self, enquiry: RecordQuery, asker: Requester, chart: Chart, asked: Asked) -> AccessOutcome:
         began = trio.current_time()
         decided = await self.accesses.on(asker, chart, asked, may_wait=enquiry.may_wait)
         self.pace.took(trio.current_time() - began)

@@ -19,8 +19,8 @@ import trio
 
 from p2pledger.fhir.inheritance import identifiers_of, sources
 from p2pledger.fhir.spans import ExtractedResource, read
-from p2pledger.gateway.access.member_directory import FrontDesk
-from p2pledger.gateway.access.query import WHOLE, Enquiry
+from p2pledger.gateway.access.member_directory import MemberDirectory
+from p2pledger.gateway.access.query import WHOLE, RecordQuery
 from p2pledger.gateway.auth.scopes import Deed
 from p2pledger.gateway.backends.overlay import OverlayReading
 from p2pledger.gateway.http.client import post
@@ -73,7 +73,7 @@ class OverlayWriting:
     """Creates and updates records on the upstream server. All methods raise Ended."""
 
     upstream: Upstream
-    desk: FrontDesk
+    desk: MemberDirectory
     records: OverlayReading
     base: str
     """The gateway's public base URL."""
@@ -90,12 +90,12 @@ class OverlayWriting:
         """Return whether the upstream server supports transactions. Raises NO_UPSTREAM."""
         return "transaction" in OVERLAY.in_front_of(await self.upstream.stated()).bundles
 
-    async def create(self, enquiry: Enquiry, resource_type: str, data: bytes) -> Stored:
+    async def create(self, enquiry: RecordQuery, resource_type: str, data: bytes) -> Stored:
         item = self._parsed(data, resource_type)
         await self._require_visible(enquiry, await self._referred(enquiry, "c", item), _REFERENCES_MAX)
         return await self._send("POST", (resource_type,), item.data, {})
 
-    async def create_unless_exists(self, enquiry: Enquiry, resource_type: str, data: bytes, query: str) -> Stored:
+    async def create_unless_exists(self, enquiry: RecordQuery, resource_type: str, data: bytes, query: str) -> Stored:
         """Create a record unless the writer can see one that matches an `If-None-Exist` query.
 
         The upstream server would also match hidden records and so reveal them, which is why the gateway searches.
@@ -121,7 +121,7 @@ class OverlayWriting:
                 raise Ended(NO_UPSTREAM)
             return await self._send("POST", (resource_type,), item.data, {})
 
-    async def _require_readable(self, enquiry: Enquiry, patient: str, item: ExtractedResource) -> None:
+    async def _require_readable(self, enquiry: RecordQuery, patient: str, item: ExtractedResource) -> None:
         """Refuse a record that its writer could not read back, since every retry would then create another one."""
         caller = enquiry.caller
         if not caller.scopes.cover(item.resource_type, "s") or not caller.scopes.show(item.resource):
@@ -134,7 +134,7 @@ class OverlayWriting:
                 raise Ended(_UNREADABLE)
 
     async def update(
-        self, enquiry: Enquiry, resource_type: str, identifier: str, data: bytes, match: str | None
+        self, enquiry: RecordQuery, resource_type: str, identifier: str, data: bytes, match: str | None
     ) -> Stored:
         """Replace a record, provided that the caller has read its latest version."""
         item = self._parsed(data, resource_type)
@@ -145,7 +145,7 @@ class OverlayWriting:
         tag = self._replaced(earlier, item, match)
         return await self._send("PUT", (resource_type, identifier), item.data, {"If-Match": tag})
 
-    async def transact(self, enquiry: Enquiry, data: bytes) -> bytes:
+    async def transact(self, enquiry: RecordQuery, data: bytes) -> bytes:
         """Pass a transaction upstream, and return a transaction-response that contains no records."""
         if not await self.can_transact():
             raise Ended(NO_METHOD)
@@ -162,7 +162,7 @@ class OverlayWriting:
             raise Ended(_TOLD.get(status, NO_UPSTREAM))
         return answered("transaction-response", _responses(body, len(entries)))
 
-    async def _request(self, enquiry: Enquiry, entry: SentEntry) -> tuple[EntryRequest, set[tuple[str, str]]]:
+    async def _request(self, enquiry: RecordQuery, entry: SentEntry) -> tuple[EntryRequest, set[tuple[str, str]]]:
         """Check one entry, and return its upstream request and the records that it refers to."""
         asked = entry.request
         kind, _, identifier = asked.url.removeprefix(f"{self.upstream.base}/").strip("/").partition("/")
@@ -199,7 +199,7 @@ class OverlayWriting:
         return data.replace(f'"{self.base}/'.encode(), f'"{self.upstream.base}/'.encode())
 
     async def _referred(
-        self, enquiry: Enquiry, deed: Deed, item: ExtractedResource, earlier: ExtractedResource | None = None
+        self, enquiry: RecordQuery, deed: Deed, item: ExtractedResource, earlier: ExtractedResource | None = None
     ) -> set[tuple[str, str]]:
         """Check the record's scope and patient, and return the records that it refers to."""
         if not enquiry.caller.scopes.let(deed, item.resource):
@@ -221,7 +221,7 @@ class OverlayWriting:
         return {*_references(item.resource), *(("Binary", one) for one in binaries)} - {("Patient", patient)}
 
     async def _require_identified(
-        self, enquiry: Enquiry, patient: str, named: Sequence[tuple[str | None, str]]
+        self, enquiry: RecordQuery, patient: str, named: Sequence[tuple[str | None, str]]
     ) -> None:
         """Raise REFERS unless each identifier belongs to a record that the caller may see.
 
@@ -238,7 +238,7 @@ class OverlayWriting:
             if not any(name in identifiers_of(one.resource) for one in found):
                 raise Ended(REFERS)
 
-    async def _require_visible(self, enquiry: Enquiry, named: set[tuple[str, str]], most: int) -> None:
+    async def _require_visible(self, enquiry: RecordQuery, named: set[tuple[str, str]], most: int) -> None:
         """Raise REFERS if one of these records is hidden from the caller or does not exist."""
         if len(named) > most:
             raise Ended(REFERS)

@@ -14,12 +14,12 @@ from p2pledger.fhir.compartments import RELATED_CLASSES
 from p2pledger.fhir.meta import with_meta
 from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.access.break_glass import refusal, requester
-from p2pledger.gateway.access.directory import PeopleDesk
+from p2pledger.gateway.access.directory import PeopleDirectory
 from p2pledger.gateway.access.precheck import Requester
-from p2pledger.gateway.access.query import Enquiry, Slice, Visible
-from p2pledger.gateway.access.timing import DecisionPace
+from p2pledger.gateway.access.query import RecordQuery, Slice, Visible
+from p2pledger.gateway.access.timing import DecisionTiming
 from p2pledger.gateway.backends.failover import Failover
-from p2pledger.gateway.backends.vault_sessions import SESSION_MS, Readable, VaultSessions, VaultSilent
+from p2pledger.gateway.backends.vault_sessions import SESSION_MS, Readable, VaultSessions, VaultUnreachable
 from p2pledger.gateway.bundles import remarks_of
 from p2pledger.gateway.http.errors import NEEDS_PATIENT, NO_LEDGER, NO_METHOD, NOT_FOUND, Ended, Fault
 from p2pledger.gateway.search.matching import LocalSearch
@@ -46,7 +46,7 @@ _PARTICIPANT = "http://terminology.hl7.org/CodeSystem/provenance-participant-typ
 
 
 @dataclass(frozen=True, slots=True)
-class VaultHouse:
+class VaultCustodian:
     """A custodian whose records are read."""
 
     office: CustodianClient
@@ -67,29 +67,29 @@ class VaultHouse:
 class VaultReading:
     """Records in vaults."""
 
-    houses: Sequence[VaultHouse]
-    desk: PeopleDesk
+    houses: Sequence[VaultCustodian]
+    desk: PeopleDirectory
     sessions: VaultSessions
-    pace: DecisionPace = field(default_factory=DecisionPace)
+    pace: DecisionTiming = field(default_factory=DecisionTiming)
 
-    async def read(self, enquiry: Enquiry, *path: str) -> Visible:
+    async def read(self, enquiry: RecordQuery, *path: str) -> Visible:
         """A record of a chart that the caller is reading, or a version of it; raises NOT_FOUND for all others."""
         found = await _in_last_version(lambda: self._versions(enquiry, path[0], path[1], *path[3:]))
         return Visible(tuple(found[:1]), 1)
 
-    async def history(self, enquiry: Enquiry, *path: str) -> Visible:
+    async def history(self, enquiry: RecordQuery, *path: str) -> Visible:
         """The versions that the caller may see: the last one, and earlier ones for those who keep records or judge."""
         found = await _in_last_version(lambda: self._versions(enquiry, path[0], path[1], "*"))
         return Visible(tuple(found), len(found))
 
     async def held(
-        self, enquiry: Enquiry, patient: str, names: Collection[tuple[str | None, str]]
+        self, enquiry: RecordQuery, patient: str, names: Collection[tuple[str | None, str]]
     ) -> list[tuple[Readable, ExtractedResource]]:
         """Those of these records of a patient that the caller may see; by id, and by type where that is known."""
         return await _in_last_version(lambda: self._held(enquiry, patient, names))
 
     async def _held(
-        self, enquiry: Enquiry, patient: str, names: Collection[tuple[str | None, str]]
+        self, enquiry: RecordQuery, patient: str, names: Collection[tuple[str | None, str]]
     ) -> list[tuple[Readable, ExtractedResource]]:
         asker, found = await self._asker(enquiry), list[tuple[Readable, ExtractedResource]]()
         readable, _ = await self._readable(enquiry, asker, patient)
@@ -100,7 +100,7 @@ class VaultReading:
         return found
 
     async def _versions(
-        self, enquiry: Enquiry, resource_type: str, identifier: str, which: str = ""
+        self, enquiry: RecordQuery, resource_type: str, identifier: str, which: str = ""
     ) -> list[ExtractedResource]:
         """One version of a record, the last one or all (`*`)."""
         asker = await self._asker(enquiry)
@@ -122,25 +122,25 @@ class VaultReading:
         raise Ended(NOT_FOUND)
 
     async def shared(
-        self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+        self, enquiry: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
     ) -> Visible:
         """Every record in a vault belongs to a chart."""
         raise Ended(NO_METHOD)
 
     async def across_charts(
-        self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+        self, enquiry: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
     ) -> Visible:
         """Refuse, because a vault can only be searched for one patient."""
         raise Ended(NEEDS_PATIENT)
 
-    async def named(self, enquiry: Enquiry, identifier: str) -> str | None:
+    async def named(self, enquiry: RecordQuery, identifier: str) -> str | None:
         """As the house's own table has it."""
         known = await self.desk.identifiers(identifier)
         return next((value for system, value in known if system == self.desk.people), None)
 
     async def search(
         self,
-        enquiry: Enquiry,
+        enquiry: RecordQuery,
         resource_types: Sequence[str],
         patient: str,
         parameters: Sequence[tuple[str, str]],
@@ -151,7 +151,7 @@ class VaultReading:
 
     async def _search(
         self,
-        enquiry: Enquiry,
+        enquiry: RecordQuery,
         resource_types: Sequence[str],
         patient: str,
         parameters: Sequence[tuple[str, str]],
@@ -189,7 +189,7 @@ class VaultReading:
         return remarks_of(texts)
 
     async def committed(
-        self, enquiry: Enquiry, resource_types: Sequence[str], patient: str
+        self, enquiry: RecordQuery, resource_types: Sequence[str], patient: str
     ) -> AsyncIterator[Sequence[tuple[ExtractedResource, OpenedRecord | None]]]:
         """All of a patient's records of these types, part by part, each as it was committed to; first what is missing.
 
@@ -206,14 +206,14 @@ class VaultReading:
             items = [(_item(one), one) for one in opened]
             yield [(item, one) for item, one in items if item is not None and enquiry.caller.scopes.show(item.resource)]
 
-    async def _asker(self, enquiry: Enquiry) -> Requester:
+    async def _asker(self, enquiry: RecordQuery) -> Requester:
         return requester(enquiry, await self.desk.reader(enquiry.caller), self.desk, SESSION_MS)
 
-    async def _readable(self, enquiry: Enquiry, asker: Requester, patient: str) -> tuple[list[Readable], list[str]]:
+    async def _readable(self, enquiry: RecordQuery, asker: Requester, patient: str) -> tuple[list[Readable], list[str]]:
         """At all houses that know the patient, and which do not answer. Where none knows it, it takes as long."""
         found, silent = dict[str, tuple[Readable, ...]](), list[str]()
 
-        async def at(house: VaultHouse, pid: bytes) -> None:
+        async def at(house: VaultCustodian, pid: bytes) -> None:
             try:
                 with trio.fail_after(house.patience_s):
                     found[house.name] = await self.sessions.records(asker, house.office, pid, enquiry.now_ms)
@@ -234,24 +234,26 @@ class VaultReading:
             raise Ended(NO_LEDGER)
         return readable, silent
 
-    async def _charts(self, patient: str) -> list[tuple[VaultHouse, bytes]]:
+    async def _charts(self, patient: str) -> list[tuple[VaultCustodian, bytes]]:
         """Of the houses that know the patient, each with the pid there."""
         pids = [
             (house, await self.desk.pid_at(house.office.organisation, house.people, patient)) for house in self.houses
         ]
         return [(house, pid) for house, pid in pids if pid is not None]
 
-    async def _opened(self, enquiry: Enquiry, asker: Requester, wanted: Sequence[Readable]) -> list[ExtractedResource]:
+    async def _opened(
+        self, enquiry: RecordQuery, asker: Requester, wanted: Sequence[Readable]
+    ) -> list[ExtractedResource]:
         return [item for _, item in await self._paired(enquiry, asker, wanted)]
 
     async def _paired(
-        self, enquiry: Enquiry, asker: Requester, wanted: Sequence[Readable]
+        self, enquiry: RecordQuery, asker: Requester, wanted: Sequence[Readable]
     ) -> list[tuple[Readable, ExtractedResource]]:
         """Those that the token's scopes show, each with its content."""
         items = zip(wanted, map(_item, await self.sessions.open(asker, wanted)), strict=True)
         return [(one, item) for one, item in items if item is not None and enquiry.caller.scopes.show(item.resource)]
 
-    def _provenance(self, one: Readable, enquiry: Enquiry) -> ExtractedResource:
+    def _provenance(self, one: Readable, enquiry: RecordQuery) -> ExtractedResource:
         """Which custodian has committed to a record, and to which."""
         record, house = one.record, next(house for house in self.houses if house.office is one.office)
         who = {"system": "urn:p2pledger:organisation", "value": house.office.organisation.hex()}
@@ -272,7 +274,7 @@ async def _in_last_version(ask: Callable[[], Awaitable[T]]) -> T:
     """Asked once more where a record has had a new version since the chain was asked, or its vault has gone."""
     try:
         return await ask()
-    except VaultSilent:
+    except VaultUnreachable:
         pass
     except Rejected as error:
         if error.code is not Code.E_SUPERSEDED:

@@ -34,7 +34,7 @@ _SESSIONS_MAX = 1_024
 _SEALED_BYTES_MAX = 256 * 1024 * 1024
 
 
-class VaultSilent(Unavailable):
+class VaultUnreachable(Unavailable):
     """A vault has stopped answering while one of its charts was being read."""
 
 
@@ -69,13 +69,13 @@ class CachedSource:
     async def fetch(
         self, access_id: bytes, salt: bytes, scope: Sequence[RecordRef], wanted: Sequence[RecordRef]
     ) -> tuple[SealedRecord, ...]:
-        """As the vault does; raises VaultSilent."""
+        """As the vault does; raises VaultUnreachable."""
         found = {(ref.batch_id, ref.index): self.cache.get(ref) for ref in wanted}
         missing = [ref for ref in wanted if found[ref.batch_id, ref.index] is None]
         try:
             fetched = await self.source.fetch(access_id, salt, scope, missing) if missing else ()
         except (Unavailable, PeerFault) as error:
-            raise VaultSilent(str(error)) from error
+            raise VaultUnreachable(str(error)) from error
         for record in fetched:
             self.cache.put(record)
             found[record.ref.batch_id, record.ref.index] = record
@@ -202,7 +202,7 @@ class VaultSessions:
             vault = VaultSource(office.address, asker.persona.signing, self._chain, office.links)
             try:
                 reading = await read_records(ledger, CachedSource(vault, self._cache), first.ticket, refs)
-            except (VaultSilent, trio.Cancelled):  # a vault that hangs lets the request run out of time
+            except (VaultUnreachable, trio.Cancelled):  # a vault that hangs lets the request run out of time
                 self.outdate(first.ticket.pid)
                 raise
             except Rejected as error:

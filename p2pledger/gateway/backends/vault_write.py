@@ -19,8 +19,8 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.fhir.inheritance import identifiers_of, sources
 from p2pledger.fhir.spans import ExtractedResource, extract_bundle
 from p2pledger.fhir.subjects import subjects_inside, subjects_of
-from p2pledger.gateway.access.member_directory import FrontDesk
-from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.access.member_directory import MemberDirectory
+from p2pledger.gateway.access.query import RecordQuery
 from p2pledger.gateway.auth.scopes import Deed
 from p2pledger.gateway.backends.overlay_write import CHANGED, MALFORMED, REFERS, Stored, parsed, version_read
 from p2pledger.gateway.backends.vault_read import VaultReading, version_id
@@ -92,7 +92,7 @@ class _Transaction(msgspec.Struct, tag_field="resourceType", tag="Bundle"):
 class VaultWriting:
     """All calls raise Ended, Unavailable and PeerFault."""
 
-    desk: FrontDesk
+    desk: MemberDirectory
     records: VaultReading
     rules: ChainRules
 
@@ -104,7 +104,7 @@ class VaultWriting:
             return interface.without_updates()
 
     async def update(
-        self, enquiry: Enquiry, resource_type: str, identifier: str, data: bytes, match: str | None
+        self, enquiry: RecordQuery, resource_type: str, identifier: str, data: bytes, match: str | None
     ) -> Stored:
         """The next version of a record, over the one that the caller has read."""
         if not await self.rules.have_versions():
@@ -133,13 +133,13 @@ class VaultWriting:
             self.records.sessions.outdate(pid)
         return Stored(identifier, f'W/"{version_id(taken.ref)}"')
 
-    async def create(self, enquiry: Enquiry, resource_type: str, data: bytes) -> Stored:
+    async def create(self, enquiry: RecordQuery, resource_type: str, data: bytes) -> Stored:
         resource = _read(dict[str, msgspec.Raw], data)
         entry = _Entry(resource, _Request("POST", resource_type))
         ((_, identifier),) = await self._take(enquiry, [entry], data)
         return Stored(identifier, None)
 
-    async def transact(self, enquiry: Enquiry, data: bytes) -> bytes:
+    async def transact(self, enquiry: RecordQuery, data: bytes) -> bytes:
         """The transaction-response."""
         sent = _read(_Transaction, data)
         if sent.type != "transaction" or not sent.entry or any(one.request.method != "POST" for one in sent.entry):
@@ -150,7 +150,7 @@ class VaultWriting:
         entries = [{"response": {"status": "201 Created", "location": "/".join(name)}} for name in made]
         return json.dumps({"resourceType": "Bundle", "type": "transaction-response", "entry": entries}).encode()
 
-    async def _take(self, enquiry: Enquiry, entries: Sequence[_Entry], data: bytes) -> list[tuple[str, str]]:
+    async def _take(self, enquiry: RecordQuery, entries: Sequence[_Entry], data: bytes) -> list[tuple[str, str]]:
         """(type, id) of each."""
         names = [(one.request.url, sha256(data + number.to_bytes(4))[:16].hex()) for number, one in enumerate(entries)]
         bundle = _named(entries, names)
@@ -173,7 +173,7 @@ class VaultWriting:
             raise _told(error) from error
         return names
 
-    async def _patients(self, enquiry: Enquiry, items: Sequence[ExtractedResource]) -> list[tuple[str, bytes]]:
+    async def _patients(self, enquiry: RecordQuery, items: Sequence[ExtractedResource]) -> list[tuple[str, bytes]]:
         """Whom the records are about: each about one patient of this house whom the token allows."""
         if not enquiry.caller.is_patient:
             await self.desk.member(enquiry.caller)
@@ -186,7 +186,9 @@ class VaultWriting:
             found[patient] = pid
         return sorted(found.items())
 
-    async def _require_seen(self, enquiry: Enquiry, patient: str, named: Collection[tuple[str | None, str]]) -> None:
+    async def _require_seen(
+        self, enquiry: RecordQuery, patient: str, named: Collection[tuple[str | None, str]]
+    ) -> None:
         """Raises REFERS: a record is as sensitive as what it refers to, so its writer would learn of hidden ones."""
         wanted = {*named}
         if not wanted or enquiry.caller.is_patient:
@@ -199,7 +201,7 @@ class VaultWriting:
             raise Ended(REFERS)
 
     @staticmethod
-    def _owner(enquiry: Enquiry, deed: Deed, item: ExtractedResource) -> str:
+    def _owner(enquiry: RecordQuery, deed: Deed, item: ExtractedResource) -> str:
         """The one patient whom a record is about, of a type and with a scope for it."""
         kind = VAULT.types.get(item.resource_type)  # a consent among records would open nothing
         if kind is None or kind.source != "chart" or "create" not in kind.interactions:

@@ -16,10 +16,10 @@ from p2pledger.fhir.inheritance import sources
 from p2pledger.fhir.spans import REMARK, ExtractedResource, LeftOut, read
 from p2pledger.gateway.access.break_glass import refusal, requester
 from p2pledger.gateway.access.decisions import Decisions
-from p2pledger.gateway.access.member_directory import FrontDesk, Practitioner
+from p2pledger.gateway.access.member_directory import MemberDirectory, Practitioner
 from p2pledger.gateway.access.precheck import Request, Requester
-from p2pledger.gateway.access.query import WHOLE, Enquiry, Slice, Visible
-from p2pledger.gateway.access.timing import DecisionPace
+from p2pledger.gateway.access.query import WHOLE, RecordQuery, Slice, Visible
+from p2pledger.gateway.access.timing import DecisionTiming
 from p2pledger.gateway.bundles import remarks_of
 from p2pledger.gateway.federation.server import OCTETS, PATH
 from p2pledger.gateway.federation.wire import (
@@ -55,7 +55,7 @@ _OFFERS_MAX = 3
 
 
 @dataclass(frozen=True, slots=True)
-class OtherHouse:
+class RemoteGateway:
     """Whose gateway is asked."""
 
     name: str
@@ -67,18 +67,18 @@ class OtherHouse:
 
 
 @dataclass(frozen=True, slots=True)
-class OtherHouseReading:
+class RemoteGatewayReader:
     """Records at another house."""
 
-    house: OtherHouse
-    desk: FrontDesk
+    house: RemoteGateway
+    desk: MemberDirectory
     decisions: Decisions
     http: httpx2.AsyncClient
-    pace: DecisionPace = field(default_factory=DecisionPace)
+    pace: DecisionTiming = field(default_factory=DecisionTiming)
     _whose: OrderedDict[tuple[str, str | None, str], tuple[int, str]] = field(default_factory=OrderedDict)
     """(reader, type, id) of what somebody was shown, and of what that refers to: until when, and the patient."""
 
-    async def read(self, enquiry: Enquiry, *path: str) -> Visible:
+    async def read(self, enquiry: RecordQuery, *path: str) -> Visible:
         """A record of a chart that the caller is reading; raises NOT_FOUND for all others."""
         resource_type, identifier = path
         who, until_ms, patient = enquiry.caller.subject, enquiry.now_ms, identifier
@@ -94,29 +94,29 @@ class OtherHouseReading:
             await self.pace.wait()
         raise Ended(NOT_FOUND)
 
-    async def history(self, enquiry: Enquiry, *path: str) -> Visible:
+    async def history(self, enquiry: RecordQuery, *path: str) -> Visible:
         """Other houses are asked for what they have now."""
         raise Ended(NO_METHOD)
 
     async def shared(
-        self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+        self, enquiry: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
     ) -> Visible:
         """Other houses are asked for charts."""
         raise Ended(NO_METHOD)
 
     async def across_charts(
-        self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+        self, enquiry: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
     ) -> Visible:
         """Refuse, because another organisation is only asked about one patient."""
         raise Ended(NEEDS_PATIENT)
 
-    async def named(self, enquiry: Enquiry, identifier: str) -> str | None:
+    async def named(self, enquiry: RecordQuery, identifier: str) -> str | None:
         """Other houses are asked about our patients, by our ids."""
         return None
 
     async def search(
         self,
-        enquiry: Enquiry,
+        enquiry: RecordQuery,
         resource_types: Sequence[str],
         patient: str,
         parameters: Sequence[tuple[str, str]],
@@ -154,7 +154,9 @@ class OtherHouseReading:
         shown = part.page(items) if is_filtered else Visible(tuple(items), page.total)
         return Visible(shown.items, shown.total, remarks=remarks_of(warnings), order=shown.order)
 
-    async def _page(self, enquiry: Enquiry, member: Practitioner, asker: Requester, question: AskHouse) -> HousePage:
+    async def _page(
+        self, enquiry: RecordQuery, member: Practitioner, asker: Requester, question: AskHouse
+    ) -> HousePage:
         """After the chain has allowed what the house offers."""
         secret, reply = BoxKey(token_bytes(32)), await self._asked(asker, question)
         for _ in range(_OFFERS_MAX):
@@ -213,7 +215,7 @@ class OtherHouseReading:
             seen
         ) else []
 
-    def _remember(self, enquiry: Enquiry, patient: str, items: Sequence[ExtractedResource]) -> None:
+    def _remember(self, enquiry: RecordQuery, patient: str, items: Sequence[ExtractedResource]) -> None:
         who, until = enquiry.caller.subject, (enquiry.now_ms + _READ_MS, patient)
         for item in items:
             for kind, name in ((item.resource_type, str(item.resource.get("id"))), *sources(item)):

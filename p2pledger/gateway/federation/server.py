@@ -18,7 +18,7 @@ from starlette.routing import Route
 from p2pledger.client.encryption import seal_to
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.chart_labels import Labeller
-from p2pledger.gateway.access.member_directory import FrontDesk
+from p2pledger.gateway.access.member_directory import MemberDirectory
 from p2pledger.gateway.access.precheck import Requester
 from p2pledger.gateway.access.query import Slice
 from p2pledger.gateway.access.visible import PatientChart
@@ -61,11 +61,11 @@ _PAUSES_S = (0.05, 0.1, 0.2, 0.4, 0.8)
 
 
 @dataclass(frozen=True, slots=True)
-class GuestDesk:
+class FederationHandler:
     """Of one house in overlay mode. All calls raise Ended, and what asking the office raises."""
 
     upstream: Upstream
-    desk: FrontDesk
+    desk: MemberDirectory
     labeller: Labeller
     writer: Writer
     welcome: frozenset[bytes]

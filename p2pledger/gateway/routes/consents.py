@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.access.directory import PeopleDesk
-from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.access.directory import PeopleDirectory
+from p2pledger.gateway.access.query import RecordQuery
 from p2pledger.gateway.auth.scopes import Deed
 from p2pledger.gateway.backends.ledger_resources import LedgerRecords
 from p2pledger.gateway.http.errors import DENIED, NO_SCOPE, NOT_FOUND, Ended, Fault, IssueType
@@ -73,12 +73,12 @@ class WrittenConsent:
 
 
 @dataclass(frozen=True, slots=True)
-class ConsentDesk:
+class ConsentHandler:
     """Takes consents down. All calls raise Ended."""
 
-    desk: PeopleDesk
+    desk: PeopleDirectory
 
-    async def propose(self, enquiry: Enquiry, data: bytes, replaced: str | None = None) -> ExtractedResource | None:
+    async def propose(self, enquiry: RecordQuery, data: bytes, replaced: str | None = None) -> ExtractedResource | None:
         """The Consent as it waits now. None where it says that the one it replaces has ended."""
         written = WrittenConsent.parse(data)
         deed: Deed = "c" if replaced is None else "u"
@@ -97,20 +97,20 @@ class ConsentDesk:
             raise _told(error) from error
         return await self._one(enquiry, written.patient, made.hex())
 
-    async def end(self, enquiry: Enquiry, identifier: str) -> None:
+    async def end(self, enquiry: RecordQuery, identifier: str) -> None:
         """Have the patient of the token asked to end a consent."""
         await self._end(await self._own(enquiry), identifier)
 
-    async def read(self, enquiry: Enquiry, identifier: str) -> ExtractedResource:
+    async def read(self, enquiry: RecordQuery, identifier: str) -> ExtractedResource:
         """One of the consents of the patient whom the token names."""
         await self._own(enquiry)
         return await self._one(enquiry, str(enquiry.caller.patient), identifier)
 
-    async def draft(self, enquiry: Enquiry, identifier: str) -> str:
+    async def draft(self, enquiry: RecordQuery, identifier: str) -> str:
         """What the wallet of the patient whom the token names has to sign for it."""
         return (await self._waiting(await self._own(enquiry), identifier)).draft
 
-    async def _one(self, enquiry: Enquiry, patient: str, identifier: str) -> ExtractedResource:
+    async def _one(self, enquiry: RecordQuery, patient: str, identifier: str) -> ExtractedResource:
         pid = await self._pid(enquiry, patient)
         records = LedgerRecords(self.desk.office, self.desk.ledger)
         every = await records.of_type("Consent", patient, pid, await self.desk.chart(pid))
@@ -132,7 +132,7 @@ class ConsentDesk:
         except Rejected as error:
             raise _told(error) from error
 
-    async def _own(self, enquiry: Enquiry) -> bytes:
+    async def _own(self, enquiry: RecordQuery) -> bytes:
         """Of the patient whom the token names: an id of a consent says nothing about whose it is."""
         if enquiry.caller.patient is None:
             raise Ended(NOT_FOUND)
@@ -141,7 +141,7 @@ class ConsentDesk:
         except Ended as ended:
             raise Ended(NOT_FOUND if ended.fault is DENIED else ended.fault) from ended
 
-    async def _pid(self, enquiry: Enquiry, patient: str) -> bytes:
+    async def _pid(self, enquiry: RecordQuery, patient: str) -> bytes:
         """Raises DENIED for everybody but the patient and clerks, and alike for nobody's id."""
         is_theirs = enquiry.caller.is_patient or "clerk" in (await self.desk.member(enquiry.caller)).reader.roles
         pid = await self.desk.pid(patient) if is_theirs and enquiry.is_about(patient) else None

@@ -10,7 +10,7 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from p2pledger.client.times import instant
-from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.access.query import RecordQuery
 from p2pledger.gateway.bundles import Writer
 from p2pledger.gateway.http.errors import NO_SCOPE, NOT_FOUND, Ended, Fault
 from p2pledger.gateway.http.middleware import Gate, Handler, HttpReply
@@ -33,7 +33,7 @@ _NO_GLASS = Fault(400, "not-supported", "Whoever breaks the glass reads, and exp
 
 
 @dataclass(frozen=True, slots=True)
-class ExportDesk:
+class ExportHandler:
     """Takes orders, and hands out what is ready."""
 
     exports: Exports
@@ -68,7 +68,7 @@ class ExportDesk:
         ]
         return [Route(path + at, door.to(handler, at, _NDJSON), methods=[method]) for method, at, handler in handlers]
 
-    async def _begun(self, request: Request, enquiry: Enquiry, patients: Sequence[str]) -> HttpReply:
+    async def _begun(self, request: Request, enquiry: RecordQuery, patients: Sequence[str]) -> HttpReply:
         given = request.query_params.multi_items()
         if not patients:
             named = _parameters(await body_of(request, _FORM_BYTES_MAX))
@@ -85,7 +85,7 @@ class ExportDesk:
         job = await self.exports.start(order)
         return HttpReply(b"", {"Content-Location": self.writer.url(("$export", job))}, status=202)
 
-    def _kinds(self, enquiry: Enquiry, given: Iterable[tuple[str, str]], *, is_lenient: bool) -> tuple[str, ...]:
+    def _kinds(self, enquiry: RecordQuery, given: Iterable[tuple[str, str]], *, is_lenient: bool) -> tuple[str, ...]:
         """The types that are exported. Raises Ended for parameters that would be passed over in silence."""
         given = list(given)
         is_understood = all(
@@ -100,7 +100,7 @@ class ExportDesk:
             raise Ended(NO_SCOPE if asked else _UNKNOWN)
         return kinds
 
-    async def _status(self, enquiry: Enquiry, job: str) -> HttpReply:
+    async def _status(self, enquiry: RecordQuery, job: str) -> HttpReply:
         found = await self.exports.finished(owner_of(enquiry), job)
         if found is None:
             return HttpReply(b"", {"Retry-After": str(_AGAIN_S), "X-Progress": "in progress"}, status=202)
@@ -127,7 +127,7 @@ class ExportDesk:
             }
         )
 
-    async def _file(self, enquiry: Enquiry, request: Request) -> HttpReply:
+    async def _file(self, enquiry: RecordQuery, request: Request) -> HttpReply:
         owner, job, name = owner_of(enquiry), request.path_params["job"], request.path_params["file"]
         found = await self.exports.finished(owner, job)
         if found is None or all(one.name != name for one in found[0].files):

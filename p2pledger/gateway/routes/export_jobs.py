@@ -15,7 +15,7 @@ import structlog
 import trio
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.access.query import WHOLE, Enquiry, RecordReading
+from p2pledger.gateway.access.query import WHOLE, RecordQuery, RecordReading
 from p2pledger.gateway.backends.vault_read import VaultReading
 from p2pledger.gateway.bundles import Writer
 from p2pledger.gateway.http.errors import BAD_TOKEN, OURS, Ended, Fault, fault_of
@@ -35,7 +35,7 @@ _log = structlog.get_logger()
 class Order:
     """What somebody wants to have."""
 
-    enquiry: Enquiry
+    enquiry: RecordQuery
     types: tuple[str, ...]
     patients: tuple[str, ...]
     request: str
@@ -46,7 +46,7 @@ class Order:
         return owner_of(self.enquiry)
 
 
-def owner_of(enquiry: Enquiry) -> str:
+def owner_of(enquiry: RecordQuery) -> str:
     """Whose exports somebody may see: a token for less, or for another patient, does not open them."""
     caller = enquiry.caller
     return json.dumps([caller.issuer, caller.subject, caller.patient, sorted(map(str, caller.scopes.granted))])
@@ -190,7 +190,7 @@ class Exports:
                     await output.add(PROOFS, _proof(item, opened, _line(data)))
 
     async def _parts(
-        self, enquiry: Enquiry, types: Sequence[str], patient: str
+        self, enquiry: RecordQuery, types: Sequence[str], patient: str
     ) -> AsyncIterator[Sequence[tuple[ExtractedResource, OpenedRecord | None]]]:
         """What may be seen of a chart; from vaults with what proves it."""
         if isinstance(self._records, VaultReading):

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.access.query import WHOLE, Enquiry, RecordReading, Visible, name_of
+from p2pledger.gateway.access.query import WHOLE, RecordQuery, RecordReading, Visible, name_of
 from p2pledger.gateway.bundles import incomplete
 from p2pledger.gateway.http.errors import Ended
 from p2pledger.gateway.r4 import Interface
@@ -23,7 +23,7 @@ class IncludedRecords:
 
     interface: Interface
     records: RecordReading
-    enquiry: Enquiry
+    enquiry: RecordQuery
     base: str | None
     """The base URL of the records' absolute references."""
     items: dict[str, ExtractedResource] = field(default_factory=dict)

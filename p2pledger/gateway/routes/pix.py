@@ -10,8 +10,8 @@ from typing import Any
 from starlette.requests import Request
 from starlette.routing import Route
 
-from p2pledger.gateway.access.directory import PeopleDesk
-from p2pledger.gateway.access.query import Enquiry, RecordReading, Slice
+from p2pledger.gateway.access.directory import PeopleDirectory
+from p2pledger.gateway.access.query import RecordQuery, RecordReading, Slice
 from p2pledger.gateway.bundles import Writer
 from p2pledger.gateway.http.errors import NOT_FOUND, Ended, Fault
 from p2pledger.gateway.http.middleware import Gate, HttpReply
@@ -22,10 +22,10 @@ _NO_SOURCE = Fault(400, "invalid", "Name one sourceIdentifier=SYSTEM|VALUE.")
 
 
 @dataclass(frozen=True, slots=True)
-class PixDesk:
+class PixHandler:
     """Answers `Patient/$ihe-pix`."""
 
-    desk: PeopleDesk
+    desk: PeopleDirectory
     records: RecordReading
     writer: Writer
 
@@ -42,7 +42,7 @@ class PixDesk:
 
         return [Route(path + where, door.to(answer, where), methods=["GET"])]
 
-    async def _found(self, enquiry: Enquiry, source: str, systems: list[str]) -> dict[str, Any]:
+    async def _found(self, enquiry: RecordQuery, source: str, systems: list[str]) -> dict[str, Any]:
         known = await self.desk.identifiers(source)
         patient = next((value for system, value in known if system == self.desk.people), NOBODY)
         try:

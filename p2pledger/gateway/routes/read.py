@@ -12,9 +12,9 @@ from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.routing import Route
 
-from p2pledger.gateway.access.directory import PeopleDesk
-from p2pledger.gateway.access.query import Enquiry, RecordReading
-from p2pledger.gateway.auth.role_limits import Remits
+from p2pledger.gateway.access.directory import PeopleDirectory
+from p2pledger.gateway.access.query import RecordQuery, RecordReading
+from p2pledger.gateway.auth.role_limits import RoleLimitTable
 from p2pledger.gateway.auth.scopes import Deed
 from p2pledger.gateway.auth.smart import configuration, security
 from p2pledger.gateway.auth.tokens import Bearer, TokenCheck
@@ -27,7 +27,7 @@ from p2pledger.gateway.http.middleware import Gate, Handler, HttpReply
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import name_in, require
 from p2pledger.gateway.routes.batch import Batches
-from p2pledger.gateway.routes.consents import ConsentDesk
+from p2pledger.gateway.routes.consents import ConsentHandler
 from p2pledger.gateway.routes.resources import binary_reply, resource_reply
 from p2pledger.gateway.routes.search import SearchPages
 from p2pledger.gateway.routes.write import Enquire, ReadOnly, Routed, Writing, body_of, preference
@@ -48,7 +48,7 @@ class Fhir:
     base: str
     interface: Interface
     provider: TokenCheck
-    desk: PeopleDesk
+    desk: PeopleDirectory
     records: RecordReading
     changes: OverlayWriting | VaultWriting | ReadOnly | None
     """None for another organisation's records, which are read-only."""
@@ -58,7 +58,7 @@ class Fhir:
     now_s: Callable[[], float]
     beside: Sequence[Routed] = ()
     """Further groups of routes."""
-    remits: Remits = field(default_factory=Remits)
+    remits: RoleLimitTable = field(default_factory=RoleLimitTable)
     smart_capabilities: Sequence[str] = ()
     has_cors: bool = False
     orders: PageOrders = field(default_factory=PageOrders)
@@ -87,7 +87,7 @@ class Fhir:
         found.insert(0, Route(path + "/Binary/{id}", door.to(self.binary, "/Binary/{id}", ["*/*"]), methods=["GET"]))
         batches = Batches(path, self.base)
         if self.changes is not None:
-            consents = ConsentDesk(self.desk)
+            consents = ConsentHandler(self.desk)
             writing = Writing(self.interface, self._enquiry, consents, self.writer, self.changes, batches, self.records)
             found = [*writing.routes(path, door), *found]
         batches.routes += [route for one in self.beside for route in one.routes(path, door, self._enquiry)] + found
@@ -166,7 +166,7 @@ class Fhir:
         posted = _arguments(await body_of(request, _FORM_BYTES_MAX)) if request.method == "POST" else []
         return await pages.docref([*request.query_params.multi_items(), *posted])
 
-    async def _pages(self, enquiry: Enquiry) -> SearchPages:
+    async def _pages(self, enquiry: RecordQuery) -> SearchPages:
         interface = await self._offered()
         return SearchPages(interface, self.desk, self.records, self.writer, self.cursors, self.orders, enquiry)
 
@@ -177,7 +177,7 @@ class Fhir:
         ours = LedgerRecords(self.desk.office, self.desk.ledger)
         return HttpReply(await ours.accounting(pid, await self.desk.chart(pid)), media_type="text/html")
 
-    async def _enquiry(self, request: Request, kind: str | None, deed: Deed) -> Enquiry:
+    async def _enquiry(self, request: Request, kind: str | None, deed: Deed) -> RecordQuery:
         """Authenticate the caller and check the scope. Raises NO_TOKEN, BAD_TOKEN or NO_SCOPE."""
         now_ms, caller = int(self.now_s() * 1000), await self.provider.caller(request.headers.get("authorization"))
         _require_scope(caller, kind, deed)
@@ -185,7 +185,7 @@ class Fhir:
             caller = caller.within(self.remits.remit(caller.subject, await self._roles(caller), now_ms))
             _require_scope(caller, kind, deed)
         purpose, reason = (request.headers.get(name) for name in ("purpose-of-use", "break-glass-reason"))
-        return Enquiry(caller, purpose, now_ms, reason)
+        return RecordQuery(caller, purpose, now_ms, reason)
 
     async def _roles(self, caller: Bearer) -> Collection[Role]:
         """Return the caller's roles. Somebody who is not on the staff list has none, and is refused later."""

@@ -8,8 +8,8 @@ from hashlib import sha256
 from msgspec.structs import replace
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.access.directory import PeopleDesk
-from p2pledger.gateway.access.query import Enquiry, RecordReading, Slice, Visible, name_of
+from p2pledger.gateway.access.directory import PeopleDirectory
+from p2pledger.gateway.access.query import RecordQuery, RecordReading, Slice, Visible, name_of
 from p2pledger.gateway.backends.ledger_resources import LedgerRecords, whose
 from p2pledger.gateway.bundles import CURSOR, Cursors, PageCursor, Writer, incomplete, outcome
 from p2pledger.gateway.http.errors import LATER, NEEDS_PATIENT, NO_SCOPE, Ended, Fault
@@ -40,12 +40,12 @@ class SearchPages:
 
     interface: Interface
     """What works at the moment."""
-    desk: PeopleDesk
+    desk: PeopleDirectory
     records: RecordReading
     writer: Writer
     cursors: Cursors
     orders: PageOrders
-    enquiry: Enquiry
+    enquiry: RecordQuery
 
     async def search(self, resource_type: str, given: _Given, *, is_strict: bool) -> HttpReply:
         """Return the first page of a search."""

@@ -14,12 +14,12 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.access.query import RecordQuery
 from p2pledger.gateway.bundles import Writer
 from p2pledger.gateway.http.errors import NO_SCOPE, Ended, Fault
 from p2pledger.gateway.http.middleware import Gate, Handler, HttpReply
 from p2pledger.gateway.requests import unsupported
-from p2pledger.gateway.routes.subscription_sender import Teller
+from p2pledger.gateway.routes.subscription_sender import SubscriptionSender
 from p2pledger.gateway.routes.subscription_store import Subscription
 from p2pledger.gateway.routes.write import Enquire, body_of
 from p2pledger.primitives.errors import InvalidInput
@@ -32,10 +32,10 @@ _NONE = Fault(400, "invalid", "This is no Subscription of FHIR R4.")
 
 
 @dataclass(frozen=True, slots=True)
-class SubscriptionDesk:
+class SubscriptionHandler:
     """Takes subscriptions down. They are their subscriber's alone."""
 
-    teller: Teller
+    teller: SubscriptionSender
     writer: Writer
 
     def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
@@ -72,7 +72,7 @@ class SubscriptionDesk:
         ]
         return [Route(path + at, door.to(handler, at), methods=[method]) for method, at, handler in handlers]
 
-    async def _made(self, enquiry: Enquiry, data: bytes) -> Subscription:
+    async def _made(self, enquiry: RecordQuery, data: bytes) -> Subscription:
         """What has happened before is no news. Raises Ended, DENIED for who may not see what it is about."""
         wanted = self._wanted(enquiry, data)
         if not enquiry.caller.scopes.cover(wanted.type, "s"):
@@ -81,7 +81,7 @@ class SubscriptionDesk:
         await self.teller.folder.add(made)
         return made
 
-    def _wanted(self, enquiry: Enquiry, data: bytes) -> Subscription:
+    def _wanted(self, enquiry: RecordQuery, data: bytes) -> Subscription:
         try:
             given = read_json(data.decode(), "a Subscription")
         except (UnicodeDecodeError, InvalidInput) as error:
@@ -103,7 +103,7 @@ class SubscriptionDesk:
         return _subscription(enquiry, criteria, endpoint, str(given.get("reason", ""))[:_TEXT_MAX])
 
 
-def _subscription(enquiry: Enquiry, criteria: re.Match[str], endpoint: str, reason: str) -> Subscription:
+def _subscription(enquiry: RecordQuery, criteria: re.Match[str], endpoint: str, reason: str) -> Subscription:
     caller = enquiry.caller
     return Subscription(
         id=token_hex(16),

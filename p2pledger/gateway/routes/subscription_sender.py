@@ -14,8 +14,8 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from p2pledger.gateway.access.member_directory import FrontDesk
-from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.access.member_directory import MemberDirectory
+from p2pledger.gateway.access.query import RecordQuery
 from p2pledger.gateway.auth.scopes import Scopes
 from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.gateway.backends.ledger_resources import whose
@@ -36,13 +36,13 @@ _NO_RELEASES = 2**62
 _log = structlog.get_logger()
 
 
-class Teller:
+class SubscriptionSender:
     """Of one gateway."""
 
     def __init__(
         self,
         folder: SubscriptionFolder,
-        desk: FrontDesk,
+        desk: MemberDirectory,
         http: httpx2.AsyncClient,
         may_reach: Allowed,
         now_s: Callable[[], float],
@@ -83,7 +83,7 @@ class Teller:
             purpose=None,
             ends_s=self._now_s(),
         )
-        pid = Bytes16(await whose(self._desk, Enquiry(subscriber, None, self._now_ms), subscription.about))
+        pid = Bytes16(await whose(self._desk, RecordQuery(subscriber, None, self._now_ms), subscription.about))
         if subscription.type == "Consent":
             return await self._consents(pid)
         return str(await self._lines(pid, int(subscription.told or "0")))

@@ -15,7 +15,7 @@ import msgspec
 import structlog
 import trio
 
-from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.access.query import RecordQuery
 from p2pledger.gateway.http.errors import NOT_FOUND, Ended, Fault
 from p2pledger.node.home.home import read_bounded, write_new
 from p2pledger.primitives.errors import InvalidInput
@@ -48,7 +48,7 @@ class Subscription(msgspec.Struct, frozen=True):
     """Before it nothing is tried."""
     is_over: bool = False
 
-    def is_of(self, enquiry: Enquiry) -> bool:
+    def is_of(self, enquiry: RecordQuery) -> bool:
         """Whether its subscriber asks, with a token that lets them ask about this patient."""
         caller = enquiry.caller
         return (caller.issuer, caller.subject) == (self.issuer, self.subject) and enquiry.is_about(self.about)
@@ -107,7 +107,7 @@ class SubscriptionFolder:
             self._found.pop(identifier, None)
             await trio.to_thread.run_sync(partial(self._path(identifier).unlink, missing_ok=True))
 
-    def get(self, enquiry: Enquiry, identifier: str) -> Subscription:
+    def get(self, enquiry: RecordQuery, identifier: str) -> Subscription:
         """Raises NOT_FOUND alike for one that is not there and for somebody else's."""
         found = self._found.get(identifier)
         if found is None or not found.is_of(enquiry):

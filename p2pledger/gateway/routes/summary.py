@@ -12,10 +12,10 @@ from starlette.routing import Route
 
 from p2pledger.gateway.access.break_glass import refusal, requester
 from p2pledger.gateway.access.decisions import Decisions
-from p2pledger.gateway.access.member_directory import FrontDesk
+from p2pledger.gateway.access.member_directory import MemberDirectory
 from p2pledger.gateway.access.precheck import Requester
-from p2pledger.gateway.access.query import Enquiry
-from p2pledger.gateway.access.timing import DecisionPace
+from p2pledger.gateway.access.query import RecordQuery
+from p2pledger.gateway.access.timing import DecisionTiming
 from p2pledger.gateway.http.errors import DENIED, FHIR_JSON, LATER, NO_LEDGER, NOT_FOUND, Ended
 from p2pledger.gateway.http.middleware import Gate, HttpReply
 from p2pledger.gateway.requests import name_in
@@ -30,12 +30,12 @@ _TRIES = 3
 
 
 @dataclass(frozen=True, slots=True)
-class EmergencyDesk:
+class SummaryHandler:
     """Of one gateway."""
 
-    desk: FrontDesk
+    desk: MemberDirectory
     decisions: Decisions
-    pace: DecisionPace = field(default_factory=DecisionPace)
+    pace: DecisionTiming = field(default_factory=DecisionTiming)
 
     def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
         """Beside those of the records."""
@@ -47,7 +47,7 @@ class EmergencyDesk:
 
         return [Route(path + where, door.to(answer, where), methods=["GET"])]
 
-    async def _summary(self, enquiry: Enquiry, patient: str) -> HttpReply:
+    async def _summary(self, enquiry: RecordQuery, patient: str) -> HttpReply:
         """Raises Ended: a refusal for who does not break the glass, NOT_FOUND where there is no summary."""
         if enquiry.caller.is_patient:
             raise Ended(DENIED)
@@ -80,7 +80,7 @@ class EmergencyDesk:
             raise Ended(DENIED)
         return await self.desk.office.summary(requests[0].operation.access_id, asker.persona.account)
 
-    async def _prepared(self, enquiry: Enquiry, asker: Requester, pid: bytes) -> PreparedReply | None:
+    async def _prepared(self, enquiry: RecordQuery, asker: Requester, pid: bytes) -> PreparedReply | None:
         """None while an earlier opening should have been on the chain long ago. Raises NOT_FOUND without a summary."""
         try:
             return await self.desk.office.prepare_opening(enquiry.caller.subject, pid, (asker.reason or b"").decode())
@@ -89,7 +89,9 @@ class EmergencyDesk:
                 return None
             raise (Ended(NOT_FOUND) if error.code is Code.E_NOT_FOUND else error) from error
 
-    async def _opened(self, enquiry: Enquiry, asker: Requester, pid: bytes, prepared: PreparedReply | None) -> bytes:
+    async def _opened(
+        self, enquiry: RecordQuery, asker: Requester, pid: bytes, prepared: PreparedReply | None
+    ) -> bytes:
         """While the chain cannot decide."""
         chain, reason = self.desk.ledger.founding.chain, (asker.reason or b"").decode()
         for _ in range(_TRIES):

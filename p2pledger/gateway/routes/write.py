@@ -12,7 +12,7 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from p2pledger.fhir.pcf import BYTES_MAX
-from p2pledger.gateway.access.query import Enquiry, RecordReading
+from p2pledger.gateway.access.query import RecordQuery, RecordReading
 from p2pledger.gateway.auth.scopes import Deed
 from p2pledger.gateway.backends.overlay_write import RESOURCE_BYTES_MAX, OverlayWriting, Stored
 from p2pledger.gateway.backends.vault_write import VaultWriting
@@ -23,7 +23,7 @@ from p2pledger.gateway.http.middleware import Gate, Handler, HttpReply
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import name_in, require, unsupported
 from p2pledger.gateway.routes.batch import Batches
-from p2pledger.gateway.routes.consents import ConsentDesk, waits
+from p2pledger.gateway.routes.consents import ConsentHandler, waits
 from p2pledger.gateway.sent_bundles import NO_CONDITIONS, SentBundle, kind_of
 from p2pledger.primitives.errors import P2PLedgerError
 
@@ -35,7 +35,7 @@ _STORED = json.dumps(
         "issue": [{"severity": "information", "code": "informational", "details": {"text": "The record is stored."}}],
     }
 ).encode()
-Enquire = Callable[[Request, str | None, Deed], Awaitable[Enquiry]]
+Enquire = Callable[[Request, str | None, Deed], Awaitable[RecordQuery]]
 """Authenticates a request and checks its scope; without a type, each record's scope is checked later. Raises Ended."""
 
 
@@ -53,15 +53,15 @@ class ReadOnly:
         """Return the interface unchanged."""
         return interface
 
-    async def create(self, enquiry: Enquiry, resource_type: str, data: bytes) -> Stored:
+    async def create(self, enquiry: RecordQuery, resource_type: str, data: bytes) -> Stored:
         raise Ended(NO_METHOD)
 
     async def update(
-        self, enquiry: Enquiry, resource_type: str, identifier: str, data: bytes, match: str | None
+        self, enquiry: RecordQuery, resource_type: str, identifier: str, data: bytes, match: str | None
     ) -> Stored:
         raise Ended(NO_METHOD)
 
-    async def transact(self, enquiry: Enquiry, data: bytes) -> bytes:
+    async def transact(self, enquiry: RecordQuery, data: bytes) -> bytes:
         raise Ended(NO_METHOD)
 
 
@@ -71,7 +71,7 @@ class Writing:
 
     interface: Interface
     enquire: Enquire
-    consents: ConsentDesk
+    consents: ConsentHandler
     writer: Writer
     records: OverlayWriting | VaultWriting | ReadOnly
     batches: Batches
@@ -119,7 +119,7 @@ class Writing:
         body = await self._preferred(request, enquiry, kind, stored.identifier)
         return HttpReply(body, {**where, **_tag(stored)}, status=201 if stored.is_new else 200)
 
-    async def _preferred(self, request: Request, enquiry: Enquiry, kind: str, identifier: str | None) -> bytes:
+    async def _preferred(self, request: Request, enquiry: RecordQuery, kind: str, identifier: str | None) -> bytes:
         """Return the body that `Prefer: return=` asks for. A representation is an ordinary, logged read."""
         wanted = preference(request, "return")
         if wanted == "representation" and identifier is not None and enquiry.caller.scopes.cover(kind, "r"):

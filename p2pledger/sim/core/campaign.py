@@ -106,7 +106,7 @@ def run_seed(seed: int, n: int, heights: int = HEIGHTS, is_really_signed: bool =
 def run_world(layer: str, make: Callable[[], Core], seed: int, n: int, heights: int = HEIGHTS) -> CoreResult:
     """Run the simulated cluster that `make` creates, like `run_seed`.
 
-    Every simulation layer that consists of consensus replicas only uses this function.
+    All simulations that run only consensus replicas, without the rest of a node, use this function.
     """
     try:
         core = make()

@@ -221,7 +221,7 @@ def test_what_was_an_error_changes_nothing(houses: dict[str, House], capsys: pyt
         (MADE, "event 1, commissioning: no event says in which case S-1 is: name it with --pack"),
         (SENT, "event 1, shipping: name the receiver's address with --to"),
         (SENT | {"epcList": PACKAGES}, "event 1, shipping: only cases and pallets change hands"),
-        (SENT | {"bizStep": "receiving"}, "event 1, receiving: say with --units how many"),
+        (SENT | {"bizStep": "receiving"}, "event 1, receiving: .* say with --units how many"),
         (
             GIVEN | {"epcList": ["urn:epc:idpat:sgtin:9504000.005400.*"]},
             "event 1, dispensing: the ledger tracks packages by SGTIN",

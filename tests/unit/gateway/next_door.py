@@ -13,7 +13,7 @@ from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.gateway.config import checked
-from p2pledger.gateway.federation.client import OtherHouse
+from p2pledger.gateway.federation.client import RemoteGateway
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.serve import public_app
 from p2pledger.gateway.wiring import GatewaySetup, Running, opened
@@ -74,7 +74,7 @@ async def next_door(place: Place, base: str | None = None) -> AsyncIterator[Next
             },
             "test",
         )
-        city = OtherHouse("city", place.home.card.organisation, base or place.url, SYSTEM)
+        city = RemoteGateway("city", place.home.card.organisation, base or place.url, SYSTEM)
         house = GatewaySetup(folder, settings, home.founding, home.card, nodes, office, houses=[city], now_s=now_s)
         async with opened(house) as running:
             await served(nursery, public_app(house, running), port)

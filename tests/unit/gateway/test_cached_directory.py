@@ -4,7 +4,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from p2pledger.gateway.access.cached_directory import AGAIN_S, ANSWER_S, KEPT_S, RememberedAnswers
+from p2pledger.gateway.access.cached_directory import AGAIN_S, ANSWER_S, KEPT_S, ReplyCache
 from p2pledger.primitives.errors import Unavailable
 
 
@@ -25,7 +25,7 @@ class Office:
 
 async def test_the_last_word_counts_for_an_hour(autojump_clock: MockClock) -> None:
     """A question that was never answered has none, and an office that is back is heard again."""
-    office, words = Office(), RememberedAnswers()
+    office, words = Office(), ReplyCache()
     assert [await words.ask("chart", office.say) for _ in range(2)] == [1, 2]
     office.state = "gone"
     assert await words.ask("chart", office.say) == 2
@@ -42,7 +42,7 @@ async def test_the_last_word_counts_for_an_hour(autojump_clock: MockClock) -> No
 
 async def test_an_office_that_hangs_holds_up_one_question(autojump_clock: MockClock) -> None:
     """The next ones do not wait for it again."""
-    office, words = Office(), RememberedAnswers()
+    office, words = Office(), ReplyCache()
     await words.ask("chart", office.say)
     office.state, began = "hanging", trio.current_time()
     assert [await words.ask("chart", office.say) for _ in range(5)] == [1] * 5

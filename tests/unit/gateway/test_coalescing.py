@@ -7,7 +7,7 @@ import trio.testing
 from p2pledger.gateway.access import coalescing
 from p2pledger.gateway.access.coalescing import SharedAccesses
 from p2pledger.gateway.access.decisions import AccessOutcome
-from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.access.query import RecordQuery
 from p2pledger.gateway.access.visible import PatientChart
 from tests.unit.gateway.place import Place, observation
 
@@ -21,7 +21,7 @@ async def test_requests_that_come_together_share_an_access(place: Place, monkeyp
     )
     place.consent("ann")
     caller = await place.running.fhir.provider.caller(place.token()["Authorization"])
-    asker = Enquiry(caller, None, place.chain.now_ms).requester(await desk.member(caller), 60_000)
+    asker = RecordQuery(caller, None, place.chain.now_ms).requester(await desk.member(caller), 60_000)
     accesses, found = SharedAccesses(place.running.decisions), dict[str, AccessOutcome]()
 
     async def ask(kind: str, ready: trio.Event) -> None:
@@ -53,7 +53,7 @@ async def test_who_was_to_share_an_access_asks_alone_if_the_other_one_is_cancell
     ann, desk = place.patient("ann"), place.running.desk
     place.consent("ann")
     caller = await place.running.fhir.provider.caller(place.token()["Authorization"])
-    asker = Enquiry(caller, None, place.chain.now_ms).requester(await desk.member(caller), 60_000)
+    asker = RecordQuery(caller, None, place.chain.now_ms).requester(await desk.member(caller), 60_000)
     accesses, chart = SharedAccesses(place.running.decisions), await PatientChart.of(desk, ann.did, "Goal")
     asked, found = chart.nothing(asker).asked, list[AccessOutcome]()
 

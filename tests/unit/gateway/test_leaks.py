@@ -13,7 +13,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from p2pledger.gateway.access import member_directory
-from p2pledger.gateway.access.timing import DecisionPace
+from p2pledger.gateway.access.timing import DecisionTiming
 from p2pledger.gateway.health import ops_app
 from tests.unit.gateway.place import Place, about_ann, observation
 from tests.unit.gateway.test_export import finished
@@ -46,10 +46,10 @@ def requests(kind: str, deeds: set[str]) -> list[tuple[str, str, Any]]:
 async def test_hidden_records_leave_no_trace_in_any_interaction(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(member_directory, "_KEPT_MS", 3_600_000)  # longer than the test takes on the chain's clock
 
-    async def wait(_: DecisionPace) -> None:
+    async def wait(_: DecisionTiming) -> None:
         place.node.asked["waited as long as a decision"] += 1
 
-    monkeypatch.setattr(DecisionPace, "wait", wait)  # the class of an answer's time is counted, not timed
+    monkeypatch.setattr(DecisionTiming, "wait", wait)  # the class of an answer's time is counted, not timed
     # The staff list is checked again by the clock, whatever is asked. That must not fall into one of the two worlds.
     monkeypatch.setattr("p2pledger.gateway.access.member_directory._KEPT_MS", 3_600_000)
     place.patient("ann", observation("pulse"))

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.gateway.access.handles import Marking
-from p2pledger.gateway.access.member_directory import FrontDesk
+from p2pledger.gateway.access.handles import CompartmentHandles
+from p2pledger.gateway.access.member_directory import MemberDirectory
 from p2pledger.gateway.auth.staff_keys import StaffKeys
 from p2pledger.health.identity.membership import OrganisationKeyRotate
 from p2pledger.primitives.errors import Code
@@ -28,8 +28,8 @@ async def test_staff_is_enrolled_by_the_key_that_the_house_has_now(tmp_path: Pat
     house.ward.chain.tick()
     house.wallet = replace(house.wallet, account=new)
     async with house.open() as office:
-        keys, marking = StaffKeys(bytes(32), id16("Berg")), Marking(office.organisation, office.handles)
-        desk = FrontDesk(office, AccountKey(BERG.public), house.ledger, keys, marking, "urn:berg:patients")
+        keys, marking = StaffKeys(bytes(32), id16("Berg")), CompartmentHandles(office.organisation, office.handles)
+        desk = MemberDirectory(office, AccountKey(BERG.public), house.ledger, keys, marking, "urn:berg:patients")
         persona = keys.persona("https://login.berg.example", "dr-weber")
         assert (await desk.enrol(persona, "dr-weber", bytes(32))).did == persona.did
         assert await desk.colleague("dr-weber").account() == new.public

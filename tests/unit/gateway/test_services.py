@@ -8,7 +8,7 @@ from p2pledger.gateway.access.decisions import Decisions
 from p2pledger.gateway.access.journal import Journal
 from p2pledger.gateway.access.ledgers import Ledgers
 from p2pledger.gateway.access.precheck import Requester
-from p2pledger.gateway.auth.role_limits import Remits
+from p2pledger.gateway.auth.role_limits import RoleLimitTable
 from p2pledger.gateway.backends.vault_sessions import VaultSessions
 from p2pledger.gateway.config import checked
 from p2pledger.health.consent.evaluator import Reader
@@ -71,7 +71,7 @@ async def test_an_insurers_clerk_is_given_bills_alone_whatever_the_consent_opens
         Reader(clerk.did, clerk.organisation, ("claims",), (), may_break_glass=False),
         chain.now_ms + DAY_MS,
     )
-    remit = Remits().remit("clerk", reader.roles, chain.now_ms)
+    remit = RoleLimitTable().remit("clerk", reader.roles, chain.now_ms)
     asker = Requester(clerk, reader, remit.purposes[0], until_ms, remit=remit)
     async with house.open(PARTNER) as office, house.ward.reader(house.ward.holders(), account=PARTNER) as ledger:
         ledgers = Ledgers(ledger)

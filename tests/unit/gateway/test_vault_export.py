@@ -9,15 +9,15 @@ import trio
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.gateway.access.decisions import Decisions
-from p2pledger.gateway.access.handles import Marking
+from p2pledger.gateway.access.handles import CompartmentHandles
 from p2pledger.gateway.access.journal import Journal
 from p2pledger.gateway.access.ledgers import Ledgers
-from p2pledger.gateway.access.member_directory import FrontDesk
-from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.access.member_directory import MemberDirectory
+from p2pledger.gateway.access.query import RecordQuery
 from p2pledger.gateway.auth.scopes import Scopes
 from p2pledger.gateway.auth.staff_keys import StaffKeys
 from p2pledger.gateway.auth.tokens import Bearer
-from p2pledger.gateway.backends.vault_read import VaultHouse, VaultReading
+from p2pledger.gateway.backends.vault_read import VaultCustodian, VaultReading
 from p2pledger.gateway.backends.vault_sessions import VaultSessions
 from p2pledger.gateway.bundles import Writer
 from p2pledger.gateway.routes.export_files import ExportFolder
@@ -50,14 +50,14 @@ async def test_each_record_of_a_vault_comes_with_its_proof(tmp_path: Path) -> No
         ward.reader(ward.holders(), account=GATEWAY) as ledger,
         trio.open_nursery() as nursery,
     ):
-        marking, keys = Marking(office.organisation, office.handles), StaffKeys(bytes(32), id16("Berg"))
-        desk = FrontDesk(office, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
+        marking, keys = CompartmentHandles(office.organisation, office.handles), StaffKeys(bytes(32), id16("Berg"))
+        desk = MemberDirectory(office, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
         ledgers = Ledgers(ledger)
         decisions = Decisions(ledgers, Journal(tmp_path / "journal"), ledger.nodes[0])
         sessions = VaultSessions(chain.chain, ledgers, decisions)
-        reading = VaultReading([VaultHouse(office, "Berg", SYSTEM)], desk, sessions)
+        reading = VaultReading([VaultCustodian(office, "Berg", SYSTEM)], desk, sessions)
         exports = Exports(files, reading, Writer("https://fhir", None), nursery, lambda: chain.now_ms / 1000)
-        order = Order(Enquiry(DOCTOR, None, chain.now_ms), ("Immunization", "Condition"), ("ann",), "")
+        order = Order(RecordQuery(DOCTOR, None, chain.now_ms), ("Immunization", "Condition"), ("ann",), "")
         job = await exports.start(order)
         with trio.fail_after(20):
             while (found := await exports.finished(order.owner, job)) is None:

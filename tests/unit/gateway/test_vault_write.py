@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.access.query import RecordQuery
 from p2pledger.gateway.auth.scopes import Scopes
 from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.gateway.http.errors import Ended
@@ -24,9 +24,9 @@ async def place(tmp_path: Path) -> AsyncIterator[VaultPlace]:
         yield made
 
 
-def asked(place: VaultPlace, scope: str = "user/*.c") -> Enquiry:
+def asked(place: VaultPlace, scope: str = "user/*.c") -> RecordQuery:
     caller = Bearer("https://login", "dr-weber", Scopes.parse(scope), None, False, None, 2.0**40)
-    return Enquiry(caller, None, place.house.ward.chain.now_ms)
+    return RecordQuery(caller, None, place.house.ward.chain.now_ms)
 
 
 def record(kind: str, patient: str = "ann", **more: Any) -> dict[str, Any]:

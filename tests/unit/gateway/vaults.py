@@ -17,13 +17,13 @@ from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.issuer import Issuer
 from p2pledger.gateway.access.decisions import Decisions
-from p2pledger.gateway.access.handles import Marking
+from p2pledger.gateway.access.handles import CompartmentHandles
 from p2pledger.gateway.access.journal import Journal
 from p2pledger.gateway.access.ledgers import Ledgers
-from p2pledger.gateway.access.member_directory import FrontDesk
+from p2pledger.gateway.access.member_directory import MemberDirectory
 from p2pledger.gateway.auth.staff_keys import StaffKeys
 from p2pledger.gateway.auth.tokens import Provider
-from p2pledger.gateway.backends.vault_read import VaultHouse, VaultReading
+from p2pledger.gateway.backends.vault_read import VaultCustodian, VaultReading
 from p2pledger.gateway.backends.vault_sessions import VaultSessions
 from p2pledger.gateway.backends.vault_write import ChainRules, VaultWriting
 from p2pledger.gateway.bundles import Cursors, Writer
@@ -31,7 +31,7 @@ from p2pledger.gateway.config import LimitsSection, TokensSection
 from p2pledger.gateway.http.client import client
 from p2pledger.gateway.http.middleware import Gate
 from p2pledger.gateway.r4 import VAULT
-from p2pledger.gateway.routes.pix import PixDesk
+from p2pledger.gateway.routes.pix import PixHandler
 from p2pledger.gateway.routes.read import Fhir
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16
@@ -101,11 +101,11 @@ async def vault_place(folder: Path, rules: int = 2) -> AsyncIterator[VaultPlace]
         client(20) as http,
         trio.open_nursery() as nursery,
     ):
-        marking, ledgers = Marking(office.organisation, office.handles), Ledgers(ledger)
-        desk = FrontDesk(office, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
+        marking, ledgers = CompartmentHandles(office.organisation, office.handles), Ledgers(ledger)
+        desk = MemberDirectory(office, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
         decisions = Decisions(ledgers, Journal(folder / "journal"), ledger.nodes[0])
         reading = VaultReading(
-            [VaultHouse(office, "Berg", SYSTEM)], desk, VaultSessions(chain.chain, ledgers, decisions)
+            [VaultCustodian(office, "Berg", SYSTEM)], desk, VaultSessions(chain.chain, ledgers, decisions)
         )
         changes = VaultWriting(desk, reading, ChainRules(ledger))
         writer = Writer(base, None)
@@ -120,7 +120,7 @@ async def vault_place(folder: Path, rules: int = 2) -> AsyncIterator[VaultPlace]
             cursors=Cursors(keys.cursor_key()),
             started="",
             now_s=now_s,
-            beside=[PixDesk(desk, reading, writer)],
+            beside=[PixHandler(desk, reading, writer)],
         )
         await served(nursery, fhir.app("/r4", Gate(LimitsSection(), CollectorRegistry())), port)
         yield VaultPlace(house, office, changes, issuer, http, base)
