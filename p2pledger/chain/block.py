@@ -25,8 +25,10 @@ from p2pledger.primitives.ids import (
     TransactionId,
 )
 
-PROTOCOL_VERSION = 2
-"""The newest protocol version that this release supports. New chains start with it."""
+PROTOCOL_VERSION = 3
+"""The newest protocol version that this release supports. The demo and the simulator use it."""
+FINAL_VERSION = 2
+"""The newest protocol version that will never change. A new chain starts with it unless its founders choose another."""
 
 
 class StateRoot(Record, frozen=True):

@@ -12,7 +12,7 @@ from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 
-from p2pledger.chain.block import PROTOCOL_VERSION, Header
+from p2pledger.chain.block import FINAL_VERSION, PROTOCOL_VERSION, Header
 from p2pledger.chain.validators import Validator, ValidatorSet
 from p2pledger.moved import names_of
 from p2pledger.primitives import limits, merkle
@@ -172,7 +172,7 @@ def check_card(signed: SignedCard) -> Card:
 
 
 def assemble(
-    name: str, created_ms: Millis, parameters: Parameters, cards: Sequence[SignedCard], rules: int = PROTOCOL_VERSION
+    name: str, created_ms: Millis, parameters: Parameters, cards: Sequence[SignedCard], rules: int = FINAL_VERSION
 ) -> Genesis:
     """Build the genesis that these members will sign. Raise InvalidInput if a member card or parameter is invalid."""
     checked = sorted((check_card(card) for card in cards), key=lambda card: card.organisation)

@@ -2,15 +2,16 @@
 
 import click
 
-from p2pledger.chain.block import PROTOCOL_VERSION
+from p2pledger.chain.block import FINAL_VERSION, PROTOCOL_VERSION
 from p2pledger.primitives.errors import InvalidInput
 
 RULES = click.option(
     "--rules",
     type=click.IntRange(1, PROTOCOL_VERSION),
-    default=PROTOCOL_VERSION,
+    default=FINAL_VERSION,
     show_default=True,
-    help="The protocol version that the chain starts with. Nodes and clients of release 0.1.0 need version 1.",
+    help="The protocol version that the chain starts with. Release 0.1.0 needs version 1, and 0.2.0 at most version 2. "
+    "Version 3 lets hospitals enrol their patients, but may still change before it is released.",
 )
 
 

@@ -17,7 +17,7 @@ from typing import Any, get_args
 
 import msgspec
 
-from p2pledger.chain.block import PROTOCOL_VERSION
+from p2pledger.chain.block import FINAL_VERSION
 from p2pledger.chain.genesis import (
     Card,
     Genesis,
@@ -191,7 +191,7 @@ def assemble_genesis(
     created_ms: int,
     parameters: Mapping[str, str],
     cards: Sequence[SignedCard],
-    rules: int = PROTOCOL_VERSION,
+    rules: int = FINAL_VERSION,
 ) -> Genesis:
     """Return the unsigned genesis for all members to sign. Raises InvalidInput."""
     for signed in cards:
@@ -299,7 +299,7 @@ def create_consortium(
     parameters: Mapping[str, str] | None = None,
     keys_apart: bool = False,
     has_records: bool = True,
-    rules: int = PROTOCOL_VERSION,
+    rules: int = FINAL_VERSION,
 ) -> list[CreatedMember]:
     """Create homes for all members, with one genesis and loopback addresses. For demonstrations only.
 

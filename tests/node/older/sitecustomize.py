@@ -3,4 +3,5 @@
 from importlib import import_module
 
 vars(import_module("p2pledger.chain.block"))["PROTOCOL_VERSION"] = 1  # before other modules take it from there
-del import_module("p2pledger.rules").KNOWN[2]
+vars(import_module("p2pledger.chain.block"))["FINAL_VERSION"] = 1
+del import_module("p2pledger.rules").KNOWN[2], import_module("p2pledger.rules").KNOWN[3]
