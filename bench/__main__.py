@@ -15,11 +15,11 @@ import msgspec
 from bench import tables
 from bench.compare import MARGIN, compare
 from bench.goals import judge_all
+from bench.progress import ProgressDisplay
 from bench.publish import publish
 from bench.report import write_report
 from bench.run import load_results, start
 from bench.scenario import SCENARIOS, load, scaled
-from bench.show import ProgressDisplay
 from bench.validators import NAMESPACE
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError
 

@@ -15,9 +15,9 @@ from pathlib import Path
 
 import trio
 
-from bench.arithmetic import quantile
-from bench.book import NEVER, ClientPlan, ClientReport, Item, TimingLog, read_plan
-from bench.lanes import CommandLane, Lane, LedgerLane
+from bench.load_plan import NEVER, ClientPlan, ClientReport, PlanItem, TimingLog, read_plan
+from bench.sessions import AdapterSession, LedgerSession, Session
+from bench.stats import quantile
 from p2pledger.node.home.home import Layout, load_founding
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, Unavailable
 
@@ -28,32 +28,34 @@ CONNECT_S_MAX = 60.0
 class Client:
     """One process's share of the load."""
 
-    def __init__(self, plan: ClientPlan, items: list[Item]) -> None:
+    def __init__(self, plan: ClientPlan, items: list[PlanItem]) -> None:
         self.plan = plan
-        self.book = TimingLog(items)
+        self.timings = TimingLog(items)
         self.start = float("inf")
         """The start of the load, on the machine's monotonic clock."""
         self.next = 0
         """The index of the next transaction to send."""
-        self.under_way = 0
+        self.in_flight = 0
         self.ran_dry_s = NEVER
         self.lateness: list[float] = []
         self._idle = trio.Event()
-        self.lanes = self._make_lanes()
+        self.sessions = self._make_sessions()
         for place, item in enumerate(items):
-            self.lanes[item.lane].prepare(place)
+            self.sessions[item.session].prepare(place)
 
-    def _make_lanes(self) -> dict[int, Lane]:
+    def _make_sessions(self) -> dict[int, Session]:
         plan, now_s = self.plan, self.now_s
         if plan.command:
-            only = CommandLane(plan.command, self.book, now_s, self.on_done)
-            return {item.lane: only for item in self.book.items} or {0: only}
+            only = AdapterSession(plan.command, self.timings, now_s, self.on_done)
+            return {item.session: only for item in self.timings.items} or {0: only}
         founding = load_founding(Layout(Path(plan.home)))
         rng = random.Random(plan.seed)
-        proven = bytes(rng.random() < plan.proofs for _ in self.book.items)
+        proven = bytes(rng.random() < plan.proofs for _ in self.timings.items)
         return {
-            lane.number: LedgerLane(lane, founding, self.book, now_s, self.on_done, lambda place: bool(proven[place]))
-            for lane in plan.lanes
+            session.number: LedgerSession(
+                session, founding, self.timings, now_s, self.on_done, lambda place: bool(proven[place])
+            )
+            for session in plan.sessions
         }
 
     def now_s(self) -> float:
@@ -62,38 +64,38 @@ class Client:
 
     def on_done(self) -> None:
         """Handle a completed transaction. In a closed loop, send the next one."""
-        self.under_way -= 1
+        self.in_flight -= 1
         if not self.plan.is_open and self.now_s() < self.plan.until_s:
             self._send_next()
-        if not self.under_way:
+        if not self.in_flight:
             self._idle.set()
 
     def _send_next(self) -> None:
         place = self.next
-        if place >= len(self.book.items):
+        if place >= len(self.timings.items):
             if self.ran_dry_s == NEVER:
                 self.ran_dry_s = self.now_s()
             return
         self.next += 1
-        self.under_way += 1
-        self.lanes[self.book.items[place].lane].put(place)
+        self.in_flight += 1
+        self.sessions[self.timings.items[place].session].put(place)
 
     async def run(self) -> ClientReport:
         """Connect, wait for the start time, send the load, and wait for the last replies."""
         async with trio.open_nursery() as nursery:
-            for lane in set(self.lanes.values()):
-                nursery.start_soon(lane.run)
+            for session in set(self.sessions.values()):
+                nursery.start_soon(session.run)
             with trio.move_on_after(CONNECT_S_MAX) as connecting:
-                for lane in set(self.lanes.values()):
-                    await lane.connected.wait()
+                for session in set(self.sessions.values()):
+                    await session.connected.wait()
             if connecting.cancelled_caught:
                 raise Unavailable(f"a server was not ready within {CONNECT_S_MAX:.0f} s; see its log")
-            _say({"ready": len(self.book.items)})
+            _say({"ready": len(self.timings.items)})
             await self._wait_for_start(nursery)
             nursery.start_soon(self._show_progress)
             await (self._send_when_due() if self.plan.is_open else self._keep_full())
             with trio.move_on_after(self.plan.drain_s):
-                while self.under_way:
+                while self.in_flight:
                     self._idle = trio.Event()
                     await self._idle.wait()
             nursery.cancel_scope.cancel()
@@ -121,12 +123,12 @@ class Client:
 
     async def _show_progress(self) -> None:
         while True:
-            _say({"done": self.book.finished})
+            _say({"done": self.timings.finished})
             await trio.sleep(PROGRESS_S)
 
     async def _send_when_due(self) -> None:
         """Run an open loop: send each transaction at its due time, whether or not earlier ones have completed."""
-        due = self.book.due
+        due = self.timings.due
         while self.next < len(due):
             now_s = self.now_s()
             while self.next < len(due) and due[self.next] <= now_s:
@@ -139,7 +141,7 @@ class Client:
         """Run a closed loop, in which each reply triggers the next transaction, until time or transactions run out."""
         for _ in range(self.plan.in_flight):
             self._send_next()
-        while self.now_s() < self.plan.until_s and (self.under_way or self.ran_dry_s == NEVER):
+        while self.now_s() < self.plan.until_s and (self.in_flight or self.ran_dry_s == NEVER):
             await trio.sleep(min(0.05, max(0.0, self.plan.until_s - self.now_s())))
 
 
@@ -164,7 +166,7 @@ def main() -> int:
             raise
         print(first, file=sys.stderr)
         return 1
-    client.book.write(Path(plan.out))
+    client.timings.write(Path(plan.out))
     print(report.to_json(), flush=True)
     return 0
 

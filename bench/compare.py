@@ -8,8 +8,8 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from bench.arithmetic import ratio
 from bench.goals import floor_of, latency_unit_ms, outside_us
+from bench.stats import ratio
 from bench.summary import PointResult, mean_of
 
 MARGIN = 0.10

@@ -16,8 +16,8 @@ from pathlib import Path
 import msgspec
 import trio
 
-from bench.arithmetic import median
 from bench.procfs import confine
+from bench.stats import median
 from p2pledger.primitives.crypto import SigningKey, verify
 
 MESSAGE_BYTES = 180

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import msgspec
 
-from bench.arithmetic import median, ratio
 from bench.floor import Floor, mean_floor
+from bench.stats import median, ratio
 from bench.summary import PointResult, mean_of
 
 GOALS = Path(__file__).parent / "goals.toml"

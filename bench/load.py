@@ -11,15 +11,15 @@ from pathlib import Path
 
 import trio
 
-from bench.book import ClientPlan, ClientReport, Row, read_rows, write_plan
-from bench.lanes import end
+from bench.load_plan import ClientPlan, ClientReport, Row, read_rows, write_plan
+from bench.population import PlannedTransaction
 from bench.procfs import confine
-from bench.town import Planned
+from bench.sessions import end
 from p2pledger.primitives.errors import Unavailable
 
 SAMPLE_S = 0.5
 START_IN_S = 0.5
-Due = tuple[int, Planned, float]
+Due = tuple[int, PlannedTransaction, float]
 """A transaction with its number in the point and its due time."""
 
 

@@ -12,9 +12,9 @@ import trio
 
 from bench.baselines import run_baseline, run_external
 from bench.environment import describe
+from bench.progress import ProgressDisplay
 from bench.scenario import Scenario
-from bench.show import ProgressDisplay
-from bench.stage import StageRun
+from bench.stage_runner import StageRunner
 from bench.summary import PointResult
 from p2pledger.primitives.errors import P2PLedgerError
 
@@ -59,19 +59,19 @@ async def run_scenario(
         for turn in range(scenario.rounds):
             place = work / str(turn)
             for name in scenario.baselines:  # First, so that an interrupted run still has its baselines.
-                async with kept_apart(f"baseline {name}", failed, show):
+                async with recording_failure(f"baseline {name}", failed, show):
                     await run_baseline(name, scenario, place / name, points, missing, show)
             for stage, n in [(one, n) for one in scenario.stages for n in one.n]:
                 if time.monotonic() > ends:
                     missing.append(f"stage {stage.name} n={n}: the limit of {minutes:g} minutes was reached")
                     continue
                 folder, raw = place / f"{stage.name}-n{n}", out / "raw" / (str(turn) if turn else "")
-                run = StageRun(stage, n, folder, raw, scenario.seed, scenario.floor_seconds, show)
-                async with kept_apart(f"stage {stage.name} n={n}", failed, show):
+                run = StageRunner(stage, n, folder, raw, scenario.seed, scenario.floor_seconds, show)
+                async with recording_failure(f"stage {stage.name} n={n}", failed, show):
                     await run.run(points)
                 shutil.rmtree(folder, ignore_errors=True)
         if external:
-            async with kept_apart("external", failed, show):
+            async with recording_failure("external", failed, show):
                 points.append(await run_external(external, scenario, work / "external", show))
         is_complete = not failed
     finally:
@@ -82,7 +82,7 @@ async def run_scenario(
 
 
 @asynccontextmanager
-async def kept_apart(what: str, failed: list[str], show: ProgressDisplay) -> AsyncIterator[None]:
+async def recording_failure(what: str, failed: list[str], show: ProgressDisplay) -> AsyncIterator[None]:
     """Record a stage's failure and let the run continue. Programming errors and interrupts still propagate."""
     try:
         yield

@@ -5,11 +5,11 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from bench.arithmetic import cdf, longest_gap, per_second, quantile, ratio
-from bench.book import NEVER, OPEN_CODE, TARGET_CODE, ClientReport, Row
 from bench.floor import Floor
+from bench.load_plan import NEVER, OPEN_CODE, TARGET_CODE, ClientReport, Row
 from bench.procfs import Usage
 from bench.scenario import Point
+from bench.stats import cdf, longest_gap, per_second, quantile, ratio
 from bench.validators import Counters, Sample
 from p2pledger.primitives.errors import Code
 

@@ -15,10 +15,10 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from bench.arithmetic import quantile
+from bench.progress import ProgressDisplay
 from bench.run import start
 from bench.scenario import Point, Scenario, Stage
-from bench.show import ProgressDisplay
+from bench.stats import quantile
 
 FOLDER = "BENCH_TRACE"
 """The environment variable that tells traced validators where to write."""

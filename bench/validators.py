@@ -16,9 +16,9 @@ from types import TracebackType
 import msgspec
 import trio
 
-from bench.lanes import end
 from bench.procfs import Usage, confine, map_bytes, usage
 from bench.scenario import Stage
+from bench.sessions import end
 from p2pledger.demo.cluster import Cluster, Member
 from p2pledger.node.config import ENV_PREFIX, Address
 from p2pledger.node.genesis.ceremony import render_config
@@ -187,7 +187,7 @@ class Validators:
         return links
 
     async def _start_relay(self) -> None:
-        module = "bench.relay" if self.distance == "relay" else "bench.delay"
+        module = "bench.relay" if self.distance == "relay" else "bench.packet_delay"
         command = [sys.executable, "-m", module]
         pipe = subprocess.PIPE
         self._relay = await trio.lowlevel.open_process(command, stdin=pipe, stdout=pipe, start_new_session=True)
@@ -292,7 +292,7 @@ def parse_counters(text: str, own: Usage) -> Counters:
 
 
 def distance_of(stage: Stage) -> str:
-    """Return how this stage's links are delayed or cut: `relay`, `queue` (bench/delay.py), or "" if they are direct."""
+    """Return how this stage's links are delayed or cut: `relay`, `queue` (NFQUEUE), or "" if they are direct."""
     is_cut = any(fault.do == "cut" for point in stage.points for fault in point.faults)
     if stage.wan is not None and NAMESPACE in os.environ and not (stage.relays or is_cut):
         return "queue"

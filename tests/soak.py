@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 
 import trio
 
-from bench.town import Population
+from bench.population import Population
 from p2pledger.client.ledger import open_ledger
 from p2pledger.demo.cluster import Cluster
 from p2pledger.primitives.errors import Unavailable
@@ -59,18 +59,20 @@ class Soak:
         """Every time by new sessions."""
         names = self.cluster.names
         wallets, now_ms = list(map(self.cluster.wallet, names)), time.time_ns() // 1_000_000
-        town = Population(self.cluster.founding, wallets, len(names), PATIENTS, 1, now_ms)
-        sending = [*town.entering(), *town.stock("health", 10 * EACH, 0.0)]
+        population = Population(self.cluster.founding, wallets, len(names), PATIENTS, 1, now_ms)
+        sending = [*population.registrations(), *population.stock("health", 10 * EACH, 0.0)]
         self.began = time.monotonic()
         while self.passed_s < self.seconds:
-            async with open_ledger(self.cluster.founding, self.cluster.addresses(), town.lanes[0].sender.key) as ledger:
+            async with open_ledger(
+                self.cluster.founding, self.cluster.addresses(), population.organisations[0].sender.key
+            ) as ledger:
                 while sending and self.passed_s < self.seconds:
                     some, sending = sending[:EACH], sending[EACH:]
                     outcomes = await ledger.send_all([planned.data for planned in some])
                     busy = [one for one, told in zip(some, outcomes, strict=True) if isinstance(told, Unavailable)]
                     self.sent += len(some) - len(busy)
                     sending = [*busy, *sending]
-            sending = [*town.stock("health", EACH, 0.0), *islice(town.plan("health", EACH, 0.0), EACH)]
+            sending = [*population.stock("health", EACH, 0.0), *islice(population.plan("health", EACH, 0.0), EACH)]
 
     async def _disturb(self) -> None:
         """Somebody says nonsense, or nothing, to every port in turn."""

@@ -1,7 +1,7 @@
 """Benchmark other systems in the same run, on the same machine, with the same load processes and transaction bytes.
 
 Like any external system, each is reached through an adapter command that reads transactions as JSON lines
-(`CommandLane` in bench/lanes.py). CAVEATS and README.md say which work each system does not do.
+(`AdapterSession` in bench/sessions.py). CAVEATS and README.md say which work each system does not do.
 """
 
 import glob
@@ -18,15 +18,15 @@ from pathlib import Path
 import msgspec
 import trio
 
-from bench.arithmetic import arrivals
 from bench.baselines.released import run_release
 from bench.baselines.servers import Servers, cometbft, etcd, postgres
-from bench.book import ClientPlan
 from bench.load import Due, run_load
+from bench.load_plan import ClientPlan
+from bench.population import PlannedTransaction, Population
+from bench.progress import ProgressDisplay
 from bench.scenario import Baseline, Point, Scenario
-from bench.show import ProgressDisplay
+from bench.stats import arrivals
 from bench.summary import PointResult, client_figures, window_of
-from bench.town import Planned, Population
 from p2pledger.demo.cluster import Cluster
 from p2pledger.primitives.errors import Unavailable
 
@@ -188,11 +188,11 @@ class _Loading:
     servers: Servers
     commands: Sequence[tuple[str, ...]]
 
-    async def closed(self, planned: Sequence[Planned]) -> PointResult:
+    async def closed(self, planned: Sequence[PlannedTransaction]) -> PointResult:
         """Run a closed loop with as many transactions in flight as p2pledger's own peak measurement has."""
         return await self._run(self._point("peak"), planned, None)
 
-    async def open(self, planned: Sequence[Planned], load: float, peak: float) -> PointResult:
+    async def open(self, planned: Sequence[PlannedTransaction], load: float, peak: float) -> PointResult:
         """Run an open loop at a multiple of the peak throughput."""
         point = msgspec.structs.replace(self._point("quarter"), loop="open", load=load)
         rng = random.Random(self.scenario.seed)
@@ -203,7 +203,9 @@ class _Loading:
         seconds = self.scenario.baseline_seconds
         return Point(name=name, duration_s=seconds, warm_up_s=seconds / 5)
 
-    async def _run(self, point: Point, planned: Sequence[Planned], dues: Sequence[float] | None) -> PointResult:
+    async def _run(
+        self, point: Point, planned: Sequence[PlannedTransaction], dues: Sequence[float] | None
+    ) -> PointResult:
         seconds, is_open = point.warm_up_s + point.duration_s, dues is not None
         self.show.step(f"{self.name}: {CAVEATS[self.name]}")
         before_s = self.servers.cpu_s()
@@ -240,7 +242,7 @@ class _Loading:
         return result
 
     def _shares(
-        self, point: Point, planned: Sequence[Planned], dues: Sequence[float] | None
+        self, point: Point, planned: Sequence[PlannedTransaction], dues: Sequence[float] | None
     ) -> list[tuple[ClientPlan, list[Due]]]:
         count = len(self.commands)
         items: list[list[Due]] = [[] for _ in self.commands]
@@ -265,13 +267,13 @@ class _Loading:
         ]
 
 
-def _payloads(scenario: Scenario, folder: Path, count: int) -> list[Planned]:
+def _payloads(scenario: Scenario, folder: Path, count: int) -> list[PlannedTransaction]:
     """Generate the transactions that p2pledger would receive, signed for a throwaway genesis."""
     cluster = Cluster.create(folder / "payloads", 4)
     stage = scenario.stages[0] if scenario.stages else None
     workload = stage.workload if stage else "minimal"
     patients = stage.patients if stage else 100
     wallets = [cluster.wallet(name) for name in cluster.names]
-    town = Population(cluster.founding, wallets, 4, patients, scenario.seed, time.time_ns() // 1_000_000)
-    town.stock(workload, count, 0.0)
-    return list(town.plan(workload, count, 0.0))
+    population = Population(cluster.founding, wallets, 4, patients, scenario.seed, time.time_ns() // 1_000_000)
+    population.stock(workload, count, 0.0)
+    return list(population.plan(workload, count, 0.0))

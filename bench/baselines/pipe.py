@@ -1,4 +1,4 @@
-"""The adapter's side of a `CommandLane`, for asyncio clients: read and write JSON lines."""
+"""The adapter's side of a `AdapterSession`, for asyncio clients: read and write JSON lines."""
 
 import asyncio
 import base64

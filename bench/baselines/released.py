@@ -8,8 +8,8 @@ from pathlib import Path
 import msgspec
 import trio
 
+from bench.progress import ProgressDisplay
 from bench.scenario import Scenario, Stage
-from bench.show import ProgressDisplay
 from bench.summary import PointResult
 from p2pledger.primitives.errors import Unavailable
 

@@ -13,8 +13,8 @@ from typing import Any
 
 import trio
 
-from bench.lanes import end
 from bench.procfs import usage
+from bench.sessions import end
 from p2pledger.primitives.errors import Unavailable
 
 READY_S_MAX = 30.0

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import trio
 
-from bench.arithmetic import median, quantile
 from bench.gateway.charts import copies
 from bench.gateway.hospital import hapi, small_server
-from bench.gateway.measuring import MODES, Measurement, Pairs, Point, measured_hospital
+from bench.gateway.measurement import MODES, Measurement, Pairs, Point, measured_hospital
 from bench.gateway.programs import stop_in_order
-from bench.show import ProgressDisplay
+from bench.progress import ProgressDisplay
+from bench.stats import median, quantile
 
 DOCTORS = 8
 

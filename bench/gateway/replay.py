@@ -16,12 +16,12 @@ from pathlib import Path
 
 import trio
 
-from bench.arithmetic import quantile
 from bench.gateway.clients import Answer, Ask, Client, client
 from bench.gateway.day import ConsentChange, ConsentChoice, Day, Event, Export, Read
 from bench.gateway.hospital import Hospital, made, small_server, standing
 from bench.gateway.programs import stop_in_order
-from bench.show import ProgressDisplay
+from bench.progress import ProgressDisplay
+from bench.stats import quantile
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.participants import DAY_MS, MEMBERS, PATIENCE_S

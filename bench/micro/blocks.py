@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import TypeVar
 
 from bench.floor import loop
+from bench.population import PlannedTransaction, Population
 from bench.scenario import Workload
-from bench.town import Planned, Population
 from p2pledger.chain.batch import batch_id, seal
 from p2pledger.chain.block import PROTOCOL_VERSION, Header, transaction_root, unsettled_after
 from p2pledger.chain.epoch_config import EpochConfigs
@@ -38,7 +38,7 @@ from p2pledger.wallet.keyring import OrganisationWallet
 
 T = TypeVar("T")
 
-LANES = 16
+ORGANISATIONS = 16
 PATIENTS = 100
 BATCH = 200
 BLOCK = 200
@@ -139,18 +139,18 @@ def prepare(folder: Path) -> tuple[Bench, Population]:
     founders: list[OrganisationWallet] = [cluster.wallet(name) for name in cluster.names]
     origin = load_node_keys(Layout(cluster.members[cluster.names[0]].home)).node
     bench = Bench(folder, cluster.founding, origin)
-    town = Population(cluster.founding, founders, LANES, PATIENTS, 1, cluster.founding.header.time_ms)
-    for planned in town.entering():
+    population = Population(cluster.founding, founders, ORGANISATIONS, PATIENTS, 1, cluster.founding.header.time_ms)
+    for planned in population.registrations():
         run_all(bench, [planned])
-    return bench, town
+    return bench, population
 
 
 def measure(workload: Workload, operations: int, transactions: int) -> None:
     """Print the microseconds per transaction for each phase."""
     with tempfile.TemporaryDirectory() as name:
-        bench, town = prepare(Path(name))
-        stock = town.stock(workload, transactions, 0.0)
-        planned: list[Planned] = list(town.plan(workload, transactions, 0.0, operations))
+        bench, population = prepare(Path(name))
+        stock = population.stock(workload, transactions, 0.0)
+        planned: list[PlannedTransaction] = list(population.plan(workload, transactions, 0.0, operations))
         run_all(bench, stock)
         bench.spent.seconds.clear()
         entered = bench.transactions
@@ -167,7 +167,7 @@ def measure(workload: Workload, operations: int, transactions: int) -> None:
         print(f"  {phase:8} {spent_us:8.1f} us/tx {spent_us / verify_us:6.2f} verifications")
 
 
-def run_all(bench: Bench, planned: Sequence[Planned]) -> Counter[int]:
+def run_all(bench: Bench, planned: Sequence[PlannedTransaction]) -> Counter[int]:
     """Run these transactions in blocks, and count their receipts by code."""
     codes: Counter[int] = Counter()
     for start in range(0, len(planned), BLOCK):

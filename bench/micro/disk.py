@@ -17,14 +17,14 @@ from itertools import chain
 from pathlib import Path
 
 from bench.history import BLOCK, History
+from bench.population import Population
 from bench.scenario import Workload
-from bench.town import Population
 from p2pledger.cli.node.start import GC_YOUNG
 from p2pledger.demo.cluster import Cluster
 from p2pledger.engine.retention import Retention
 from p2pledger.node.home.home import Home
 
-LANES = 16
+ORGANISATIONS = 16
 TRANSACTIONS_PER_PATIENT = 50
 PARTS = ("ledger", "state", "archives")
 GOAL = 10_000_000
@@ -41,15 +41,17 @@ def grow(
     home = Home.load(cluster.members[name].home, {})
     now_ms = cluster.founding.header.time_ms
     patients = max(100, transactions // TRANSACTIONS_PER_PATIENT)
-    town = Population(cluster.founding, [cluster.wallet(name)], LANES, patients, 1, now_ms)
+    population = Population(cluster.founding, [cluster.wallet(name)], ORGANISATIONS, patients, 1, now_ms)
     with History([home.layout.root], block) as history:
         if keep_mib is not None:
             history.keep(Retention(bytes_max=keep_mib << 20))
-        for _ in history.extend(one.data for one in chain(town.entering(), town.stock(workload, transactions, 0.0))):
+        for _ in history.extend(
+            one.data for one in chain(population.registrations(), population.stock(workload, transactions, 0.0))
+        ):
             pass
         yield _held(home, 0)
         due, first = transactions / 10, history.written
-        for written in history.extend(one.data for one in town.plan(workload, transactions, 0.0)):
+        for written in history.extend(one.data for one in population.plan(workload, transactions, 0.0)):
             if written - first >= due:
                 yield _held(home, written - first)
                 due += transactions / 10

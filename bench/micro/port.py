@@ -17,78 +17,85 @@ from pathlib import Path
 
 import trio
 
-from bench.book import Item, LanePlan, TimingLog
 from bench.floor import loop
-from bench.lanes import LedgerLane
-from bench.town import Planned, Population
+from bench.load_plan import PlanItem, SessionPlan, TimingLog
+from bench.population import PlannedTransaction, Population
+from bench.sessions import LedgerSession
 from p2pledger.cli.node.start import GC_YOUNG, SWITCH_S
 from p2pledger.demo.cluster import Cluster
 from p2pledger.node.home.home import Home
 from p2pledger.node.monitoring.logs import configure_logs
 from p2pledger.node.node import MemberNode, opened
 
-UNDER_WAY = 900
+IN_FLIGHT = 900
 PATIENTS = 8
 
 
 @dataclass
-class Session:
-    """A lane that sends all transactions in order, keeping `under_way` of them in flight."""
+class ClosedLoop:
+    """A client session that sends all transactions in order, keeping `in_flight` of them in flight."""
 
-    plan: LanePlan
+    plan: SessionPlan
     home: Home
-    book: TimingLog
-    under_way: int
+    timings: TimingLog
+    in_flight: int
     cpu_s: float = 0.0
     next: int = 0
     done: trio.Event = field(default_factory=trio.Event)
 
     async def run(self) -> None:
         """Send until every transaction has a reply."""
-        self.lane = LedgerLane(self.plan, self.home.founding, self.book, time.monotonic, self._on_done, lambda _: False)
-        for place in range(len(self.book.items)):
-            self.lane.prepare(place)
+        self.session = LedgerSession(
+            self.plan, self.home.founding, self.timings, time.monotonic, self._on_done, lambda _: False
+        )
+        for place in range(len(self.timings.items)):
+            self.session.prepare(place)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.lane.run)
-            await self.lane.connected.wait()
+            nursery.start_soon(self.session.run)
+            await self.session.connected.wait()
             began_s = time.thread_time()
-            for _ in range(self.under_way):
+            for _ in range(self.in_flight):
                 self._send()
             await self.done.wait()
             self.cpu_s = time.thread_time() - began_s
             nursery.cancel_scope.cancel()
 
     def _send(self) -> None:
-        if self.next < len(self.book.items):
+        if self.next < len(self.timings.items):
             self.next += 1
-            self.lane.put(self.next - 1)
+            self.session.put(self.next - 1)
 
     def _on_done(self) -> None:
         self._send()
-        if self.book.finished == len(self.book.items):
+        if self.timings.finished == len(self.timings.items):
             self.done.set()
 
 
-def book_of(planned: Sequence[Planned]) -> TimingLog:
-    return TimingLog([Item(number, 0, 0, one.account, one.nonce, one.data, 0.0) for number, one in enumerate(planned)])
+def timings_of(planned: Sequence[PlannedTransaction]) -> TimingLog:
+    return TimingLog(
+        [PlanItem(number, 0, 0, one.account, one.nonce, one.data, 0.0) for number, one in enumerate(planned)]
+    )
 
 
 async def load(
-    node: MemberNode, plan: LanePlan, entering: Sequence[Planned], planned: Sequence[Planned]
+    node: MemberNode,
+    plan: SessionPlan,
+    registrations: Sequence[PlannedTransaction],
+    planned: Sequence[PlannedTransaction],
 ) -> list[float]:
     """Return the CPU microseconds per transaction of the node without its engine, of the engine, and of the client."""
     async with trio.open_nursery() as nursery:
         await nursery.start(node.take_part)
-        host = LanePlan(plan.number, plan.seed, (("127.0.0.1", node.ports["client"], node.home.node),))
-        first = Session(host, node.home, book_of(entering), 1)
+        host = SessionPlan(plan.number, plan.seed, (("127.0.0.1", node.ports["client"], node.home.node),))
+        first = ClosedLoop(host, node.home, timings_of(registrations), 1)
         await trio.to_thread.run_sync(partial(trio.run, first.run))
-        session = Session(host, node.home, book_of(planned), UNDER_WAY)
+        loop = ClosedLoop(host, node.home, timings_of(planned), IN_FLIGHT)
         began_s, engine_s = time.thread_time(), node.driver.cpu_s["engine"]
-        await trio.to_thread.run_sync(partial(trio.run, session.run))
+        await trio.to_thread.run_sync(partial(trio.run, loop.run))
         spent_s, engine_s = time.thread_time() - began_s, node.driver.cpu_s["engine"] - engine_s
         nursery.cancel_scope.cancel()
-    assert not any(session.book.code), "a transaction was refused"
-    return [1e6 * each / len(planned) for each in (spent_s - engine_s, engine_s, session.cpu_s)]
+    assert not any(loop.timings.code), "a transaction was refused"
+    return [1e6 * each / len(planned) for each in (spent_s - engine_s, engine_s, loop.cpu_s)]
 
 
 def measure(folder: Path, transactions: int) -> list[float]:
@@ -97,11 +104,11 @@ def measure(folder: Path, transactions: int) -> list[float]:
     anywhere = {"P2PLEDGER_CLIENT__LISTEN": "127.0.0.1:0", "P2PLEDGER_P2P__LISTEN": "127.0.0.1:0"}
     home = Home.load(cluster.members[cluster.names[0]].home, anywhere)
     wallet = cluster.wallet(cluster.names[0])
-    town = Population(cluster.founding, [wallet], 1, PATIENTS, 1, int(time.time() * 1000))
-    entering = list(town.entering())
-    planned = list(town.plan("minimal", transactions, 0.0))
+    population = Population(cluster.founding, [wallet], 1, PATIENTS, 1, int(time.time() * 1000))
+    registrations = list(population.registrations())
+    planned = list(population.plan("minimal", transactions, 0.0))
     with opened(home) as node:
-        return trio.run(load, node, LanePlan(0, wallet.account.seed, ()), entering, planned)
+        return trio.run(load, node, SessionPlan(0, wallet.account.seed, ()), registrations, planned)
 
 
 def main(given: Sequence[str] | None = None) -> None:
@@ -117,6 +124,6 @@ def main(given: Sequence[str] | None = None) -> None:
         found = measure(Path(name), arguments.transactions)
     after = loop(0.5)
     verify_us = 1e6 * (before[1] + after[1]) / (before[0] + after[0])
-    print(f"{arguments.transactions} transactions, {UNDER_WAY} in flight; a verification takes {verify_us:.1f} us")
+    print(f"{arguments.transactions} transactions, {IN_FLIGHT} in flight; a verification takes {verify_us:.1f} us")
     for what, spent_us in zip(("node", "engine", "client"), found, strict=True):
         print(f"  {what:8} {spent_us:8.1f} us/tx {spent_us / verify_us:6.2f} verifications")

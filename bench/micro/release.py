@@ -15,8 +15,8 @@ from pathlib import Path
 
 import trio
 
+from bench.micro.read_setup import ChartReadCost, ReleaseCost, UrgentReadTimes, open_read_setup
 from bench.micro.shares import HonestDkg, Row, record_row, record_sealing_rate
-from bench.micro.ward import ChartReadCost, ReleaseCost, UrgentReadTimes, open_ward
 
 RECORDS = 182
 
@@ -92,8 +92,8 @@ def report(figures: Figures) -> list[str]:
 
 
 async def _in_the_ward(folder: Path, rounds: int) -> tuple[ReleaseCost, ChartReadCost, UrgentReadTimes]:
-    async with open_ward(folder) as ward:
-        return await ward.release(rounds), await ward.chart(rounds), await ward.allergies(max(10, rounds))
+    async with open_read_setup(folder) as setup:
+        return await setup.release(rounds), await setup.chart(rounds), await setup.allergies(max(10, rounds))
 
 
 def main(arguments: Sequence[str] | None = None) -> None:

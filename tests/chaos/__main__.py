@@ -19,7 +19,7 @@ from random import Random
 
 import trio
 
-from bench.town import Population, Sender
+from bench.population import Population, Sender
 from p2pledger.cli.common.exit_statuses import INTERRUPTED
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.timeouts import ClientTimeouts
@@ -108,10 +108,10 @@ async def run(machines: Machines, seed: int, lasts_s: float) -> None:
     await machines.start()
     await machines.wait_ready(*founders, timeout_s=READY_S)
     wallets = [machines.wallet(name) for name in founders]
-    town = Population(machines.founding, wallets, N, PATIENTS, seed, time.time_ns() // 1_000_000)
+    population = Population(machines.founding, wallets, N, PATIENTS, seed, time.time_ns() // 1_000_000)
     async with AsyncExitStack() as stack:
         ledgers = [await stack.enter_async_context(client(machines, name)) for name in founders]
-        witness, seats = Witness(ledgers, town), Seats(machines, list(voters(machines, town, ledgers)))
+        witness, seats = Witness(ledgers, population), Seats(machines, list(voters(machines, population, ledgers)))
         await witness.enter()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(witness.work)
@@ -131,11 +131,11 @@ async def run(machines: Machines, seed: int, lasts_s: float) -> None:
     print(f"Seats have changed {len(seats.changed)} times: {'; '.join(seats.changed)}.")
 
 
-def voters(machines: Machines, town: Population, ledgers: Sequence[LedgerClient]) -> Iterator[Voter]:
+def voters(machines: Machines, population: Population, ledgers: Sequence[LedgerClient]) -> Iterator[Voter]:
     """Who speaks for each member; the later one asks others' nodes."""
-    for lane, ledger in zip(town.lanes, ledgers, strict=True):
-        name = next(card.name for card in machines.founding.genesis.cards if card.organisation == lane.organisation)
-        yield Voter(name, lane.organisation, lane.sender, ledger)
+    for organisation, ledger in zip(population.organisations, ledgers, strict=True):
+        name = next(card.name for card in machines.founding.genesis.cards if card.organisation == organisation.id)
+        yield Voter(name, organisation.id, organisation.sender, ledger)
     home = Home.load(machines.homes[LATER], {})
     account = home.office().account
     yield Voter(LATER, home.card.organisation, Sender(account), ledgers[0].as_account(account))

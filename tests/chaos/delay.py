@@ -3,7 +3,7 @@
 import random
 import sys
 
-from bench.delay import DelayLine, open_queue, serve
+from bench.packet_delay import DelayLine, open_queue, serve
 
 RULE = "OUTPUT -o eth0 -j NFQUEUE --queue-num 0 --queue-bypass"
 """Of iptables. While nobody serves the queue, packets pass as if there were none."""

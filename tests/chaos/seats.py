@@ -9,7 +9,7 @@ from random import Random
 
 import trio
 
-from bench.town import Sender
+from bench.population import Sender
 from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.chain.transaction import sign
 from p2pledger.client.ledger import LedgerClient, Receipt

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 import trio
 
-from bench.town import Planned, Population
+from bench.population import PlannedTransaction, Population
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.verify import VerifiedLog
 from p2pledger.demo.cluster import Cluster
@@ -21,11 +21,11 @@ STOCK = 200
 
 @dataclass
 class Witness:
-    """Sends what the people of a town sign, the identical bytes again and again until a receipt is proven."""
+    """Sends what the people of a population sign, the identical bytes again and again until a receipt is proven."""
 
     ledgers: Sequence[LedgerClient]
-    """Of each member, by lane: members may ask for everybody's receipts."""
-    town: Population
+    """Of each member, by session: members may ask for everybody's receipts."""
+    population: Population
     acknowledged: dict[bytes, Receipt] = field(default_factory=dict)
     """By transaction."""
     accesses: set[bytes] = field(default_factory=set)
@@ -36,7 +36,7 @@ class Witness:
 
     async def enter(self) -> None:
         """Put everybody onto the chain."""
-        entering = [*self.town.entering(), *self.town.stock("health", STOCK, 0.0)]
+        entering = [*self.population.registrations(), *self.population.stock("health", STOCK, 0.0)]
         outcomes = await self.ledgers[0].send_all([planned.data for planned in entering], prove=True)
         for planned, outcome in zip(entering, outcomes, strict=True):
             assert isinstance(outcome, Receipt) and outcome.code == Code.OK, f"{planned.kind}: {outcome}"
@@ -44,22 +44,22 @@ class Witness:
 
     async def work(self) -> None:
         """Until told that it is over; then what is on its way is still waited for."""
-        orders = self.town.plan("health", 10**9, 0.0)
+        orders = self.population.plan("health", 10**9, 0.0)
         async with trio.open_nursery() as nursery:
             for _ in range(WIDTH):
                 nursery.start_soon(self._send, orders)
 
-    async def _send(self, orders: Iterator[Planned]) -> None:
+    async def _send(self, orders: Iterator[PlannedTransaction]) -> None:
         while not self.is_over:
             planned = next(orders)
             while True:
                 try:
-                    self._note(planned, await self.ledgers[planned.lane].send(planned.data))
+                    self._note(planned, await self.ledgers[planned.session].send(planned.data))
                     break
                 except Unavailable:
                     self.repeated += 1
 
-    def _note(self, planned: Planned, receipt: Receipt) -> None:
+    def _note(self, planned: PlannedTransaction, receipt: Receipt) -> None:
         self.acknowledged[receipt.executed.receipt.transaction] = receipt
         if planned.kind == "access" and receipt.code == Code.OK:
             self.accesses.add(receipt.executed.receipt.transaction)
@@ -72,8 +72,10 @@ class Witness:
     async def logs_are_complete(self) -> int:
         """Each patient reads the log and believes its proof; the number of lines of all."""
         lines = Counter[bytes]()
-        for patient in self.town.patients:
-            log = await self._log(self.ledgers[patient.lane].as_account(patient.persona.signing), patient.persona.did)
+        for patient in self.population.patients:
+            log = await self._log(
+                self.ledgers[patient.session].as_account(patient.persona.signing), patient.persona.did
+            )
             lines.update(line.transaction for line in log.lines)
         assert not (wrong := differences(lines, self.accesses)), f"access logs: {wrong}"
         assert lines.keys() == self.accesses, f"access logs: {len(lines.keys() - self.accesses)} lines of nobody"

@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.arithmetic import ratio
 from bench.goals import FIGURES, outside_us
-from bench.micro.ward import N, open_ward
+from bench.micro.read_setup import N, open_read_setup
 from bench.run import load_results
+from bench.stats import ratio
 from bench.summary import PointResult
 from p2pledger import NATIVE
 
@@ -61,8 +61,8 @@ def measured(out: Path) -> list[PointResult]:
 
 async def test_most_of_a_key_release_is_computing_the_share(tmp_path: Path) -> None:
     """The policy check, the journal and TLS together cost less than twice the arithmetic."""
-    async with open_ward(tmp_path / "consortium") as ward:
-        released = await ward.release(2)
-        opened = await ward.chart(1)
+    async with open_read_setup(tmp_path / "consortium") as setup:
+        released = await setup.release(2)
+        opened = await setup.chart(1)
     assert released.whole_s <= 3 * released.shares_s
     assert opened.reader_s < opened.validators_s, f"a reader costs less than {N} validators"

@@ -1,4 +1,4 @@
-"""The ward of `python -m bench.micro release`, once: real validators, a real reader, no figure that is a time alone."""
+"""Run the microbenchmarks that need real processes once each. No test here judges a time."""
 
 from pathlib import Path
 
@@ -6,7 +6,7 @@ import pytest
 
 from bench.micro import intake
 from bench.micro.port import measure
-from bench.micro.ward import open_ward
+from bench.micro.read_setup import open_read_setup
 from p2pledger.primitives import limits
 
 pytestmark = pytest.mark.process
@@ -14,11 +14,11 @@ pytestmark = pytest.mark.process
 
 async def test_the_release_benchmark_reads_a_chart_and_seven_allergies(tmp_path: Path) -> None:
     """Every step is measured. test_bench_guard.py compares the measurements, on a quiet machine."""
-    async with open_ward(tmp_path / "consortium") as ward:
-        assert len(ward.index.refs) == 182
-        released = await ward.release(2)
-        opened = await ward.chart(1)
-        allergies = await ward.allergies(1)
+    async with open_read_setup(tmp_path / "consortium") as setup:
+        assert len(setup.index.refs) == 182
+        released = await setup.release(2)
+        opened = await setup.chart(1)
+        allergies = await setup.allergies(1)
     assert 0 < released.shares_s <= released.whole_s
     assert min(opened.reader_s, opened.validators_s) > 0
     assert min(allergies.finality_s, allergies.opening_s) > 0

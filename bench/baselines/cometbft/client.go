@@ -24,8 +24,8 @@ type order struct {
 	Payload []byte `json:"payload"`
 }
 
-// lane submits transactions to one node, which reports when they are durable.
-type lane struct {
+// session submits transactions to one node, which reports when they are durable.
+type session struct {
 	url     string
 	news    net.Conn
 	client  *http.Client
@@ -48,8 +48,8 @@ func answer(numbers []int, ok bool) {
 	out.Flush()
 }
 
-func openLane(node ports) (*lane, error) {
-	l := &lane{url: "https://127.0.0.1:" + node.rpc, orders: make(chan order, 100_000), waiting: map[id]int{}}
+func openSession(node ports) (*session, error) {
+	l := &session{url: "https://127.0.0.1:" + node.rpc, orders: make(chan order, 100_000), waiting: map[id]int{}}
 	// The run generates its own certificate. TLS is used only to include its cost, not for security.
 	l.client = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 	var err error
@@ -58,7 +58,7 @@ func openLane(node ports) (*lane, error) {
 }
 
 // untilLinked waits until the node sees all the others.
-func (l *lane) untilLinked(others int) error {
+func (l *session) untilLinked(others int) error {
 	wanted := fmt.Sprintf(`"n_peers":"%d"`, others)
 	for range 300 {
 		if r, err := l.client.Get(l.url + "/net_info"); err == nil {
@@ -74,7 +74,7 @@ func (l *lane) untilLinked(others int) error {
 }
 
 // send combines all waiting transactions into one request.
-func (l *lane) send() error {
+func (l *session) send() error {
 	for first := range l.orders {
 		orders := []order{first}
 		for len(orders) < requestMax && len(l.orders) > 0 {
@@ -87,7 +87,7 @@ func (l *lane) send() error {
 	return nil
 }
 
-func (l *lane) submit(orders []order) error {
+func (l *session) submit(orders []order) error {
 	request := bytes.NewBufferString("[")
 	for i, one := range orders {
 		if i > 0 {
@@ -109,7 +109,7 @@ func (l *lane) submit(orders []order) error {
 	return l.refused(text)
 }
 
-func (l *lane) refused(text []byte) error {
+func (l *session) refused(text []byte) error {
 	var replies []struct {
 		ID     int `json:"id"`
 		Result *struct {
@@ -127,7 +127,7 @@ func (l *lane) refused(text []byte) error {
 	return nil
 }
 
-func (l *lane) listen() error {
+func (l *session) listen() error {
 	reader := bufio.NewReaderSize(l.news, 1<<16)
 	for {
 		numbers := []int{}
@@ -151,9 +151,9 @@ func (l *lane) listen() error {
 // runClient serves until stdin ends, using the nodes in turn.
 func runClient(nodes []ports) error {
 	failed := make(chan error)
-	lanes := make([]*lane, len(nodes))
+	sessions := make([]*session, len(nodes))
 	for i, node := range nodes {
-		l, err := openLane(node)
+		l, err := openSession(node)
 		if err != nil {
 			return err
 		}
@@ -162,14 +162,14 @@ func runClient(nodes []ports) error {
 		}
 		go func() { failed <- l.send() }()
 		go func() { failed <- l.listen() }()
-		lanes[i] = l
+		sessions[i] = l
 	}
 	fmt.Println(`{"ready": true}`)
-	go func() { failed <- read(lanes) }()
+	go func() { failed <- read(sessions) }()
 	return <-failed
 }
 
-func read(lanes []*lane) error {
+func read(sessions []*session) error {
 	lines := json.NewDecoder(bufio.NewReaderSize(os.Stdin, 1<<16))
 	for turn := 0; ; turn++ {
 		var one order
@@ -178,7 +178,7 @@ func read(lanes []*lane) error {
 		} else if err != nil {
 			return err
 		}
-		l := lanes[turn%len(lanes)]
+		l := sessions[turn%len(sessions)]
 		l.mutex.Lock()
 		l.waiting[sha256.Sum256(one.Payload)] = one.ID
 		l.mutex.Unlock()

@@ -1,7 +1,7 @@
 """Results as a run would leave them, with only what a test is about filled in."""
 
-from bench.book import NEVER, Row
 from bench.floor import Floor
+from bench.load_plan import NEVER, Row
 from bench.summary import PointResult, ValidatorFigures, latency_of
 
 FLOOR = Floor(processes=4, verifies_per_s=40_000, verify_us=50, fsync_ms=1.5)

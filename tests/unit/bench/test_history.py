@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from bench.history import BLOCK, History
-from bench.town import Population
+from bench.population import Population
 from p2pledger.chain.batch import check_batch, parse_batch
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.demo.cluster import Cluster
@@ -23,7 +23,7 @@ def cluster(tmp_path: Path) -> Cluster:
     return Cluster.create(tmp_path / "consortium", 4)
 
 
-def town_of(cluster: Cluster) -> Population:
+def population_of(cluster: Cluster) -> Population:
     wallets = [cluster.wallet(name) for name in cluster.names]
     return Population(cluster.founding, wallets, 5, 8, 7, cluster.founding.header.time_ms)
 
@@ -31,10 +31,10 @@ def town_of(cluster: Cluster) -> Population:
 @pytest.mark.slow
 def test_every_home_holds_the_same_chain_with_everything_that_a_resync_checks(cluster: Cluster) -> None:
     """Certificates, signatures, roots and the state of a fresh execution; nothing is left to execute at a start."""
-    town, homes = town_of(cluster), list(cluster.homes.values())
+    population, homes = population_of(cluster), list(cluster.homes.values())
     with History(homes) as history:
-        people = list(history.extend(one.data for one in town.entering()))[-1]
-        counts = list(history.extend(one.data for one in town.plan("minimal", BLOCK + 1, 0.0)))
+        people = list(history.extend(one.data for one in population.registrations()))[-1]
+        counts = list(history.extend(one.data for one in population.plan("minimal", BLOCK + 1, 0.0)))
     assert counts == [people + BLOCK, people + BLOCK + 1]
     founding, tips = cluster.founding, set()
     for path in homes:
@@ -58,6 +58,6 @@ def test_every_home_holds_the_same_chain_with_everything_that_a_resync_checks(cl
 
 def test_what_the_contracts_refuse_is_no_history(cluster: Cluster) -> None:
     """A prefill with failed transactions would measure something else; strangers fail."""
-    town = town_of(cluster)
+    population = population_of(cluster)
     with pytest.raises(Unavailable, match="refused"), History(list(cluster.homes.values())) as history:
-        list(history.extend(one.data for one in town.plan("minimal", 3, 0.0)))
+        list(history.extend(one.data for one in population.plan("minimal", 3, 0.0)))

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from bench.micro.read_setup import ChartReadCost, ReleaseCost, UrgentReadTimes
 from bench.micro.release import Figures, judged, report
-from bench.micro.ward import ChartReadCost, ReleaseCost, UrgentReadTimes
 
 ROW = {"capsule, bytes": 187.0, "check and release (validator)": 700.0, "open (reader)": 400.0}
 GOOD = Figures(

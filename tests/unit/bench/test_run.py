@@ -6,8 +6,8 @@ import pytest
 import trio
 from rich.console import Console
 
-from bench.run import kept_apart
-from bench.show import ProgressDisplay
+from bench.progress import ProgressDisplay
+from bench.run import recording_failure
 from p2pledger.primitives.errors import Unavailable
 
 
@@ -20,7 +20,7 @@ def run(error: BaseException) -> list[str]:
     failed: list[str] = []
 
     async def part() -> None:
-        async with kept_apart("stage far n=4", failed, quiet()), trio.open_nursery():
+        async with recording_failure("stage far n=4", failed, quiet()), trio.open_nursery():
             raise error
 
     trio.run(part)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench.book import NEVER, OPEN_CODE, ClientReport
+from bench.load_plan import NEVER, OPEN_CODE, ClientReport
 from bench.procfs import Usage
 from bench.scenario import Point
 from bench.summary import Window, client_figures, mean_phases, validator_figures, window_of

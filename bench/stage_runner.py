@@ -11,27 +11,29 @@ from pathlib import Path
 import msgspec
 import trio
 
-from bench.arithmetic import arrivals, median
-from bench.book import NEVER, ClientPlan, LanePlan, Row
 from bench.environment import has_native_code
 from bench.faults import FaultSchedule
 from bench.floor import Floor, mean_floor
 from bench.floor import measure as measure_floor
 from bench.history import write_history
 from bench.load import SAMPLE_S, Due, run_load
+from bench.load_plan import NEVER, ClientPlan, Row, SessionPlan
+from bench.population import PlannedTransaction, Population
+from bench.progress import ProgressDisplay
 from bench.scenario import Point, Stage, Workload
-from bench.show import ProgressDisplay
+from bench.stats import arrivals, median
 from bench.summary import CatchUp, PointResult, Window, client_figures, validator_figures, window_of
-from bench.town import Planned, Population
 from bench.validators import SETTLE_S, Counters, Sample, Validators
 from p2pledger.primitives.errors import Unavailable
 
 STOCK_IN_FLIGHT = 2_000
 CATCH_UP_S_MAX = 600.0
 QUIET_TRIES = 40
+RAW_COLUMNS = tuple("lane" if name == "session" else name for name in Row._fields)
+"""The columns of the raw files. Users' scripts know the session by its released name, `lane`."""
 
 
-class StageRun:
+class StageRunner:
     """One run of a stage with n validators. Results are saved point by point, so that a later failure loses none."""
 
     def __init__(
@@ -67,9 +69,11 @@ class StageRun:
         """Write the people and the prefill transactions to the chain, before the validators start."""
         stage, cluster = self.stage, self._validators.cluster
         now_ms = time.time_ns() // 1_000_000
-        lanes = max(stage.senders, self.n)
-        self._town = Population(cluster.founding, self._validators.wallets(), lanes, stage.patients, self._seed, now_ms)
-        planned = chain(self._town.entering(), self._town.plan("minimal", stage.prefill, 0.0))
+        sessions = max(stage.senders, self.n)
+        self._population = Population(
+            cluster.founding, self._validators.wallets(), sessions, stage.patients, self._seed, now_ms
+        )
+        planned = chain(self._population.registrations(), self._population.plan("minimal", stage.prefill, 0.0))
         began = time.monotonic()
         with self._show.bar(f"registering people, prefilling {stage.prefill:,} tx", stage.prefill) as progress:
             homes = list(cluster.homes.values())
@@ -87,7 +91,7 @@ class StageRun:
         seconds = point.warm_up_s + point.duration_s
         dues = None if rate is None else arrivals(rate, seconds, point.arrivals, rng)
         count = int(point.pool_tps * seconds) if dues is None else len(dues)
-        await self._send_all(self._town.stock(workload, count, stage.zipf), "granting consents to revoke")
+        await self._send_all(self._population.stock(workload, count, stage.zipf), "granting consents to revoke")
         planned = self._sign(point, workload, count)
         away = await self._take_one_away() if point.catch_up else None
         before_floor = await self._floor()
@@ -111,7 +115,7 @@ class StageRun:
         catch_up = None if away is None else await self._catch_up(away)
         await line.repair()
         sent = {row.number for row in loaded.rows if row.sent_s != NEVER}
-        self._town.take_back(one for number, one in enumerate(planned) if number not in sent)
+        self._population.release_nonces(one for number, one in enumerate(planned) if number not in sent)
         self._keep_raw(name, loaded.rows, samples, loaded.start)
         window, ran_dry = window_of(point, loaded.reports, loaded.rows)
         operations = {place: one.operations for place, one in enumerate(planned)}
@@ -164,11 +168,11 @@ class StageRun:
             raise Unavailable(f"point {point.name} is relative to {closed}, which completed no transactions")
         return point.load * base
 
-    def _sign(self, point: Point, workload: Workload, count: int) -> list[Planned]:
-        plan = self._town.plan(workload, count, self.stage.zipf, point.operations, point.payload_bytes)
+    def _sign(self, point: Point, workload: Workload, count: int) -> list[PlannedTransaction]:
+        plan = self._population.plan(workload, count, self.stage.zipf, point.operations, point.payload_bytes)
         return self._collected(plan, count, f"{point.name}: signing")
 
-    def _collected(self, plan: Iterator[Planned], count: int, what: str) -> list[Planned]:
+    def _collected(self, plan: Iterator[PlannedTransaction], count: int, what: str) -> list[PlannedTransaction]:
         planned = []
         with self._show.bar(what, count) as progress:
             for one in plan:
@@ -178,13 +182,13 @@ class StageRun:
         return planned
 
     def _shares(
-        self, point: Point, planned: Sequence[Planned], dues: Sequence[float] | None
+        self, point: Point, planned: Sequence[PlannedTransaction], dues: Sequence[float] | None
     ) -> list[tuple[ClientPlan, list[Due]]]:
-        """Divide the load among the processes by whole lanes, so that only one process uses a sender's nonces."""
-        clients = min(self.stage.clients, len(self._town.lanes))
+        """Divide the load among the processes by whole sessions, so that only one process uses a sender's nonces."""
+        clients = min(self.stage.clients, len(self._population.organisations))
         items: list[list[Due]] = [[] for _ in range(clients)]
         for number, one in enumerate(planned):
-            items[one.lane % clients].append((number, one, 0.0 if dues is None else dues[number]))
+            items[one.session % clients].append((number, one, 0.0 if dues is None else dues[number]))
         return [
             (self._client_plan(index, clients, point, point.warm_up_s + point.duration_s, point.in_flight), mine)
             for index, mine in enumerate(items)
@@ -193,11 +197,13 @@ class StageRun:
     def _client_plan(self, index: int, clients: int, point: Point, until_s: float, in_flight: int) -> ClientPlan:
         cluster = self._validators.cluster
         addresses = [(node.host, node.port, bytes(node.key)) for node in cluster.addresses()]
-        lanes = []
-        for number, lane in enumerate(self._town.lanes):
+        sessions = []
+        for number, organisation in enumerate(self._population.organisations):
             first = number % self.n
             if number % clients == index:
-                lanes.append(LanePlan(number, lane.sender.key.seed, tuple(addresses[first:] + addresses[:first])))
+                sessions.append(
+                    SessionPlan(number, organisation.sender.key.seed, tuple(addresses[first:] + addresses[:first]))
+                )
         return ClientPlan(
             index=index,
             is_open=point.loop == "open",
@@ -208,20 +214,20 @@ class StageRun:
             out=str(self._folder / "clients" / f"client-{index}.jsonl"),
             seed=self._seed + index,
             home=str(cluster.member(cluster.names[0]).home),
-            lanes=tuple(lanes),
+            sessions=tuple(sessions),
         )
 
     # Around the load
 
-    async def _send_all(self, planned: Sequence[Planned], what: str) -> None:
+    async def _send_all(self, planned: Sequence[PlannedTransaction], what: str) -> None:
         """Send transactions as fast as possible, without measuring. Raise Unavailable unless 99% succeed."""
         if not planned:
             return
         point = Point(name="unmeasured", drain_s=60.0)
-        clients = min(self.stage.clients, len(self._town.lanes))
+        clients = min(self.stage.clients, len(self._population.organisations))
         shares: list[tuple[ClientPlan, list[Due]]] = []
         for index in range(clients):
-            mine = [(number, one, 0.0) for number, one in enumerate(planned) if one.lane % clients == index]
+            mine = [(number, one, 0.0) for number, one in enumerate(planned) if one.session % clients == index]
             shares.append((self._client_plan(index, clients, point, 600.0, STOCK_IN_FLIGHT), mine))
         with self._show.bar(what, len(planned)) as progress:
             loaded = await run_load(self._folder / "clients", shares, cores=self.stage.client_cores, progress=progress)
@@ -279,7 +285,7 @@ class StageRun:
     def _keep_raw(self, name: str, rows: Sequence[Row], samples: Sequence[Sample], start: float) -> None:
         self._raw.mkdir(parents=True, exist_ok=True)
         with gzip.open(self._raw / f"{name}.jsonl.gz", "wt", compresslevel=3) as file:
-            file.write(json.dumps({"columns": Row._fields, "never": NEVER}) + "\n")
+            file.write(json.dumps({"columns": RAW_COLUMNS, "never": NEVER}) + "\n")
             file.writelines(json.dumps(row, separators=(",", ":")) + "\n" for row in rows)
         with (self._raw / f"{name}-samples.jsonl").open("w") as samples_file:
             for sample in samples:

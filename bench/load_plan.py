@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import msgpack
 import msgspec
 
-from bench.town import KINDS, Planned, packed
+from bench.population import KINDS, PlannedTransaction, packed
 
 NEVER = -1.0
 OPEN_CODE = -1
@@ -19,7 +19,7 @@ TARGET_CODE = -2
 """The result code of a transaction that an external system rejected."""
 
 
-class LanePlan(msgspec.Struct, frozen=True):
+class SessionPlan(msgspec.Struct, frozen=True):
     """One organisation's client session: its key, and its nodes in order of preference."""
 
     number: int
@@ -42,17 +42,17 @@ class ClientPlan(msgspec.Struct, frozen=True):
     seed: int
     home: str = ""
     """A member's home directory, from which the genesis is read. Empty for an external system."""
-    lanes: tuple[LanePlan, ...] = ()
+    sessions: tuple[SessionPlan, ...] = ()
     command: tuple[str, ...] = ()
     """The adapter command for an external system, which reads transactions and writes replies as JSON lines."""
 
 
-class Item(NamedTuple):
+class PlanItem(NamedTuple):
     """One transaction of a plan."""
 
     number: int
     kind: int
-    lane: int
+    session: int
     account: bytes
     nonce: int
     data: bytes
@@ -60,7 +60,7 @@ class Item(NamedTuple):
     """The due time in seconds after the start. Always 0 in a closed loop."""
 
 
-def write_plan(path: Path, plan: ClientPlan, items: Sequence[tuple[int, Planned, float]]) -> None:
+def write_plan(path: Path, plan: ClientPlan, items: Sequence[tuple[int, PlannedTransaction, float]]) -> None:
     """Write a plan and its (number, transaction, due time) items, in sending order."""
     with path.open("wb") as file:
         file.write(msgspec.msgpack.encode(plan))
@@ -69,12 +69,12 @@ def write_plan(path: Path, plan: ClientPlan, items: Sequence[tuple[int, Planned,
             file.write(msgspec.msgpack.encode(due_s))
 
 
-def read_plan(path: Path) -> tuple[ClientPlan, list[Item]]:
+def read_plan(path: Path) -> tuple[ClientPlan, list[PlanItem]]:
     """Read a file written by `write_plan`."""
     with path.open("rb") as file:
         unpacker = msgpack.Unpacker(file, max_buffer_size=2**31 - 1)
         plan = msgspec.convert(next(unpacker), ClientPlan)
-        return plan, [Item._make((*one, next(unpacker))) for one in unpacker]
+        return plan, [PlanItem._make((*one, next(unpacker))) for one in unpacker]
 
 
 class Row(NamedTuple):
@@ -82,7 +82,7 @@ class Row(NamedTuple):
 
     number: int
     kind: str
-    lane: int
+    session: int
     due_s: float
     sent_s: float
     done_s: float
@@ -102,7 +102,7 @@ class Row(NamedTuple):
 class TimingLog:
     """The timings of all transactions of one load process, indexed by their position in its plan."""
 
-    def __init__(self, items: Sequence[Item]) -> None:
+    def __init__(self, items: Sequence[PlanItem]) -> None:
         self.items = items
         count = len(items)
         self.due = array("d", [item.due_s for item in items])
@@ -129,7 +129,7 @@ class TimingLog:
                 yield Row(
                     item.number,
                     KINDS[item.kind],
-                    item.lane,
+                    item.session,
                     round(self.due[place], 6),
                     round(self.sent[place], 6),
                     round(self.done[place], 6),

@@ -1,6 +1,6 @@
-"""Lanes, through which a load process sends transactions: a session with a node, or a pipe to an external system.
+"""The sessions through which a load process sends transactions: to a node, or to the adapter of an external system.
 
-A lane takes places (indexes into the plan) and records each outcome in the book. It does as little as possible per
+A session takes places (indexes into the plan) and records each outcome in a TimingLog. It does very little per
 transaction, because load processes share the machine with the system under test: everything that is due goes into one
 request, and replies are read without building records.
 """
@@ -16,8 +16,8 @@ from contextlib import suppress
 import msgspec
 import trio
 
-from bench.book import NEVER, TARGET_CODE, LanePlan, TimingLog
-from bench.town import KINDS
+from bench.load_plan import NEVER, TARGET_CODE, SessionPlan, TimingLog
+from bench.population import KINDS
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.consensus.anchor import Anchor, check_receipt
@@ -32,7 +32,7 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Unavailable
 from p2pledger.primitives.ids import AccountKey, NodeId, Nonce
 
-UNDER_WAY_MAX = 900
+IN_FLIGHT_MAX = 900
 """The most transactions in flight per session. It is below an account's nonce window and a node's session limit."""
 WINDOW_LEAST, WINDOW_GROWTH = 16, 0.1
 """The smallest send window for a busy node, and how much the window grows with each reply."""
@@ -45,7 +45,7 @@ _OUTCOMES, _RECEIPT = 62, 32
 _STREAM_ENDS = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
 
 
-class LedgerLane:
+class LedgerSession:
     """One organisation's client session. If its node goes away, it resends the same bytes to the next node.
 
     Everything that becomes due in one turn of the event loop is sent as one request. The node replies once for each
@@ -54,9 +54,9 @@ class LedgerLane:
 
     def __init__(
         self,
-        plan: LanePlan,
+        plan: SessionPlan,
         founding: VerifiedGenesis,
-        book: TimingLog,
+        timings: TimingLog,
         clock: Callable[[], float],
         on_done: Callable[[], None],
         wants_proof: Callable[[int], bool],
@@ -64,13 +64,13 @@ class LedgerLane:
         self.plan = plan
         self._key = SigningKey(plan.seed)
         self._founding = founding
-        self._book = book
+        self._timings = timings
         self._clock = clock
         self._on_done = on_done
         self._wants_proof = wants_proof
         self._queue: deque[int] = deque()
         """Places to send at the end of this turn, or as soon as the send window has room."""
-        self._under_way: set[int] = set()
+        self._in_flight: set[int] = set()
         """Places that were sent and have no reply yet."""
         self._undecided: dict[int, int] = {}
         """Places in flight or awaiting a retry, oldest first, each with the number of transactions sent before it."""
@@ -83,7 +83,7 @@ class LedgerLane:
         """Places whose proofs will be requested at the end of this turn."""
         self._retries: list[tuple[float, int]] = []
         self._has_retries = trio.Event()
-        self._window: float = UNDER_WAY_MAX
+        self._window: float = IN_FLIGHT_MAX
         """The send window. As in TCP, it shrinks to what a busy node accepted, and then grows again."""
         self._wake = trio.Event()
         self._node = 0
@@ -120,9 +120,9 @@ class LedgerLane:
                 await secured.handshake()
                 await self._say_hello(stream, server)
                 patience.deadline = float("inf")
-                again = {*self._under_way, *(place for _, place in self._retries)}
+                again = {*self._in_flight, *(place for _, place in self._retries)}
                 self._queue.extendleft(sorted(again, reverse=True))
-                self._under_way.clear()
+                self._in_flight.clear()
                 self._requests.clear()
                 self._retries.clear()
                 self._proofs = sorted(self._proving)
@@ -147,7 +147,7 @@ class LedgerLane:
         kinds = Welcome | Failure
         answer = decode(kinds, await receive_first(stream, Tag.HELLO), limits.HANDSHAKE_BYTES_MAX)  # type: ignore
         if isinstance(answer, Failure):
-            raise Unavailable(f"the node of lane {self.plan.number} refused the session: {answer.detail}")
+            raise Unavailable(f"the node refused client session {self.plan.number}: {answer.detail}")
 
     async def _writer(self, stream: trio.abc.Stream, scope: trio.CancelScope) -> None:
         try:
@@ -165,11 +165,11 @@ class LedgerLane:
         while places := self._next_places():
             self._request += 1
             self._requests[self._request] = places
-            items = self._book.items
+            items = self._timings.items
             request = SubmitMany(2 * self._request, tuple(items[place].data for place in places), AWAIT_MS)
             frames.append(encode_frame(encode(request)))
         for place in self._proofs:
-            item = self._book.items[place]
+            item = self._timings.items[place]
             question = AwaitReceipt(2 * place + 1, AccountKey(item.account), Nonce(item.nonce), True, AWAIT_MS)
             frames.append(encode_frame(encode(question)))
         self._proofs = []
@@ -180,24 +180,24 @@ class LedgerLane:
 
         Never send a new transaction that could push the oldest undecided one out of its sender's nonce window.
         """
-        book, now_s = self._book, self._clock()
-        room = min(int(self._window) - len(self._under_way), limits.BATCH_TRANSACTIONS_MAX)
+        timings, now_s = self._timings, self._clock()
+        room = min(int(self._window) - len(self._in_flight), limits.BATCH_TRANSACTIONS_MAX)
         sent_count_max = next(iter(self._undecided.values()), self._sent_count) + limits.NONCE_WINDOW
         places: list[int] = []
         size = 0
         while self._queue and len(places) < room:
             place = self._queue[0]
-            size += len(book.items[place].data) + 5
+            size += len(timings.items[place].data) + 5
             if size > REQUEST_BYTES_MAX:
                 break
-            if book.sent[place] == NEVER:
+            if timings.sent[place] == NEVER:
                 if self._sent_count >= sent_count_max:
                     break
-                book.sent[place] = now_s
+                timings.sent[place] = now_s
                 self._undecided[place] = self._sent_count
                 self._sent_count += 1
             places.append(self._queue.popleft())
-        self._under_way.update(places)
+        self._in_flight.update(places)
         return places
 
     async def _reader(self, stream: trio.abc.Stream) -> None:
@@ -244,9 +244,9 @@ class LedgerLane:
 
     def _on_refusal(self, place: int, code: int, now_s: float) -> None:
         if code == Code.E_BUSY:
-            self._under_way.remove(place)
-            self._window = max(WINDOW_LEAST, min(self._window, len(self._under_way)))
-            tried = self._book.retries[place] = self._book.retries[place] + 1
+            self._in_flight.remove(place)
+            self._window = max(WINDOW_LEAST, min(self._window, len(self._in_flight)))
+            tried = self._timings.retries[place] = self._timings.retries[place] + 1
             wait_s = min(BUSY_MOST_S, BUSY_FIRST_S * 2 ** min(tried - 1, 10))
             heapq.heappush(self._retries, (now_s + wait_s, place))
             self._has_retries.set()
@@ -254,10 +254,10 @@ class LedgerLane:
             self._finish(place, code, now_s)
 
     def _finish(self, place: int, code: int, now_s: float) -> None:
-        self._under_way.remove(place)
+        self._in_flight.remove(place)
         del self._undecided[place]
-        self._window = min(self._window + WINDOW_GROWTH, UNDER_WAY_MAX)
-        if self._book.finish(place, code, now_s):
+        self._window = min(self._window + WINDOW_GROWTH, IN_FLIGHT_MAX)
+        if self._timings.finish(place, code, now_s):
             if code == 0 and self._wants_proof(place):
                 self._proving.add(place)
                 self._prove(place)
@@ -275,28 +275,28 @@ class LedgerLane:
             return
         reply: Reply = decode(Reply, body, limits.CLIENT_REPLY_BYTES_MAX)  # type: ignore[arg-type]
         if not isinstance(reply, ReceiptReply) or reply.evidence is None:
-            raise ProofError(f"the receipt for nonce {self._book.items[place].nonce} came without a proof")
+            raise ProofError(f"the receipt for nonce {self._timings.items[place].nonce} came without a proof")
         anchor = reply.evidence.anchor
         known = anchor in self._anchors
         check_receipt(reply.evidence, EpochConfigs(self._founding), known)
         if not known:
             self._anchors.append(anchor)
-        self._book.proven[place] = self._clock()
+        self._timings.proven[place] = self._clock()
         self._proving.discard(place)
 
 
-class CommandLane:
-    """A lane to an external system, through an adapter command that reads and writes JSON lines.
+class AdapterSession:
+    """A session to an external system, through an adapter command that reads and writes JSON lines.
 
     The command receives {"id": 7, "kind": "record", "payload": "<base64>"}. It first prints {"ready": true}, and then
     {"id": 7, "ok": true} once that transaction is durable. Replies may come in any order.
     """
 
     def __init__(
-        self, command: tuple[str, ...], book: TimingLog, clock: Callable[[], float], on_done: Callable[[], None]
+        self, command: tuple[str, ...], timings: TimingLog, clock: Callable[[], float], on_done: Callable[[], None]
     ):
         self._command = command
-        self._book = book
+        self._timings = timings
         self._clock = clock
         self._on_done = on_done
         self._lines: dict[int, bytes] = {}
@@ -306,14 +306,14 @@ class CommandLane:
 
     def prepare(self, place: int) -> None:
         """Encode a transaction's line before the load starts."""
-        item = self._book.items[place]
+        item = self._timings.items[place]
         payload = base64.b64encode(item.data).decode()
         line = json.dumps({"id": place, "kind": KINDS[item.kind], "payload": payload})
         self._lines[place] = line.encode() + b"\n"
 
     def put(self, place: int) -> None:
         """Send a transaction."""
-        self._book.sent[place] = self._clock()
+        self._timings.sent[place] = self._clock()
         self._out.append(self._lines.pop(place))
         self._wake.set()
 
@@ -358,7 +358,7 @@ class CommandLane:
             raise InvalidInput(f"{self._command[0]} printed {line[:80]!r}, which is not JSON") from error
         if answer.get("ready"):
             self.connected.set()
-        elif self._book.finish(answer["id"], 0 if answer.get("ok") else TARGET_CODE, now_s):
+        elif self._timings.finish(answer["id"], 0 if answer.get("ok") else TARGET_CODE, now_s):
             self._on_done()
 
 
@@ -373,4 +373,4 @@ async def end(process: trio.Process, patience_s: float = 5.0) -> None:
         await process.wait()
 
 
-Lane = LedgerLane | CommandLane
+Session = LedgerSession | AdapterSession

@@ -1,6 +1,6 @@
 """Generate a benchmark's organisations, people and transactions. Everything is signed before measurement starts.
 
-A lane is one organisation with its practitioners and patients, whose transactions go through one session to the
+The transactions of an organisation, its practitioners and its patients go through one client session to the
 organisation's node. All random choices depend only on the seed. The founding members' keys come from their homes.
 """
 
@@ -8,8 +8,8 @@ import random
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
-from bench.arithmetic import Zipf
 from bench.scenario import Workload
+from bench.stats import Zipf
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import sign
 from p2pledger.health.consent.contracts import (
@@ -30,7 +30,7 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import AccountKey, Millis, Nonce
 from p2pledger.wallet.keyring import OrganisationWallet, Persona, Wallet
 
-READERS_PER_LANE = 4
+READERS_PER_ORGANISATION = 4
 DAY_MS = 24 * 3600 * 1000
 KINDS = ("record", "access", "consent", "revoke", "identity")
 HEALTH_MIX: tuple[tuple[str, int], ...] = (
@@ -46,11 +46,12 @@ _COMPARTMENT_BYTES = 19
 
 
 @dataclass(frozen=True, slots=True)
-class Planned:
+class PlannedTransaction:
     """A signed transaction, and what the client must know to send it and to ask for its receipt."""
 
     kind: str
-    lane: int
+    session: int
+    """The index of the organisation whose client session sends it."""
     account: bytes
     nonce: int
     signatures: int
@@ -71,10 +72,10 @@ class Sender:
 
 
 @dataclass(slots=True)
-class Lane:
+class Organisation:
     """An organisation and its practitioners, who request access to records."""
 
-    organisation: bytes
+    id: bytes
     sender: Sender
     readers: list[tuple[Persona, Sender]] = field(default_factory=list)
 
@@ -85,22 +86,22 @@ class Patient:
 
     persona: Persona
     sender: Sender
-    lane: int
+    session: int
     readers: int
-    """The lane whose practitioners may read."""
+    """The index of the organisation whose practitioners may read."""
     basis: ConsentGrant
     opening: ActorOpening
     consents: int = 1
 
 
 class Population:
-    """The population of one chain. `entering` registers it, and `plan` generates its transactions."""
+    """The population of one chain. `registrations` registers it, and `plan` generates its transactions."""
 
     def __init__(
         self,
         founding: VerifiedGenesis,
         founders: Sequence[OrganisationWallet],
-        lanes: int,
+        organisations: int,
         patients: int,
         seed: int,
         now_ms: int,
@@ -108,18 +109,20 @@ class Population:
         self.founding = founding
         self.rng = random.Random(seed)
         self._now_ms = now_ms
-        self.lanes = [Lane(founder.organisation, Sender(founder.account)) for founder in founders[:lanes]]
-        self._founders = len(self.lanes)
-        while len(self.lanes) < lanes:
-            self.lanes.append(Lane(self._bytes(16), Sender(SigningKey(self._bytes(32)))))
-        for lane in self.lanes:
-            for _ in range(READERS_PER_LANE):
-                persona = Wallet(self._bytes(32)).at(lane.organisation)
-                lane.readers.append((persona, Sender(persona.signing)))
+        self.organisations = [
+            Organisation(founder.organisation, Sender(founder.account)) for founder in founders[:organisations]
+        ]
+        self._founders = len(self.organisations)
+        while len(self.organisations) < organisations:
+            self.organisations.append(Organisation(self._bytes(16), Sender(SigningKey(self._bytes(32)))))
+        for organisation in self.organisations:
+            for _ in range(READERS_PER_ORGANISATION):
+                persona = Wallet(self._bytes(32)).at(organisation.id)
+                organisation.readers.append((persona, Sender(persona.signing)))
         self.patients = [self._patient(number) for number in range(patients)]
         self._revocable: list[tuple[Patient, bytes]] = []
-        senders = [lane.sender for lane in self.lanes]
-        senders += [sender for lane in self.lanes for _, sender in lane.readers]
+        senders = [organisation.sender for organisation in self.organisations]
+        senders += [sender for organisation in self.organisations for _, sender in organisation.readers]
         senders += [patient.sender for patient in self.patients]
         self._senders = {sender.key.public: sender for sender in senders}
 
@@ -127,11 +130,11 @@ class Population:
         return self.rng.randbytes(size)
 
     def _patient(self, number: int) -> Patient:
-        lane = number % len(self.lanes)
-        readers = (lane + 1) % len(self.lanes)
-        persona = Wallet(self._bytes(32)).at(self.lanes[lane].organisation)
-        opening = ActorOpening(self._bytes(32), "organisation", self.lanes[readers].organisation)
-        return Patient(persona, Sender(persona.signing), lane, readers, self._grant(persona, opening), opening)
+        session = number % len(self.organisations)
+        readers = (session + 1) % len(self.organisations)
+        persona = Wallet(self._bytes(32)).at(self.organisations[session].id)
+        opening = ActorOpening(self._bytes(32), "organisation", self.organisations[readers].id)
+        return Patient(persona, Sender(persona.signing), session, readers, self._grant(persona, opening), opening)
 
     def _grant(self, persona: Persona, opening: ActorOpening) -> ConsentGrant:
         return ConsentGrant(
@@ -155,16 +158,21 @@ class Population:
     # Signing
 
     def _signed(
-        self, kind: str, lane: int, sender: Sender, operations: Sequence[Record], cosigners: Sequence[SigningKey] = ()
-    ) -> Planned:
+        self,
+        kind: str,
+        session: int,
+        sender: Sender,
+        operations: Sequence[Record],
+        cosigners: Sequence[SigningKey] = (),
+    ) -> PlannedTransaction:
         nonce = sender.next_nonce()
         expires = Millis(self._now_ms + DAY_MS - 3_600_000)
         data = sign(self.founding.chain, sender.key, nonce, expires, operations, cosigners)
-        return Planned(kind, lane, sender.key.public, nonce, 1 + len(cosigners), len(operations), data)
+        return PlannedTransaction(kind, session, sender.key.public, nonce, 1 + len(cosigners), len(operations), data)
 
     # Registration
 
-    def entering(self) -> Iterator[Planned]:
+    def registrations(self) -> Iterator[PlannedTransaction]:
         """Yield the transactions that populate a new chain: organisations, identities, credentials and initial
         consents.
         """
@@ -172,43 +180,43 @@ class Population:
         yield from self._identities_signed()
         yield from self._entitlements_signed()
 
-    def _organisations_signed(self) -> Iterator[Planned]:
+    def _organisations_signed(self) -> Iterator[PlannedTransaction]:
         """Yield the registration of each new organisation, signed by a majority of the earlier ones."""
-        for number in range(self._founders, len(self.lanes)):
-            lane = self.lanes[number]
-            box = Wallet(self._bytes(32)).at(lane.organisation).box.public
-            account = AccountKey(lane.sender.key.public)
+        for number in range(self._founders, len(self.organisations)):
+            organisation = self.organisations[number]
+            box = Wallet(self._bytes(32)).at(organisation.id).box.public
+            account = AccountKey(organisation.sender.key.public)
             name = f"Bench hospital {number + 1}"
-            operation = OrganisationRegister(lane.organisation, name, "hospital", account, box)
-            first, *others = self.lanes[: max(1, number // 2 + 1)]
-            cosigners = [lane.sender.key, *(other.sender.key for other in others)]
+            operation = OrganisationRegister(organisation.id, name, "hospital", account, box)
+            first, *others = self.organisations[: max(1, number // 2 + 1)]
+            cosigners = [organisation.sender.key, *(other.sender.key for other in others)]
             yield self._signed("organisation", 0, first.sender, [operation], cosigners)
 
-    def _identities_signed(self) -> Iterator[Planned]:
-        for number, lane in enumerate(self.lanes):
-            for persona, sender in lane.readers:
+    def _identities_signed(self) -> Iterator[PlannedTransaction]:
+        for number, organisation in enumerate(self.organisations):
+            for persona, sender in organisation.readers:
                 yield self._registration(number, persona, "practitioner", sender)
         for patient in self.patients:
-            yield self._registration(patient.lane, patient.persona, "patient", patient.sender)
+            yield self._registration(patient.session, patient.persona, "patient", patient.sender)
 
-    def _registration(self, lane: int, persona: Persona, kind: str, sender: Sender) -> Planned:
+    def _registration(self, session: int, persona: Persona, kind: str, sender: Sender) -> PlannedTransaction:
         operation = persona.registration(kind, self._bytes(32))  # type: ignore[arg-type]
-        return self._signed("identity", lane, sender, [operation], [self.lanes[lane].sender.key])
+        return self._signed("identity", session, sender, [operation], [self.organisations[session].sender.key])
 
-    def _entitlements_signed(self) -> Iterator[Planned]:
+    def _entitlements_signed(self) -> Iterator[PlannedTransaction]:
         valid = Millis(self._now_ms - 3_600_000), Millis(self._now_ms + 30 * DAY_MS)
-        for number, lane in enumerate(self.lanes):
-            for persona, _ in lane.readers:
+        for number, organisation in enumerate(self.organisations):
+            for persona, _ in organisation.readers:
                 issue = CredentialIssue(persona.did, "physician", self._bytes(32), *valid)
-                yield self._signed("credential", number, lane.sender, [issue])
+                yield self._signed("credential", number, organisation.sender, [issue])
         for patient in self.patients:
-            yield self._signed("consent", patient.lane, patient.sender, [patient.basis])
+            yield self._signed("consent", patient.session, patient.sender, [patient.basis])
 
     # Workloads
 
     def plan(
         self, workload: Workload, count: int, zipf: float, operations: int = 1, payload_bytes: int = 0
-    ) -> Iterator[Planned]:
+    ) -> Iterator[PlannedTransaction]:
         """Yield `count` transactions in sending order. For the `health` workload, call `stock` first.
 
         Raise InvalidInput if every patient has reached the limit on consents.
@@ -222,20 +230,20 @@ class Population:
             match kind:
                 case "record":
                     records = [self._record(patient, payload_bytes) for _ in range(operations)]
-                    yield self._signed(kind, patient.lane, self.lanes[patient.lane].sender, records)
+                    yield self._signed(kind, patient.session, self.organisations[patient.session].sender, records)
                 case "access":
                     yield self._access(patient)
                 case "consent":
                     yield self._consent(patient)
                 case "revoke" if self._revocable:
                     owner, consent = self._revocable.pop()
-                    yield self._signed(kind, owner.lane, owner.sender, [ConsentRevoke(consent, "withdrawn")])
+                    yield self._signed(kind, owner.session, owner.sender, [ConsentRevoke(consent, "withdrawn")])
                 case _:  # "identity", or "revoke" when no consent is left to revoke
-                    lane = patient.lane
-                    persona = Wallet(self._bytes(32)).at(self.lanes[lane].organisation)
-                    yield self._registration(lane, persona, "practitioner", Sender(persona.signing))
+                    session = patient.session
+                    persona = Wallet(self._bytes(32)).at(self.organisations[session].id)
+                    yield self._registration(session, persona, "practitioner", Sender(persona.signing))
 
-    def stock(self, workload: Workload, count: int, zipf: float) -> list[Planned]:
+    def stock(self, workload: Workload, count: int, zipf: float) -> list[PlannedTransaction]:
         """Return the consents that the next `count` transactions of `workload` will revoke. Commit these first."""
         if workload != "health":
             return []
@@ -247,11 +255,11 @@ class Population:
             grant = self._grant(patient.persona, patient.opening)
             patient.consents += 1
             self._revocable.append((patient, grant.consent_id))
-            granted.append(self._signed("consent", patient.lane, patient.sender, [grant]))
+            granted.append(self._signed("consent", patient.session, patient.sender, [grant]))
         self.rng.shuffle(self._revocable)
         return granted
 
-    def take_back(self, unsent: Iterable[Planned]) -> None:
+    def release_nonces(self, unsent: Iterable[PlannedTransaction]) -> None:
         """Release the nonces of transactions that will never be sent, and all later nonces of their senders.
 
         Otherwise the senders' next nonces would lie beyond the window that the chain accepts.
@@ -262,7 +270,7 @@ class Population:
                 sender.nonce = min(sender.nonce, planned.nonce - 1)
 
     def _record(self, patient: Patient, payload_bytes: int) -> RecordBatch:
-        organisation = self.lanes[patient.lane].organisation
+        organisation = self.organisations[patient.session].id
         handles = 1 + min(255, payload_bytes // _COMPARTMENT_BYTES)
         return RecordBatch(
             batch_id=self._bytes(16),
@@ -278,8 +286,8 @@ class Population:
             schema=1,
         )
 
-    def _access(self, patient: Patient) -> Planned:
-        reader, sender = self.rng.choice(self.lanes[patient.readers].readers)
+    def _access(self, patient: Patient) -> PlannedTransaction:
+        reader, sender = self.rng.choice(self.organisations[patient.readers].readers)
         access, scope, ephemeral = self._bytes(16), self._bytes(32), self._bytes(32)
         request = AccessRequest(
             access_id=access,
@@ -299,11 +307,11 @@ class Population:
         )
         return self._signed("access", patient.readers, sender, [request])
 
-    def _consent(self, drawn: Patient) -> Planned:
+    def _consent(self, drawn: Patient) -> PlannedTransaction:
         patient = self._with_room(drawn)
         patient.consents += 1
         grant = self._grant(patient.persona, patient.opening)
-        return self._signed("consent", patient.lane, patient.sender, [grant])
+        return self._signed("consent", patient.session, patient.sender, [grant])
 
     def _with_room(self, drawn: Patient) -> Patient:
         """Return this patient, or a random other one if this patient has reached the limit on consents."""
@@ -318,6 +326,6 @@ class Population:
         return self.rng.choice(free)
 
 
-def packed(number: int, planned: Planned) -> bytes:
+def packed(number: int, planned: PlannedTransaction) -> bytes:
     """Encode a transaction for a load process's plan."""
-    return encode((number, KINDS.index(planned.kind), planned.lane, planned.account, planned.nonce, planned.data))
+    return encode((number, KINDS.index(planned.kind), planned.session, planned.account, planned.nonce, planned.data))

@@ -1,11 +1,11 @@
-"""A lane at a node that is busy: the load itself must not make transactions fail."""
+"""A session at a node that is busy: the load itself must not make transactions fail."""
 
 import pytest
 import trio
 import trio.testing
 
-from bench.book import Item, LanePlan, TimingLog
-from bench.lanes import LedgerLane
+from bench.load_plan import PlanItem, SessionPlan, TimingLog
+from bench.sessions import LedgerSession
 from p2pledger.execution.windows import EMPTY, WINDOW
 from p2pledger.network.api import SubmitMany
 from p2pledger.network.frame import FrameDecoder, encode_frame
@@ -40,21 +40,21 @@ async def node(stream: trio.abc.Stream, busy: dict[int, int]) -> None:
 async def test_what_found_a_node_busy_stays_in_the_window_of_nonces(busy, autojump_clock) -> None:
     """However many of its sender are due behind it, and however long it waits."""
     count, all_done = 4 * WINDOW, trio.Event()
-    book = TimingLog([Item(place, 0, 0, b"", place + 1, b"%d" % (place + 1), 0.0) for place in range(count)])
+    timings = TimingLog([PlanItem(place, 0, 0, b"", place + 1, b"%d" % (place + 1), 0.0) for place in range(count)])
 
     def on_done() -> None:
-        if book.finished == count:
+        if timings.finished == count:
             all_done.set()
 
-    lane = LedgerLane(LanePlan(0, bytes(32), ()), None, book, trio.current_time, on_done, lambda _: False)
+    session = LedgerSession(SessionPlan(0, bytes(32), ()), None, timings, trio.current_time, on_done, lambda _: False)
     for place in range(count):
-        lane.put(place)
+        session.put(place)
     ours, theirs = trio.testing.memory_stream_pair()
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(node, theirs, dict(busy))
-            nursery.start_soon(lane.exchange, ours)
+            nursery.start_soon(session.exchange, ours)
             await all_done.wait()
             nursery.cancel_scope.cancel()
-    assert set(book.code) == {Code.OK}
-    assert {place + 1: tried for place, tried in enumerate(book.retries) if tried} == busy
+    assert set(timings.code) == {Code.OK}
+    assert {place + 1: tried for place, tried in enumerate(timings.retries) if tried} == busy

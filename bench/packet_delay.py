@@ -1,4 +1,4 @@
-"""Emulate network latency between validators by delaying real packets: `python -m bench.delay`.
+"""Emulate network latency between validators by delaying real packets: `python -m bench.packet_delay`.
 
 The kernel puts packets to and from the validators' ports into a queue (NFQUEUE) and sends them when this process
 releases them. TCP therefore sees the latency in its handshakes, windows and slow start, which it does not with

@@ -16,8 +16,8 @@ from typing import TypeVar
 
 import trio
 
-from bench.arithmetic import median
 from bench.procfs import usage
+from bench.stats import median
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.custodian.ingest.commit import capsules_of, keep_and_commit
 from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
@@ -70,7 +70,7 @@ class UrgentReadTimes:
 
 
 @dataclass(frozen=True, slots=True)
-class Ward:
+class ReadSetup:
     """A running consortium in which the patient has consented to the physician's access."""
 
     cluster: Cluster
@@ -151,7 +151,7 @@ class Ward:
 
 
 @asynccontextmanager
-async def open_ward(folder: Path) -> AsyncIterator[Ward]:
+async def open_read_setup(folder: Path) -> AsyncIterator[ReadSetup]:
     """Start a consortium, wait for its threshold key, encrypt the chart, and grant the physician access."""
     with Cluster.create(folder, N, params={"checkpoint_interval": 2}) as cluster:
         await cluster.start()
@@ -171,7 +171,7 @@ async def open_ward(folder: Path) -> AsyncIterator[Ward]:
             now_ms = _now_ms()
             grant, card = grant_consent(patient, physician.did, (), ("TREAT",), now_ms, now_ms + HOUR_MS)
             await wallet.submit(grant)
-            yield Ward(cluster, ledger, physician, vault, index, card)
+            yield ReadSetup(cluster, ledger, physician, vault, index, card)
 
 
 async def _sealed(

@@ -5,7 +5,7 @@ import struct
 
 import pytest
 
-from bench.delay import DelayLine, message, packet_ids
+from bench.packet_delay import DelayLine, message, packet_ids
 
 _HEAD = struct.Struct("=IHHIIBB")
 

@@ -11,12 +11,12 @@ from pathlib import Path
 
 import trio
 
-from bench.arithmetic import quantile
 from bench.gateway.clients import Answer, Ask, client, closed_loop
 from bench.gateway.hospital import Hospital, made, standing
 from bench.gateway.programs import Program
 from bench.procfs import usage
-from bench.show import ProgressDisplay
+from bench.progress import ProgressDisplay
+from bench.stats import quantile
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.participants import DAY_MS, MEMBERS
