@@ -38,30 +38,34 @@ class Tables:
 
     def get(self, table: str, name: bytes) -> bytes | None:
         """Return the value stored under a name, or None. Raises StoreError."""
-        place = self._place(table, name)
-        with self._opened() as store:
-            row = store.execute("SELECT value FROM entries WHERE name = ?", (place,)).fetchone()
-        return None if row is None else self._read(place, row[0])[1]
+        with self.reading() as rows:
+            return rows.get(table, name)
 
     def several(self, table: str, names: Iterable[bytes]) -> dict[bytes, bytes]:
         """Return the values of those names that exist. Raises StoreError."""
-        found = {}
-        with self._opened() as store:
-            for name in names:
-                place = self._place(table, name)
-                row = store.execute("SELECT value FROM entries WHERE name = ?", (place,)).fetchone()
-                if row is not None:
-                    found[name] = self._read(place, row[0])[1]
-        return found
+        with self.reading() as rows:
+            return rows.several(table, names)
 
     def put(self, table: str, rows: Mapping[bytes, bytes]) -> None:
         """Durably insert or replace rows. Raises StoreError."""
-        sealed = []
-        for name, value in rows.items():
-            place = self._place(table, name)
-            sealed.append((place, table, b"".join(encrypt(self._key, encode((name, value)), place))))
+        with self.transaction() as stored:
+            stored.put(table, rows)
+
+    @contextmanager
+    def reading(self) -> Iterator["Rows"]:
+        """Read many rows over one connection, without taking the write lock. Raises StoreError."""
         with self._opened() as store:
-            store.executemany("INSERT OR REPLACE INTO entries (name, kind, value) VALUES (?, ?, ?)", sealed)
+            yield Rows(self, store)
+
+    @contextmanager
+    def transaction(self) -> Iterator["Rows"]:
+        """Read and change rows while no other process can write. Raises StoreError.
+
+        The changes are durable when the block ends, and are all discarded if it raises.
+        """
+        with self._opened() as store:
+            store.execute("BEGIN IMMEDIATE")
+            yield Rows(self, store)
 
     def all(self, table: str) -> Iterator[tuple[bytes, bytes]]:
         """Yield every (name, value) of a table. Raises StoreError.
@@ -114,6 +118,37 @@ class Tables:
                 yield store
         except (sqlite3.Error, OSError) as error:
             raise StoreError(f"{self._path}: {error}") from error
+
+
+class Rows:
+    """The tables as seen through one open connection."""
+
+    def __init__(self, tables: Tables, store: sqlite3.Connection) -> None:
+        self._tables, self._store = tables, store
+
+    def get(self, table: str, name: bytes) -> bytes | None:
+        """Return the value stored under a name, or None."""
+        place = self._tables._place(table, name)
+        row = self._store.execute("SELECT value FROM entries WHERE name = ?", (place,)).fetchone()
+        return None if row is None else self._tables._read(place, row[0])[1]
+
+    def several(self, table: str, names: Iterable[bytes]) -> dict[bytes, bytes]:
+        """Return the values of those names that exist."""
+        return {name: value for name in names if (value := self.get(table, name)) is not None}
+
+    def put(self, table: str, rows: Mapping[bytes, bytes]) -> None:
+        """Insert or replace rows."""
+        for name, value in rows.items():
+            place = self._tables._place(table, name)
+            sealed = b"".join(encrypt(self._tables._key, encode((name, value)), place))
+            self._store.execute(
+                "INSERT OR REPLACE INTO entries (name, kind, value) VALUES (?, ?, ?)", (place, table, sealed)
+            )
+
+    def delete(self, table: str, names: Iterable[bytes]) -> None:
+        """Remove the rows with these names, if they exist."""
+        places = [(self._tables._place(table, name),) for name in names]
+        self._store.executemany("DELETE FROM entries WHERE name = ?", places)
 
 
 def _create(path: Path) -> None:
