@@ -73,6 +73,26 @@ class UpstreamResult:
 
 
 @dataclass(frozen=True, slots=True)
+class ResultPage:
+    """One page of a search. A server that pages by offset may repeat a record of an earlier page."""
+
+    resource_type: str
+    items: list[ExtractedResource]
+    size: int
+    """The length of the response in bytes."""
+    is_incomplete: bool
+    next_url: str | None
+    urls: frozenset[str]
+    """The URLs of the pages so far, to notice links that go in a circle."""
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """Why records may be missing, in the gateway's own words."""
+        warning = f"The upstream server reports that its {self.resource_type} results may be incomplete."
+        return (warning,) if self.is_incomplete else ()
+
+
+@dataclass(frozen=True, slots=True)
 class _Page:
     items: list[ExtractedResource]
     end: BundleEnd | None
@@ -133,25 +153,37 @@ class Upstream:
 
         Raises NOT_FOUND only for the first page, where it means that the server does not have this type.
         """
-        found, seen, size, is_incomplete = dict[object, ExtractedResource](), set[str](), 0, False
-        url: str | None = f"{self._address(path)}?{urlencode([*parameters, ('_count', str(_PAGE))])}"
-        while url is not None:
-            if url in seen:
-                raise Ended(NO_UPSTREAM)
-            data = await (self._get_later_page(url) if seen else self._get(url))
-            seen.add(url)
-            size += len(data)
-            page = await _parsed(data)
-            if page.end is None:
-                raise Ended(NO_UPSTREAM)
+        found, size, warnings = dict[object, ExtractedResource](), 0, tuple[str, ...]()
+        page: ResultPage | None = await self.first_page(path, parameters)
+        while page is not None:
             for item in page.items:  # A server that pages by offset repeats a record when another one is added.
                 found[len(found) if path[-1] == "_history" else (item.resource_type, item.resource.get("id"))] = item
-            is_incomplete |= page.is_incomplete
+            size, warnings = size + page.size, warnings or page.warnings
             if len(found) > self.records_max or size > _BYTES_MAX:
                 raise Ended(TOO_MANY)
-            url = self._next_page(url, page.end)
-        warning = f"The upstream server reports that its {path[0]} results may be incomplete."
-        return UpstreamResult([*found.values()], (warning,) if is_incomplete else ())
+            page = await self.next_page(page)
+        return UpstreamResult([*found.values()], warnings)
+
+    async def first_page(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> ResultPage:
+        """Start a search that is read page by page, and so may be of any size. Raises NOT_FOUND as `find` does."""
+        url = f"{self._address(path)}?{urlencode([*parameters, ('_count', str(_PAGE))])}"
+        return await self._result_page(path[0], url, await self._get(url), frozenset())
+
+    async def next_page(self, page: ResultPage) -> ResultPage | None:
+        """Return the page after this one, or None after the last."""
+        url = page.next_url
+        if url is None:
+            return None
+        if url in page.urls:
+            raise Ended(NO_UPSTREAM)
+        return await self._result_page(page.resource_type, url, await self._get_later_page(url), page.urls)
+
+    async def _result_page(self, resource_type: str, url: str, data: bytes, earlier: frozenset[str]) -> ResultPage:
+        page = await _parsed(data)
+        if page.end is None:
+            raise Ended(NO_UPSTREAM)
+        following = self._next_url(url, page.end)
+        return ResultPage(resource_type, page.items, len(data), page.is_incomplete, following, earlier | {url})
 
     async def records_of(
         self, resource_types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]] = ()
@@ -206,7 +238,7 @@ class Upstream:
     def _address(self, path: Sequence[str]) -> str:
         return "/".join((self.base, *(quote(part, safe="$") for part in path)))
 
-    def _next_page(self, url: str, end: BundleEnd) -> str | None:
+    def _next_url(self, url: str, end: BundleEnd) -> str | None:
         """Return the URL of the next page, always at the configured host.
 
         A server behind a proxy often writes links with another host name. Credentials must not follow such a link.
