@@ -544,6 +544,10 @@ MODULES: dict[str, tuple[str, ...]] = {
 """For each old module or package, the modules that define its names now, the likeliest first."""
 
 NAMES: dict[str, str] = {
+    # Names that a node without the health application must not load
+    "network.clients.NODE": "network.api.NODE",
+    "node.monitoring.gauges.ERASURES_MAX": "node.health_services.ERASURES_MAX",
+    "node.monitoring.gauges.read_erasures": "node.health_services.read_erasures",
     # Functions that took the replica as their first argument, and are now its methods
     "consensus.bounds.is_news": "consensus.replica:Replica.wants_certificate",
     "consensus.bounds.is_wanted": "consensus.replica:Replica.wants_message",

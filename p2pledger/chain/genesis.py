@@ -38,6 +38,8 @@ PublicName = Annotated[str, Meta(min_length=1, max_length=80)]
 OrganisationKind = Literal["hospital", "insurer", "agency", "manufacturer", "pharmacy", "research"]
 
 GENESIS_BYTES_MAX = 256 * 1024
+APPLICATION_RULES_FIRST = 2
+"""The first protocol version whose genesis can name an application."""
 
 
 class Parameters(Record, frozen=True):
@@ -141,11 +143,43 @@ class Genesis(Record, frozen=True):
         _check_members(self)
 
 
+class ApplicationGenesis(Genesis, frozen=True):
+    """The genesis of a chain that runs the members' own application instead of the health application."""
+
+    application: PublicName
+    """The application's name and version. Nodes compare it with the code in their settings; they never import it."""
+
+    def check(self) -> None:
+        """Raise InvalidInput if the members, the parameters or the application's name break a rule."""
+        super().check()
+        check_application_name(self.application)
+        if self.version < APPLICATION_RULES_FIRST:
+            raise InvalidInput(
+                f"a chain with its own application needs protocol version {APPLICATION_RULES_FIRST} or later, not "
+                f"{self.version}"
+            )
+
+
+def check_application_name(name: str) -> str:
+    """Return the name if a genesis can record it as the name of an application. Raise InvalidInput otherwise."""
+    if not (isinstance(name, str) and 0 < len(name) <= 80 and name.isprintable() and name == name.strip()):
+        raise InvalidInput(
+            f"an application's name must have 1 to 80 printable characters and no outer spaces, but is {name!r}"
+        )
+    return name
+
+
 class SignedGenesis(Record, frozen=True):
     """The genesis with a signature by each founder's account key, in the order of the member cards."""
 
     genesis: Genesis
     signatures: tuple[Signature, ...]
+
+
+class SignedApplicationGenesis(SignedGenesis, frozen=True):
+    """A genesis that names an application, with the signature of every founder."""
+
+    genesis: ApplicationGenesis
 
 
 def sign_card(card: Card, account: SigningKey) -> SignedCard:
@@ -172,11 +206,20 @@ def check_card(signed: SignedCard) -> Card:
 
 
 def assemble(
-    name: str, created_ms: Millis, parameters: Parameters, cards: Sequence[SignedCard], rules: int = FINAL_VERSION
+    name: str,
+    created_ms: Millis,
+    parameters: Parameters,
+    cards: Sequence[SignedCard],
+    rules: int = FINAL_VERSION,
+    application: str = "",
 ) -> Genesis:
-    """Build the genesis that these members will sign. Raise InvalidInput if a member card or parameter is invalid."""
+    """Build the genesis that these members will sign. Raise InvalidInput if a member card or parameter is invalid.
+
+    `application` is the name of the members' own application. Without it, the chain runs the health application.
+    """
     checked = sorted((check_card(card) for card in cards), key=lambda card: card.organisation)
-    genesis = Genesis(rules, name, created_ms, parameters, tuple(checked))
+    fields = (rules, name, created_ms, parameters, tuple(checked))
+    genesis = ApplicationGenesis(*fields, application) if application else Genesis(*fields)
     genesis.check()
     return genesis
 
@@ -260,7 +303,9 @@ def _shape(data: bytes) -> type[SignedGenesis]:
         return SignedGenesis  # Not a genesis of any version; decoding will report why.
     if isinstance(version, int) and version > PROTOCOL_VERSION:
         raise UnknownRules(version, PROTOCOL_VERSION, first=1)
-    return SignedNextGenesis if len(rest) + 1 == len(NextGenesis.__struct_fields__) else SignedGenesis
+    if len(rest) + 1 != len(NextGenesis.__struct_fields__):
+        return SignedGenesis
+    return SignedApplicationGenesis if isinstance(rest[-1], str) else SignedNextGenesis
 
 
 @dataclass(frozen=True)
@@ -276,6 +321,11 @@ class VerifiedGenesis:
     @cached_property
     def chain(self) -> ChainId:
         return self.genesis.chain
+
+    @property
+    def application(self) -> str:
+        """The name of the members' own application, or "" if the chain runs the health application."""
+        return self.genesis.application if isinstance(self.genesis, ApplicationGenesis) else ""
 
     @cached_property
     def names(self) -> Mapping[NodeId, str]:

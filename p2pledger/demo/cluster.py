@@ -27,6 +27,7 @@ from p2pledger import NATIVE
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.links import Node as NodeAddress
+from p2pledger.node.application import absolute
 from p2pledger.node.config import ENV_PREFIX
 from p2pledger.node.genesis.ceremony import CreatedMember, create_consortium, default_members, render_config
 from p2pledger.node.home.home import Layout, load_founding
@@ -89,6 +90,8 @@ class Cluster:
     def __init__(self, members: Sequence[Member], founding: VerifiedGenesis) -> None:
         self.members = {member.name: member for member in members}
         self.founding = founding
+        self.application = ""
+        """The nodes' setting `node.application`."""
         self._cards = {card.name: card for card in founding.genesis.cards}
 
     @staticmethod
@@ -102,12 +105,13 @@ class Cluster:
         keys_apart: bool = False,
         has_records: bool = True,
         rules: int = PROTOCOL_VERSION,
+        application: str = "",
     ) -> "Cluster":
         """Create a home for each member in a new folder. Raises InvalidInput.
 
         `members` is a count or a list of (name, kind). Without `links`, every node is a peer of every other. With
         `keys_apart`, the organisations' keys are stored outside the homes. With `has_records`, the validators generate
-        a threshold key.
+        a threshold key. `application` is the reference to an application that replaces the health application.
         """
         named = default_members(members) if isinstance(members, int) else list(members)
         created = create_consortium(
@@ -120,9 +124,11 @@ class Cluster:
             keys_apart=keys_apart,
             has_records=has_records,
             rules=rules,
+            application=application,
         )
         founding = load_founding(Layout(created[0].home))
         cluster = Cluster([Member(one.name, one.home, one) for one in created], founding)
+        cluster.application = application and absolute(application)
         if links is not None:
             cluster.connect(links)
         return cluster
@@ -183,7 +189,8 @@ class Cluster:
         for name, member in self.members.items():
             own = member.created
             others = {peer: self.members[peer].created.p2p for peer in self.names if peer in peers[name]}
-            member.layout.config.write_text(render_config((own.p2p, own.client, own.ops), others))
+            settings = render_config((own.p2p, own.client, own.ops), others, application=self.application)
+            member.layout.config.write_text(settings)
 
     def line(self) -> list[tuple[str, str]]:
         """Return peer links that connect each member only to its neighbours in a line."""

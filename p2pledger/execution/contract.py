@@ -15,7 +15,7 @@ from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Value, decode
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.primitives.ids import AccountKey, ChainId, Height, Millis, TransactionId
+from p2pledger.primitives.ids import AccountKey, Bytes16, ChainId, Height, Millis, TransactionId
 from p2pledger.primitives.signatures import Check, SignatureRule, exact
 from p2pledger.state.view import StateView, Writes
 
@@ -103,6 +103,11 @@ class LedgerHistory(Protocol):
 class Application(Protocol):
     """The contracts of one ledger. They must be deterministic and handle every possible input."""
 
+    name: str = ""
+    """The name and version that a genesis records, if this is not the health application. The default is the name of
+    the class.
+    """
+
     def genesis_writes(self, founding: VerifiedGenesis) -> Writes:
         """Return the application's state at height 0. `validator_set.genesis_writes` adds the ledger's own."""
 
@@ -142,6 +147,14 @@ class Application(Protocol):
 
         This is never called for validators' nodes.
         """
+
+    def organisation_of(self, account: AccountKey, state: StateView) -> Bytes16 | None:
+        """Return the member that owns this account, or None. A node knows the founders' accounts without asking."""
+        return None
+
+    def may_read(self, account: AccountKey, key: bytes, state: StateView) -> bool:
+        """Tell whether a client that is not a member may read this state key. Members may read everything."""
+        return False
 
     def has_quota(self, operations: Sequence[Record], author: AccountKey, time_ms: Millis, state: StateView) -> bool:
         """Tell whether a known sender is still within its quota, so that a node may accept these operations from it."""

@@ -7,8 +7,8 @@ Rate limits apply to the session as a whole, so nobody gains capacity by using m
 from collections.abc import Callable
 
 from p2pledger.moved import names_of
-from p2pledger.network.api import Challenge, Hello
 from p2pledger.network.authentication import account_of
+from p2pledger.network.ledger_api import Challenge, Hello
 from p2pledger.network.port import Session
 from p2pledger.primitives.ids import AccountKey, NodeId
 

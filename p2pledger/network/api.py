@@ -1,142 +1,61 @@
 """The client protocol: the requests that a node's client port accepts, and its replies.
 
-Every request has an id, which its reply repeats. The `*_api` modules define further requests by topic.
+Every request has an id, which its reply repeats. `ledger_api` defines the messages that do not depend on the
+health application, and the other `*_api` modules define further requests by topic.
 """
 
+# ruff: noqa: PLC0414 -- the ledger's messages are re-exported, so that clients find the whole protocol here
+
+from dataclasses import replace
 from typing import Annotated, TypeAlias
 
 from msgspec import Meta
 
-from p2pledger.chain.block import Header
-from p2pledger.chain.genesis import OrganisationKind, PublicName
-from p2pledger.chain.receipt import Executed
 from p2pledger.consensus.anchor import Anchor, ReceiptEvidence
-from p2pledger.consensus.messages import Certificate
 from p2pledger.health.key_release.policy import RecordOpening, ReleaseRequest
 from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.moved import names_of
+from p2pledger.network import ledger_api
 from p2pledger.network.bulk_read_api import AffairsQuery, ValuesReply
 from p2pledger.network.dry_run_api import ForeseeReply, JudgeQuery
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.network.feed_api import FeedReply, Subscribe
+from p2pledger.network.ledger_api import DETAIL_CHARS_MAX as DETAIL_CHARS_MAX
+from p2pledger.network.ledger_api import Accepted as Accepted
+from p2pledger.network.ledger_api import AccountReply as AccountReply
+from p2pledger.network.ledger_api import AwaitReceipt as AwaitReceipt
+from p2pledger.network.ledger_api import BlockReply as BlockReply
+from p2pledger.network.ledger_api import Challenge as Challenge
+from p2pledger.network.ledger_api import CurrentReply as CurrentReply
+from p2pledger.network.ledger_api import Failure as Failure
+from p2pledger.network.ledger_api import GetAccount as GetAccount
+from p2pledger.network.ledger_api import GetBlock as GetBlock
+from p2pledger.network.ledger_api import GetCurrent as GetCurrent
+from p2pledger.network.ledger_api import GetOrganisations as GetOrganisations
+from p2pledger.network.ledger_api import GetState as GetState
+from p2pledger.network.ledger_api import Hello as Hello
+from p2pledger.network.ledger_api import InNameOf as InNameOf
+from p2pledger.network.ledger_api import OrganisationsReply as OrganisationsReply
+from p2pledger.network.ledger_api import Outcomes as Outcomes
+from p2pledger.network.ledger_api import ReceiptReply as ReceiptReply
+from p2pledger.network.ledger_api import Refusal as Refusal
+from p2pledger.network.ledger_api import StateReply as StateReply
+from p2pledger.network.ledger_api import Submit as Submit
+from p2pledger.network.ledger_api import SubmitMany as SubmitMany
+from p2pledger.network.ledger_api import Welcome as Welcome
 from p2pledger.network.medicine_api import HoldersReply, MedicineQuery, PackContentsReply
 from p2pledger.network.settings_api import Compact, CompactReply, Reload, ReloadReply
 from p2pledger.network.status_api import ConditionReply, GetCondition, GetMember, GetStatus, MemberReply, StatusReply
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import Record
-from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, ChainId, Height, Nonce, Signature, TransactionId
+from p2pledger.primitives.codec import Record, Shape
+from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, Height
 from p2pledger.state.tree import StateProof
 
 LineNumber = Annotated[int, Meta(ge=1, le=2**63 - 1)]
 """The number of an entry in an access log, starting at 1."""
 
-DETAIL_CHARS_MAX = 500
-"""The longest explanation in a refusal."""
-
-# The handshake, which follows the TLS handshake with the server's pinned key.
-
-
-class Challenge(Record, frozen=True, tag=1):
-    """The server's first message, with the nonce that the client must sign to authenticate."""
-
-    chain: ChainId
-    nonce: Bytes32
-
-
-class Hello(Record, frozen=True, tag=2):
-    """The client's answer: its account key's signature over (server's node key, server's nonce, client's nonce)."""
-
-    account: AccountKey
-    nonce: Bytes32
-    signature: Signature
-
-
-class Welcome(Record, frozen=True, tag=3):
-    """The server's confirmation that the client is authenticated."""
-
-    role: str
-    """`patient`, `practitioner`, `organisation`, … or `stranger` for an unregistered key."""
-
-
-class InNameOf(Record, frozen=True, tag=42):
-    """A request on behalf of another account, so that one session can serve many people.
-
-    The replies are those of the inner request. `hello` is that account's answer to this session's challenge. A
-    subscription cannot be sent this way. Nodes of release 0.1.0 do not know this message, and end the session with
-    E_FORMAT.
-    """
-
-    hello: Hello
-    question: bytes
-    """The canonical bytes of the inner request."""
-
 
 # Requests
-
-
-class Submit(Record, frozen=True, tag=10):
-    """Submit a signed transaction. Reply: Accepted, or Failure with the code of the rule that it breaks."""
-
-    id: U64
-    transaction: Annotated[bytes, Meta(max_length=limits.TRANSACTION_BYTES_MAX)]
-
-
-class AwaitReceipt(Record, frozen=True, tag=11):
-    """Wait for the receipt of a nonce until it is durable or, with `proven`, until a header proves it.
-
-    Clients may ask for their own receipts, and members for anybody's. Reply: ReceiptReply.
-    """
-
-    id: U64
-    account: AccountKey
-    nonce: Nonce
-    proven: bool
-    timeout_ms: U64
-    """At most 60,000. On timeout the reply is Failure(E_BUSY)."""
-
-
-class SubmitMany(Record, frozen=True, tag=20):
-    """Submit signed transactions and wait for their outcomes. Replies: Outcomes, until every transaction has one.
-
-    Each transaction is checked separately, as for Submit. One that is already in the chain is answered with its
-    receipt, and a different one with the same nonce with E_NONCE. A client that is not a member also gets E_NONCE for
-    other senders' transactions that are already in the chain. If the node has no room for a transaction, its outcome is
-    E_BUSY: send the same bytes again.
-    """
-
-    id: U64
-    transactions: Annotated[
-        tuple[Annotated[bytes, Meta(max_length=limits.TRANSACTION_BYTES_MAX)], ...],
-        Meta(min_length=1, max_length=limits.BATCH_TRANSACTIONS_MAX),
-    ]
-    timeout_ms: U64
-    """At most 60,000. On timeout every pending transaction gets E_BUSY, although it may still be committed."""
-
-
-class GetBlock(Record, frozen=True, tag=13):
-    """Get a committed block; height 0 means the tip. Only members get its receipts. Reply: BlockReply or Failure."""
-
-    id: U64
-    height: Height
-
-
-class GetState(Record, frozen=True, tag=14):
-    """Get a state value with its proof at the last checkpoint, if `queries.may_read_state` allows. Reply:
-    StateReply.
-    """
-
-    id: U64
-    key: Annotated[bytes, Meta(max_length=limits.STATE_KEY_BYTES_MAX)]
-
-
-class GetCurrent(Record, frozen=True, tag=47):
-    """Get the current state value, without a proof. Permissions are as for GetState. Reply: CurrentReply.
-
-    This is for an organisation that asks its own node: on a quiet chain, the last checkpoint may be an hour old.
-    """
-
-    id: U64
-    key: Annotated[bytes, Meta(max_length=limits.STATE_KEY_BYTES_MAX)]
 
 
 class GetLog(Record, frozen=True, tag=15):
@@ -151,12 +70,6 @@ class GetLog(Record, frozen=True, tag=15):
     """The first access log entry to return. A long log comes in pages: after entries 1 to n, ask for n + 1."""
     first_release: LineNumber = 1
     """The first report of released key shares to return."""
-
-
-class GetAccount(Record, frozen=True, tag=16):
-    """Get the requesting key's next free nonce, role and id. Reply: AccountReply."""
-
-    id: U64
 
 
 class GetConsents(Record, frozen=True, tag=17):
@@ -182,12 +95,6 @@ class GetLine(Record, frozen=True, tag=21):
     id: U64
     pid: Bytes16
     sequence: LineNumber
-
-
-class GetOrganisations(Record, frozen=True, tag=23):
-    """List the public names of all organisations. Anybody may ask. Reply: OrganisationsReply."""
-
-    id: U64
 
 
 class GetShares(Record, frozen=True, tag=24):
@@ -294,80 +201,6 @@ Request: TypeAlias = Question | Subscribe | SubmitMany | InNameOf
 # Replies
 
 
-class Failure(Record, frozen=True, tag=30):
-    """A refusal: its code, and text that names the offending value and the rule, but never personal data."""
-
-    id: U64
-    code: int
-    detail: str
-
-
-class Accepted(Record, frozen=True, tag=31):
-    """The transaction was accepted for ordering. Its receipt exists once it has been committed."""
-
-    id: U64
-    transaction: TransactionId
-
-
-class ReceiptReply(Record, frozen=True, tag=32):
-    """A receipt, with `evidence` if the request asked for a proof."""
-
-    id: U64
-    executed: Executed
-    evidence: ReceiptEvidence | None
-
-
-class Refusal(Record, frozen=True):
-    """Why the transaction at index `place` of a SubmitMany was refused."""
-
-    place: U64
-    code: int
-    detail: str
-    """Text that names the offending value and the rule, but never personal data."""
-
-
-class Outcomes(Record, frozen=True, tag=62):
-    """The outcomes of some transactions of a SubmitMany. Each transaction appears in exactly one reply."""
-
-    id: U64
-    receipts: tuple[tuple[U64, Executed], ...]
-    """(index, durable receipt), without proofs. Events that the requesting key may not see are left out."""
-    refusals: tuple[Refusal, ...]
-    is_last: bool
-    """Whether every transaction now has its outcome."""
-
-
-class BlockReply(Record, frozen=True, tag=34):
-    """A committed block. `certificate` is None if the block was committed by a descendant's certificate."""
-
-    id: U64
-    header: Header
-    certificate: Certificate | None
-    receipts: tuple[Executed, ...]
-    transactions: U64
-
-
-class StateReply(Record, frozen=True, tag=35):
-    """A state value at a checkpoint, whose state root is in the first header of the finality proof `anchor`.
-
-    A `value` of None means that the key is proven absent.
-    """
-
-    id: U64
-    height: Height
-    """The height of the checkpoint."""
-    value: bytes | None
-    proof: StateProof
-    anchor: Anchor
-
-
-class CurrentReply(Record, frozen=True, tag=66):
-    """A current state value without a proof, or None if the key is absent."""
-
-    id: U64
-    value: bytes | None
-
-
 class LogReply(Record, frozen=True, tag=36):
     """Entries of a patient's access log up to a checkpoint, oldest first, with a proof of the log's head there.
 
@@ -389,17 +222,6 @@ class LogReply(Record, frozen=True, tag=36):
     """
     releases: tuple[bytes, ...] = ()
     """Reports of released key shares from the requested one on, chained to the same head. Only on the last page."""
-
-
-class AccountReply(Record, frozen=True, tag=37):
-    """The requesting key's role, next nonce and identity."""
-
-    id: U64
-    role: str
-    next_nonce: Nonce
-    """One above the highest nonce used."""
-    identity: Bytes16 | None
-    """The id of the organisation, or the DID of the person, whose current key this is. None for an unregistered key."""
 
 
 class ConsentsReply(Record, frozen=True, tag=38):
@@ -424,13 +246,6 @@ class LineReply(Record, frozen=True, tag=51):
     id: U64
     line: bytes
     evidence: ReceiptEvidence
-
-
-class OrganisationsReply(Record, frozen=True, tag=53):
-    """Every organisation's id, public name and kind."""
-
-    id: U64
-    organisations: tuple[tuple[Bytes16, PublicName, OrganisationKind], ...]
 
 
 class SharesReply(Record, frozen=True, tag=54):
@@ -525,5 +340,10 @@ Reply: TypeAlias = (
     | PackContentsReply
     | Outcomes
 )
+
+NODE = replace(
+    ledger_api.LEDGER, requests=Shape(Request), questions=Shape(Question | SubmitMany), subscription=Subscribe
+)
+"""The client port of a node that runs the health application."""
 
 __getattr__ = names_of(__name__)

@@ -4,7 +4,7 @@ The client's signature covers the node's key and a nonce from each side, so it i
 A replayed signature has the wrong nonce, and one that a dishonest node relays to another names the wrong node.
 """
 
-from p2pledger.network.api import Challenge, Hello
+from p2pledger.network.ledger_api import Challenge, Hello
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import Domain, SigningKey, is_public_key, signed_bytes, verify

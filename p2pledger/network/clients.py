@@ -10,37 +10,25 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 import structlog
 import trio
 
+from p2pledger.moved import names_of
 from p2pledger.network.accounts import ACCOUNTS_MAX, STRANGERS_ACCOUNTS_MAX, SessionAccounts
-from p2pledger.network.api import (
-    DETAIL_CHARS_MAX,
-    Challenge,
-    Failure,
-    InNameOf,
-    Outcomes,
-    Question,
-    Reply,
-    Request,
-    SubmitMany,
-    Welcome,
-)
 from p2pledger.network.authentication import check_hello
 from p2pledger.network.budget import TokenBucket
 from p2pledger.network.connection import ClientConnection, connect
 from p2pledger.network.deadline import MovableDeadline
-from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
+from p2pledger.network.ledger_api import DETAIL_CHARS_MAX, Challenge, Failure, InNameOf, Outcomes, SubmitMany, Welcome
 from p2pledger.network.outbox import Outbox
 from p2pledger.network.pending_connections import MeteredStream, PendingConnections, accept_forever, receive_first
 from p2pledger.network.port import STRANGER, ClientCounters, ClientSettings, Dialect, Session
 from p2pledger.network.readers import OutboxGroup
 from p2pledger.network.tls import tls_reason
 from p2pledger.network.transport import TLS_OVER_TCP, Secured, Transport
-from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape, decode, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import (
@@ -55,6 +43,10 @@ from p2pledger.primitives.errors import (
 )
 from p2pledger.primitives.ids import AccountKey, ChainId, NodeId
 
+if TYPE_CHECKING:  # These import the health application, which not every node loads.
+    from p2pledger.network.api import Reply, Request
+    from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
+
 __all__ = ["STRANGER", "ClientConnection", "ClientServer", "ClientSettings", "Session", "connect"]
 
 _log = structlog.get_logger(__name__)
@@ -64,28 +56,16 @@ _EXTRA_PAUSE_S = 1.0
 _CLOSING_S = 2.0
 """Time allowed for writing the last replies when a session ends."""
 _RECEIVE_BYTES = 64 * 1024
-NODE = Dialect(
-    requests=Shape(Request),
-    questions=Shape(Question | SubmitMany),
-    failure=lambda request, code, words: Failure(0 if request is None else request.id, code, words),
-    frame_bytes_max=limits.CLIENT_FRAME_BYTES_MAX,
-    stranger_frame_bytes_max=limits.CLIENT_FRAME_BYTES_MAX,
-    reply_bytes_max=limits.CLIENT_REPLY_BYTES_MAX,
-    place="node",
-    stranger=STRANGER,
-    strangers="unregistered keys",
-)
-"""The client port of a node (`network/api.py`)."""
 
 Handler = Callable[[Session, Any], Awaitable[Record]]
 """A function that answers one request in the port's protocol."""
-Decided = Callable[[Reply | Rejected], None]
-Taker = Callable[[Session, Request, Decided], bool]
+Decided = Callable[["Reply | Rejected"], None]
+Taker = Callable[[Session, "Request", Decided], bool]
 """Handles high-volume requests without starting a task. It returns True and calls back once, now or later, if the
 session still exists; for SubmitMany it calls back until the last Outcomes. It may instead return False, which leaves
 the request to the handler, or raise as a handler does. In both of these cases it must not call back.
 """
-Feeder = Callable[[Session, Subscribe, Cursor], Awaitable[FeedReply]]
+Feeder = Callable[[Session, "Subscribe", "Cursor"], Awaitable["FeedReply"]]
 """A function that returns a subscription's next reply from a given position, waiting until there is one."""
 
 
@@ -128,7 +108,7 @@ class ClientServer:
         feeder: Feeder | None = None,
         settings: ClientSettings | None = None,
         transport: Transport = TLS_OVER_TCP,
-        dialect: Dialect = NODE,
+        dialect: Dialect | None = None,
     ) -> None:
         self.node = NodeId(key.public)
         self.settings = settings or ClientSettings()
@@ -143,7 +123,7 @@ class ClientServer:
         self._feeder = feeder
         self._role_of = role_of
         self._transport = transport
-        self._dialect = dialect
+        self._dialect = dialect or _health_dialect()
         self._secured = transport.client_port(key, certificate)
         self._lobby = PendingConnections(self.settings.pre_auth_max)
         self.readers = OutboxGroup(self.settings.all_unread_max)
@@ -349,9 +329,9 @@ class ClientServer:
     def _timeout_s(self, seconds: float, size: int) -> float:
         return seconds + size / self.settings.line_bytes_per_s
 
-    async def _answer(self, connection: _Connection, session: Session, request: Request) -> None:
-        if isinstance(request, Subscribe):
-            await self._feed(connection, session, request)
+    async def _answer(self, connection: _Connection, session: Session, request: Any) -> None:
+        if type(request) is self._dialect.subscription:
+            await self._feed(connection, session, cast("Subscribe", request))
         elif isinstance(request, SubmitMany):
             self._reply(
                 connection, request, Failure(request.id, Code.E_BUSY, "this port does not accept bulk submissions")
@@ -362,11 +342,11 @@ class ClientServer:
             self._reply(connection, request, reply)
         connection.slots.release()
 
-    def _is_taken(self, connection: _Connection, session: Session, request: Request) -> bool:
+    def _is_taken(self, connection: _Connection, session: Session, request: "Request") -> bool:
         if self._taker is None:
             return False
 
-        def decided(reply: Reply | Rejected) -> None:
+        def decided(reply: "Reply | Rejected") -> None:
             if not isinstance(reply, Outcomes) or reply.is_last:
                 connection.slots.release()
             self._reply(connection, request, self._refusal(request, reply) if isinstance(reply, Rejected) else reply)
@@ -378,8 +358,10 @@ class ClientServer:
             self._reply(connection, request, self._failure(request, error))
             return True
 
-    async def _feed(self, connection: _Connection, session: Session, request: Subscribe) -> None:
+    async def _feed(self, connection: _Connection, session: Session, request: "Subscribe") -> None:
         """Serve a subscription. Each reply is built only when the last is nearly read, so that none pile up."""
+        from p2pledger.network.feed_api import FeedReply
+
         feeder = self._feeder
         if feeder is None or connection.feeds >= self.settings.feeds_max:
             limit = self.settings.feeds_max if feeder else 0
@@ -406,7 +388,7 @@ class ClientServer:
             return True
         return False
 
-    def _end_slow(self, connection: _Connection, request: Subscribe, place: Cursor) -> None:
+    def _end_slow(self, connection: _Connection, request: "Subscribe", place: "Cursor") -> None:
         """End the session of a subscriber that is too slow. It knows where to resume even if it misses this reply."""
         self.counters.slow_readers += 1
         waited = f"{self.settings.feed_slow_s:g} s"
@@ -460,6 +442,12 @@ class ClientServer:
             connection.outbox.give_up()
 
 
+def _health_dialect() -> Dialect:
+    from p2pledger.network.api import NODE
+
+    return NODE
+
+
 def _halves(reply: Outcomes) -> tuple[Outcomes, Outcomes]:
     receipts, refusals = len(reply.receipts) // 2, (len(reply.refusals) + 1) // 2
     return (
@@ -495,3 +483,6 @@ def _place(error: BaseException) -> str:
     while trace is not None and trace.tb_next is not None:
         trace = trace.tb_next
     return f"{trace.tb_frame.f_code.co_name}:{trace.tb_lineno}" if trace is not None else "unknown"
+
+
+__getattr__ = names_of(__name__)

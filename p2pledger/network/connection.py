@@ -4,16 +4,17 @@ import itertools
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import cache
+from typing import TYPE_CHECKING
 
 import msgspec
 import trio
 
 from p2pledger.moved import names_of
 from p2pledger.network.accounts import ACCOUNTS_MAX
-from p2pledger.network.api import Challenge, Failure, Hello, InNameOf, Question, Reply, SubmitMany, Welcome
 from p2pledger.network.authentication import make_hello
-from p2pledger.network.feed_api import Subscribe
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
+from p2pledger.network.ledger_api import Challenge, Failure, Hello, InNameOf, SubmitMany, Welcome
 from p2pledger.network.outbox import Outbox
 from p2pledger.network.pending_connections import MeteredStream, receive_first
 from p2pledger.network.tls import tls_reason
@@ -24,11 +25,14 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId, NodeId
 
+if TYPE_CHECKING:
+    from p2pledger.network.api import Question, Reply
+    from p2pledger.network.feed_api import Subscribe
+
 CONNECT_S_MAX = 10.0
 _PING_S = 30.0
 _OUT_BYTES_MAX = 16 * limits.CLIENT_FRAME_BYTES_MAX
 _RECEIVE_BYTES = 256 * 1024
-_REPLY: Shape[Reply] = Shape(Reply)
 STREAM_ENDS = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
 
 
@@ -84,7 +88,7 @@ class ClientConnection:
         """Whether the connection can still carry calls."""
         return self._ended is None
 
-    async def call(self, request: Question, account: SigningKey | None = None) -> Reply:
+    async def call(self, request: "Question", account: SigningKey | None = None) -> "Reply":
         """Send a request and return its reply, which may be a Failure. Raises Unavailable or InvalidInput.
 
         The request's id is assigned here. With `account`, the request is made on behalf of that account, which nodes of
@@ -100,7 +104,7 @@ class ClientConnection:
             raise Unavailable(f"the connection to the node broke: {self._ended}")
         return call.reply
 
-    def _send(self, request: Question | Subscribe | SubmitMany, account: SigningKey | None = None) -> int:
+    def _send(self, request: "Question | Subscribe | SubmitMany", account: SigningKey | None = None) -> int:
         """Assign the request an id, queue it, and return the id. Raises Unavailable or InvalidInput."""
         if self._ended is not None:
             raise Unavailable(f"no connection to the node: {self._ended}")
@@ -119,8 +123,8 @@ class ClientConnection:
 
     @contextmanager
     def subscribe(
-        self, request: Subscribe | SubmitMany, account: SigningKey | None = None
-    ) -> Iterator[trio.MemoryReceiveChannel[Reply]]:
+        self, request: "Subscribe | SubmitMany", account: SigningKey | None = None
+    ) -> Iterator[trio.MemoryReceiveChannel["Reply"]]:
         """Send a request that has many replies, and yield a channel of them. Raises Unavailable or InvalidInput.
 
         The channel closes when the connection does, and `ended` then says why. A SubmitMany can be made on behalf of
@@ -129,7 +133,7 @@ class ClientConnection:
         Nothing more is read from the node until each reply has been received, so give a feed its own connection.
         """
         number = self._send(request, account)
-        replies, received = trio.open_memory_channel[Reply](0)
+        replies, received = trio.open_memory_channel["Reply"](0)
         self._streams[number] = replies
         try:
             yield received
@@ -162,12 +166,12 @@ class ClientConnection:
         try:
             while data := await stream.receive_some(_RECEIVE_BYTES):
                 for body in decoder.feed(bytes(data)):
-                    await self._deliver(decode(_REPLY, body, limits.CLIENT_REPLY_BYTES_MAX))
+                    await self._deliver(decode(_reply_shape(), body, limits.CLIENT_REPLY_BYTES_MAX))
             self._end("closed by the node")
         except (*STREAM_ENDS, InvalidInput) as error:
             self._end(tls_reason(error))
 
-    async def _deliver(self, reply: Reply) -> None:
+    async def _deliver(self, reply: "Reply") -> None:
         if reply.id == 0:  # the node's reason for ending the session
             self.is_misunderstood = isinstance(reply, Failure) and reply.code == Code.E_FORMAT
             self._end(f"the node ended it: {reply.detail if isinstance(reply, Failure) else 'no reason given'}")
@@ -275,3 +279,11 @@ def refusal(where: str, number: int, detail: str) -> Rejected | Unavailable:
 
 
 __getattr__ = names_of(__name__)
+
+
+@cache
+def _reply_shape() -> Shape["Reply"]:
+    """Return the type of all replies. It is imported late because nodes use this module, and not all load `health`."""
+    from p2pledger.network.api import Reply
+
+    return Shape(Reply)

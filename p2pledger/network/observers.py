@@ -13,10 +13,10 @@ from typing import Annotated
 import trio
 from msgspec import Meta
 
-from p2pledger.network.api import Challenge, Hello
 from p2pledger.network.authentication import account_of, make_hello
 from p2pledger.network.budget import Rates
 from p2pledger.network.frame import Tag, encode_frame
+from p2pledger.network.ledger_api import Challenge, Hello
 from p2pledger.network.link import Connected, Disconnected, Link, LinkCounters, LinkEvent, LinkSettings
 from p2pledger.network.pending_connections import MeteredStream, PendingConnections, accept_forever, receive_first
 from p2pledger.network.transport import TLS_TO_OBSERVERS, Secured, Transport

@@ -58,6 +58,8 @@ class Dialect:
     """The role of an unregistered key."""
     strangers: str
     """What to call unregistered clients in refusals."""
+    subscription: type[Record] | None = None
+    """The request that starts a subscription, if the port has one."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -84,6 +84,10 @@ class NodeSection(_Section, frozen=True):
     """The lowest level that is logged. Use `debug` while you investigate a problem."""
     log_format: Literal["json", "console"] = "json"
     """`json` writes one JSON object per line, for log collectors. `console` is easier for people to read."""
+    application: str = ""
+    """The code of the application that the genesis names, as `module:NAME` or `path/to/file.py:NAME`. A relative path
+    starts at the home. Leave it empty on a chain that runs the health application.
+    """
 
 
 class P2PSection(_Section, frozen=True):

@@ -9,6 +9,7 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING
 
 import structlog
 import trio
@@ -18,14 +19,17 @@ from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.chain.epoch_config import adopted
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import HandOver
+from p2pledger.execution.contract import Rulebook
 from p2pledger.mempool import Mempool
 from p2pledger.messages import CLOCK, GONE, PROMISED, ForwardAnswer, ForwardRequest, HeaderRequest
 from p2pledger.network.clients import ClientServer
+from p2pledger.network.ledger_api import LEDGER
 from p2pledger.network.link import LinkSettings
 from p2pledger.network.peers import Peer, PeerLinks
+from p2pledger.node.application import rules_of
 from p2pledger.node.client_port.forwarding import Forwarding
+from p2pledger.node.client_port.ledger_server import LedgerServer
 from p2pledger.node.client_port.receipts import Receipts
-from p2pledger.node.client_port.server import Server
 from p2pledger.node.client_port.submissions import SubmissionHandler
 from p2pledger.node.config import Address
 from p2pledger.node.connection_limits import client_settings, connection_fraction, link_settings
@@ -34,10 +38,7 @@ from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.home.disk_space import scarce_mib
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import Stores, opened_stores
-from p2pledger.node.keys.deposits import DepositHandler
 from p2pledger.node.keys.key_erasure import erase_ended_key
-from p2pledger.node.keys.share_release import ShareReleaseHandler
-from p2pledger.node.keys.threshold_key import ThresholdKeyTask
 from p2pledger.node.maintenance.archiver import Archiver, retention_of
 from p2pledger.node.monitoring.gauges import MetricsCollector
 from p2pledger.node.monitoring.health_check import HealthMonitor
@@ -46,7 +47,7 @@ from p2pledger.node.monitoring.metrics import Metrics, make_metrics
 from p2pledger.node.monitoring.ops_server import HealthBoard, HealthFacts, OpsServer
 from p2pledger.node.monitoring.peer_reports import OwnReport, PeerReports
 from p2pledger.node.observers import ObserverTask
-from p2pledger.node.peer_directory import PeerDirectory, dialed, founding_peers, validator_peers
+from p2pledger.node.peer_directory import PeerDirectory, dialed, founding_peers
 from p2pledger.node.readiness import ReadyForChange
 from p2pledger.node.reload import Reloaded, read_again
 from p2pledger.node.standby.failover import SignerClient
@@ -55,7 +56,9 @@ from p2pledger.node.systemd import extend_watchdog, run_watchdog, tell
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import CompactionDue, ConfigError, StateTaken, Superseded, UnknownRules
 from p2pledger.primitives.ids import Bytes16, Height, NodeId
-from p2pledger.rules import KNOWN
+
+if TYPE_CHECKING:
+    from p2pledger.node.health_services import HealthServices
 
 POST_EVERY_S = 0.5
 ANSWERED_S = 0.2
@@ -79,7 +82,8 @@ class MemberNode:
         surroundings = surroundings or NodeEnvironment()
         self.metrics: Metrics = make_metrics()
         self.board = HealthBoard()
-        self.engine = _engine(home, stores, surroundings)
+        self._rules = rules_of(home)
+        self.engine = _engine(home, self._rules, stores, surroundings)
         self.receipts = Receipts(self.engine, stores.ledger, surroundings.now)
         peers = founding_peers(home)
         self.links = _links(home, peers, link_settings(home.config, seats), surroundings)
@@ -108,20 +112,9 @@ class MemberNode:
         self.archiving = Archiver(home.founding, stores.ledger, stores.state, lambda: self.home.archives, self.driver)
         self.driver.on_archive = self.archiving.ask
         self.watch.unarchived = lambda: self.archiving.failure
-        self.sharing = self._sharing(stores, surroundings)
-        self.depositing = self._depositing(stores, surroundings)
-        self.server = self._server(stores, surroundings)
-        self.clients = ClientServer(
-            home.keys.node,
-            home.card.certificate,
-            home.founding.chain,
-            self.server.handle,
-            self.server.role_of,
-            taker=self.server.take,
-            feeder=self.server.next_page,
-            settings=client_settings(home.config, seats),
-            transport=surroundings.transport,
-        )
+        self.health = self._health_services(stores)
+        """The health application's tasks and handlers, or None if the chain runs another application."""
+        self.clients = self._client_port(stores, surroundings, seats)
         self._readings = MetricsCollector(
             home,
             self.engine,
@@ -131,6 +124,7 @@ class MemberNode:
             self.watch,
             self.metrics,
             self.driver.cpu_s,
+            self.health.read_metrics if self.health else None,
         )
         self.ports: dict[str, int] = {}
         self.compaction_due = trio.Event()
@@ -157,58 +151,36 @@ class MemberNode:
             self.voice.driver = driver
         return driver
 
-    def _sharing(self, stores: Stores, surroundings: NodeEnvironment) -> ThresholdKeyTask:
-        return ThresholdKeyTask(
-            self.engine,
-            stores.shares,
-            stores.releases,
-            surroundings,
-            self.metrics,
-            post=self.driver.post,
-            news=self.receipts.news,
-            begins=self.home.config.release.begin == "auto",
-            peers=lambda charter: validator_peers(self.home, charter),
-        )
+    def _health_services(self, stores: Stores) -> "HealthServices | None":
+        if self.home.founding.application:
+            return None
+        from p2pledger.node.health_services import HealthServices
 
-    def _depositing(self, stores: Stores, surroundings: NodeEnvironment) -> DepositHandler:
-        return DepositHandler(
-            self.engine,
-            stores.deposits,
-            surroundings,
-            self.metrics,
-            post=self.driver.post,
-            next_block=self.receipts.next_block,
-            news=self.receipts.news,
-            threads=self.driver.verify_threads,
-        )
+        return HealthServices(lambda: self.home, stores, self.engine, self.driver, self.receipts, self.metrics)
 
-    def _server(self, stores: Stores, surroundings: NodeEnvironment) -> Server:
-        releasing = ShareReleaseHandler(
-            self.engine,
-            holder_of=self.sharing.holder_of,
-            one_time_holder_of=self.depositing.holder_of,
-            write_down=self.sharing.write_down,
-            next_block=self.receipts.next_block,
-            now=surroundings.now,
-            random=surroundings.transport.random_bytes,
-            metrics=self.metrics,
-            started_at=stores.ledger.tip(),
-            threads=self.driver.verify_threads,
-        )
+    def _client_port(self, stores: Stores, surroundings: NodeEnvironment, seats: float) -> ClientServer:
         self.forwarding = Forwarding(
             self.engine, lambda node, body: self.observing.links.send_many((node,), body), surroundings.now, self.driver
         )
         intake = SubmissionHandler(self.engine, self.receipts, self.metrics, self.driver, self.forwarding.hand_in)
-        return Server(
-            self.engine,
-            stores.ledger,
-            self.receipts,
-            intake,
-            self.reports,
-            releasing,
-            self.depositing,
-            self.reload,
-            self.compact,
+        self.server = LedgerServer(
+            self.engine, stores.ledger, self.receipts, intake, self.reports, reload=self.reload, compact=self.compact
+        )
+        dialect, feeder = LEDGER, None
+        if self.health is not None:
+            self.server = self.health.extend(self.server)
+            dialect, feeder = self.health.dialect, self.server.next_page
+        return ClientServer(
+            self.home.keys.node,
+            self.home.card.certificate,
+            self.home.founding.chain,
+            self.server.handle,
+            self.server.role_of,
+            taker=self.server.take,
+            feeder=feeder,
+            settings=client_settings(self.home.config, seats),
+            transport=surroundings.transport,
+            dialect=dialect,
         )
 
     def compact(self, anyway: bool = False) -> None:
@@ -314,9 +286,10 @@ class MemberNode:
     async def _join_members(self, nursery: trio.Nursery) -> None:
         """Start the tasks that observers do not have: peer links, membership changes and key shares."""
         self.ports["p2p"] = await _listen(nursery, self.links.serve, "p2p.listen", self.home.config.p2p_listen)
-        nursery.start_soon(self.sharing.run)
-        nursery.start_soon(self.depositing.run)
-        nursery.start_soon(ReadyForChange(self.engine, self.home.keys.consensus, self.driver, self.receipts).run)
+        if self.health is not None:
+            self.health.start(nursery)
+        ready = ReadyForChange(self.engine, self.home.keys.consensus, self.driver, self.receipts, max(self._rules))
+        nursery.start_soon(ready.run)
         nursery.start_soon(erase_ended_key, self.home, self.engine, self.receipts, self.driver.surroundings)
 
     def _write_ports(self) -> None:
@@ -370,10 +343,10 @@ class MemberNode:
             await trio.sleep(POST_EVERY_S)
 
 
-def _engine(home: Home, stores: Stores, surroundings: NodeEnvironment) -> Engine:
+def _engine(home: Home, rules: Rulebook, stores: Stores, surroundings: NodeEnvironment) -> Engine:
     engine = Engine(
         home.founding,
-        KNOWN,
+        rules,
         home.keys.node,
         home.validator,
         stores.ledger,

@@ -7,12 +7,11 @@ from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.chain.new_member import certificate_of
 from p2pledger.engine.engine import Engine
 from p2pledger.execution import validator_set
-from p2pledger.execution.governance import lapsed_candidates
+from p2pledger.execution.governance import Periods, lapsed_candidates
 from p2pledger.network.peers import Peer, PeerLinks, whom_to_dial
 from p2pledger.node.config import Address
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.ids import NodeId
-from p2pledger.rules import two
 
 
 def founding_peers(home: Home) -> dict[NodeId, Peer]:
@@ -59,7 +58,7 @@ class PeerDirectory:
         validator_nodes = frozenset[NodeId]()
         if known:
             validator_nodes = validator_set.speakers(state) - lapsed_candidates(
-                last.height, last.time_ms, state, two.PERIODS
+                last.height, last.time_ms, state, Periods()
             )
         if validator_nodes == self._validator_nodes:
             return

@@ -17,7 +17,6 @@ from p2pledger.node.driver import Driver
 from p2pledger.node.home.home import RemoteConsensusKey
 from p2pledger.primitives.crypto import Ed25519Signer
 from p2pledger.primitives.ids import AccountKey, Height, Millis, TransactionId
-from p2pledger.rules import KNOWN
 
 LOOK_S = 5.0
 """How often to check for due announcements when no block arrives, because a proposal's notice period can end between
@@ -35,6 +34,8 @@ class ReadyForChange:
     """The node's consensus key, which cosigns the announcement if it is about to join the validator set."""
     driver: Driver
     receipts: Receipts
+    rules_known: int
+    """The newest protocol version that this node can execute."""
     _due_ms: dict[int, int] = field(default_factory=dict)
     """By proposal number, when to submit again if the chain has not recorded the announcement."""
 
@@ -75,4 +76,4 @@ class ReadyForChange:
             AccountKey(engine.me),
             cosigners,
         )
-        return list(readiness.owed(executor.application, call, executor.state, max(KNOWN)))
+        return list(readiness.owed(executor.application, call, executor.state, self.rules_known))

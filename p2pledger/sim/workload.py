@@ -1,11 +1,15 @@
 """Workloads, which a user of the simulator writes: what the clients submit, and what must be true of the state."""
 
 from collections.abc import Sequence
+from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING
 
+from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.execution.contract import Application, Rulebook
+from p2pledger.node.application import load_object
 from p2pledger.primitives.codec import Record
+from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sim.application import Put, RegisterApplication
 
 if TYPE_CHECKING:
@@ -19,11 +23,13 @@ class Workload:
     """
 
     def __init__(self, application: Application, later: Sequence[Application] = ()) -> None:
-        """Create a workload. `later` holds the applications for protocol versions 2 and up; by default, the
-        same one.
+        """Create a workload. `later` holds the applications for protocol versions 2 and up. The last one
+        given also serves all later versions.
         """
         self.application = application
-        self.rulebook: Rulebook = dict(enumerate((application, *(later or (application,))), 1))
+        given = (application, *later)
+        versions = range(1, max(PROTOCOL_VERSION, len(given)) + 1)
+        self.rulebook: Rulebook = {version: given[min(version, len(given)) - 1] for version in versions}
 
     def operations(self, random: Random, round_: int) -> Sequence[Record]:
         """Return the operations of a transaction that any founding member may send. Use only `random` for
@@ -45,11 +51,24 @@ class Workload:
         """Raise AssertionError if the state is invalid. Called after every block on every honest node."""
 
 
+def load_workload(reference: str, folder: Path = Path()) -> Workload:
+    """Load the workload `module:NAME` or `path/to/file.py:NAME`. Raise InvalidInput if that fails.
+
+    NAME is a workload, or a class or function that returns one when it is called without arguments.
+    """
+    found = load_object(reference, folder)
+    if not isinstance(found, Workload):
+        raise InvalidInput(f"{reference!r} is a {type(found).__name__}, not a p2pledger.sim.Workload")
+    return found
+
+
 class Registers(Workload):
     """The default workload: members set registers, and the contract refuses every ninth transaction."""
 
     def __init__(self) -> None:
-        super().__init__(RegisterApplication(), [RegisterApplication(2)])
+        super().__init__(
+            RegisterApplication(), [RegisterApplication(rules) for rules in range(2, PROTOCOL_VERSION + 1)]
+        )
 
     def operations(self, random: Random, round_: int) -> Sequence[Record]:
         return [Put(b"k%d" % random.randrange(7), b"refuse" if round_ % 9 == 0 else b"x")]

@@ -77,7 +77,7 @@ def test_a_chain_that_stands_in_a_ceremony_says_why(tmp_path: Path) -> None:
         ward.loses(*ward.machines[2:])
         node = running(ward.machines[0])
         label = Label("record", node.engine.chain, bytes(16), bytes(32), bytes(32), 0, 1)
-        await node.sharing.write_down(
+        await node.health.sharing.write_down(
             [ReleaseEntry(AccessContext(Bytes16(bytes(16)), Bytes32(bytes(32))), label, bytes(32))]
         )
         await trio.sleep(70)

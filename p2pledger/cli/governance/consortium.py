@@ -39,6 +39,12 @@ from p2pledger.primitives.errors import InvalidInput
     help="A chain parameter, which is the same for all members. Can be repeated.",
 )
 @RULES
+@click.option(
+    "--application",
+    default="",
+    metavar="MODULE:NAME",
+    help="Run your own application instead of the health application. FILE.py:NAME also works.",
+)
 @with_session
 def create_local(
     session: CommandContext,
@@ -50,6 +56,7 @@ def create_local(
     base_port: int,
     parameters: tuple[str, ...],
     rules: int,
+    application: str,
 ) -> None:
     """Create all homes of a demo consortium in FOLDER.
 
@@ -79,6 +86,7 @@ def create_local(
         parameters=parse_pairs(parameters),
         has_records=chosen.has_records,
         rules=rules,
+        application=application,
     )
     rows = [
         {"name": one.name, "home": one.home, "p2p": str(one.p2p), "client": str(one.client), "ops": str(one.ops)}

@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from p2pledger.chain.genesis import GENESIS_BYTES_MAX, Genesis, SignedGenesis, parse_genesis
+from p2pledger.chain.genesis import GENESIS_BYTES_MAX, ApplicationGenesis, Genesis, SignedGenesis, parse_genesis
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.governance.consortium import create_local
@@ -44,6 +44,12 @@ def genesis() -> None:
 )
 @RULES
 @click.option(
+    "--application",
+    default="",
+    metavar="MODULE:NAME",
+    help="Record the name of your own application, which replaces the health application. FILE.py:NAME also works.",
+)
+@click.option(
     "--to",
     "target",
     type=FILE,
@@ -53,7 +59,13 @@ def genesis() -> None:
 )
 @with_session
 def assemble(
-    session: CommandContext, cards: tuple[Path, ...], name: str, parameters: tuple[str, ...], rules: int, target: Path
+    session: CommandContext,
+    cards: tuple[Path, ...],
+    name: str,
+    parameters: tuple[str, ...],
+    rules: int,
+    application: str,
+    target: Path,
 ) -> None:
     """Create the unsigned genesis from the members' CARDS.
 
@@ -62,11 +74,13 @@ def assemble(
       p2pledger genesis assemble cards/*.json --name "Valley Health"
     """
     from p2pledger.cli.common.clock import now_ms
+    from p2pledger.node.application import load_application, name_of
     from p2pledger.node.genesis.ceremony import assemble_genesis, card_from_json
     from p2pledger.node.home.home import read_text, write_new
 
     signed = [card_from_json(read_text(path), str(path)) for path in cards]
-    made = assemble_genesis(name, now_ms(), parse_pairs(parameters), signed, rules)
+    application_name = application and name_of(load_application(application))
+    made = assemble_genesis(name, now_ms(), parse_pairs(parameters), signed, rules, application_name)
     write_new(target, encode(made))
     session.show(_summary(session, made))
     say(f"written to {target}. Next: each member runs 'genesis show', then 'genesis sign'")
@@ -178,6 +192,8 @@ def install(session: CommandContext, file: Path) -> None:
     say(
         f"installed; {founding.tolerated_faults} of {counted(founding.validators.n, 'member')} may fail or be Byzantine"
     )
+    if founding.application:
+        say(f"next: set node.application in config.toml to the code of {founding.application!r}")
 
 
 def _read(path: Path) -> bytes:
@@ -201,7 +217,7 @@ def read_any(path: Path) -> tuple[Genesis, bool]:
     from p2pledger.chain.continuation import NextGenesis
 
     data = _read(path)
-    for shape in (Genesis, NextGenesis):
+    for shape in (Genesis, NextGenesis, ApplicationGenesis):
         with suppress(InvalidInput):
             return decode(shape, data, GENESIS_BYTES_MAX), False
     signed: SignedGenesis = parse_genesis(data)
@@ -224,4 +240,6 @@ def _check_is_first(made: Genesis, command: str) -> None:
 def _summary(session: CommandContext, made: Genesis) -> dict[str, Any]:
     is_for_people = session.form == "table"
     created = {"created": moment(made.created_ms)} if is_for_people else {"created_ms": made.created_ms}
-    return {"consortium": made.name, "chain": made.chain, "members": len(made.cards), "rules": made.version, **created}
+    own = {"application": made.application} if isinstance(made, ApplicationGenesis) else {}
+    summary = {"consortium": made.name, "chain": made.chain, "members": len(made.cards), "rules": made.version}
+    return {**summary, **own, **created}

@@ -31,12 +31,12 @@ def resync(session: CommandContext, yes: bool) -> None:
     Exits with status 1 if this program computes a different state from the chain's. The node then stays halted.
     """
     from p2pledger.engine.executor import RootMismatch
+    from p2pledger.node.application import rules_of
     from p2pledger.node.home.home import Home
     from p2pledger.node.maintenance.resync import stopped
-    from p2pledger.rules import KNOWN
 
     home = Home.load(session.home, os.environ)
-    with stopped(home, KNOWN) as node:
+    with stopped(home, rules_of(home)) as node:
         _explain(node)
         _confirm(yes)
         try:

@@ -50,6 +50,11 @@ def close(home: Home) -> ClosingStatementFile:
     Calling this function again returns the same statement. Raises ConfigError if the node is running, has never signed,
     no longer has its consensus key, or has signed more than its vote journal records.
     """
+    if home.founding.application:
+        raise ConfigError(
+            f"this chain runs the application {home.founding.application!r}, and only a chain of the health "
+            "application can be recovered. Nothing was closed"
+        )
     if home.layout.ended.exists():
         raise ConfigError(
             "this node has left the validator set and its consensus key is erased, so it has nothing to close. If "

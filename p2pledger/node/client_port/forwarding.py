@@ -9,18 +9,22 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from typing import TYPE_CHECKING
 
 from p2pledger.chain.transaction import Transaction
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import Now
 from p2pledger.messages import ForwardAnswer, ForwardRefusal, ForwardRequest
-from p2pledger.network.api import DETAIL_CHARS_MAX, Reply, Submit
 from p2pledger.network.clients import Decided
+from p2pledger.network.ledger_api import DETAIL_CHARS_MAX, Submit
 from p2pledger.node.driver import Answered, Driver
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import NodeId
+
+if TYPE_CHECKING:
+    from p2pledger.network.api import Reply
 
 ANSWER_MS = 5_000
 """How long an observer waits for the node to which it forwarded transactions. The client is then told to try again, and
@@ -127,7 +131,7 @@ class Forwarding:
         refusals: list[ForwardRefusal] = []
         undecided = len(request.transactions)
 
-        def decided(place: int, said: Reply | Rejected) -> None:
+        def decided(place: int, said: "Reply | Rejected") -> None:
             nonlocal undecided
             if isinstance(said, Rejected):
                 refusals.append(ForwardRefusal(place, int(said.code), said.detail[:DETAIL_CHARS_MAX]))

@@ -6,7 +6,7 @@ When a block becomes durable, each affected request is notified once, and the ot
 
 from collections import OrderedDict
 from collections.abc import Callable, Container
-from typing import Optional, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Optional, Protocol, TypeAlias, TypeVar
 
 import trio
 
@@ -19,13 +19,16 @@ from p2pledger.engine.events import BlockExecuted, Now
 from p2pledger.engine.ports import LedgerStore
 from p2pledger.execution import keys
 from p2pledger.execution.execute import NOT_INDEXED
-from p2pledger.network import api
+from p2pledger.network import ledger_api
 from p2pledger.network.clients import Decided, Session
 from p2pledger.node.client_port.archived_blocks import ArchivedBlocks
 from p2pledger.primitives import merkle
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Height, Nonce, TransactionId
+
+if TYPE_CHECKING:
+    from p2pledger.network.api import Reply
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -68,7 +71,7 @@ class _ReceiptWait:
     def __init__(
         self,
         session: Session,
-        request: api.AwaitReceipt,
+        request: ledger_api.AwaitReceipt,
         decided: Decided,
         until_ms: int,
         forget: Callable[["_ReceiptWait"], None],
@@ -82,7 +85,7 @@ class _ReceiptWait:
     def tell(self, found: list[tuple[int, Executed]]) -> None:
         [(_, executed)] = found
         self._forget(self)
-        self.decided(api.ReceiptReply(self._request.id, executed, None))
+        self.decided(ledger_api.ReceiptReply(self._request.id, executed, None))
 
     def expire(self) -> None:
         self._forget(self)
@@ -164,7 +167,7 @@ class Receipts:
         if kept is not None:
             self._awaited[wanted] = kept
 
-    def answer(self, session: Session, request: api.AwaitReceipt, decided: Decided) -> bool:
+    def answer(self, session: Session, request: ledger_api.AwaitReceipt, decided: Decided) -> bool:
         """Answer an AwaitReceipt request without starting a task: call `decided` once, with the receipt or on timeout.
 
         Return False, and do nothing, if the sender's key has no account yet, because its nonces are then not indexed.
@@ -172,7 +175,7 @@ class Receipts:
         """
         executed = self.find(request.account, request.nonce)
         if executed is not None:
-            decided(api.ReceiptReply(request.id, executed, None))
+            decided(ledger_api.ReceiptReply(request.id, executed, None))
             return True
         number = keys.account_number(request.account, self._engine.executor.state)
         if number is None:
@@ -189,7 +192,7 @@ class Receipts:
         self._awaited[wanted] = (one, 0, None, self._awaited.get(wanted))
         return True
 
-    async def reply(self, session: Session, request: api.AwaitReceipt) -> api.Reply:
+    async def reply(self, session: Session, request: ledger_api.AwaitReceipt) -> "Reply":
         """Wait for a receipt and return the reply. Unlike `answer`, this handles unregistered keys and proofs."""
         with trio.move_on_after(min(request.timeout_ms, WAIT_MS_MAX) / 1000):
             while (executed := self.find(request.account, request.nonce)) is None:
@@ -199,10 +202,10 @@ class Receipts:
                 else:
                     await self.next_block()
             if not request.proven:
-                return api.ReceiptReply(request.id, executed, None)
+                return ledger_api.ReceiptReply(request.id, executed, None)
             while (evidence := self.evidence(executed)) is None:
                 await self.next_block()
-            return api.ReceiptReply(request.id, executed, evidence)
+            return ledger_api.ReceiptReply(request.id, executed, evidence)
         return _not_yet(request)
 
     async def next_block(self) -> None:
@@ -300,8 +303,8 @@ def remember(memory: "OrderedDict[K, V]", key: K, value: V, most: int = REMEMBER
         memory.popitem(last=False)
 
 
-def _not_yet(request: api.AwaitReceipt) -> api.Failure:
-    return api.Failure(request.id, int(Code.E_BUSY), f"no receipt of nonce {request.nonce} yet")
+def _not_yet(request: ledger_api.AwaitReceipt) -> ledger_api.Failure:
+    return ledger_api.Failure(request.id, int(Code.E_BUSY), f"no receipt of nonce {request.nonce} yet")
 
 
 def _sets(event: trio.Event) -> Decided:

@@ -1,56 +1,32 @@
-"""Answer requests on the client port: submissions, receipts with proofs, access logs, blocks and status."""
+"""Answer the health application's requests on the client port: access logs, consents, key shares and the event feed."""
 
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import assert_never
 
-from p2pledger.consensus.anchor import Anchor
-from p2pledger.consensus.epoch_change import EpochChangeProof
-from p2pledger.engine.catchup import passages
-from p2pledger.engine.engine import Engine
-from p2pledger.engine.ports import LedgerStore, StateSnapshot
-from p2pledger.execution import keys
 from p2pledger.health import queries
 from p2pledger.health.access.log import decode_line
 from p2pledger.health.medicines import stock
 from p2pledger.health.records import integrity
-from p2pledger.network import api, bulk_read_api, dry_run_api, epoch_api, medicine_api, settings_api, status_api
-from p2pledger.network.clients import Decided, Session
+from p2pledger.network import api, bulk_read_api, dry_run_api, medicine_api
+from p2pledger.network.clients import Session
 from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.node.client_port.bulk_reads import BulkReadHandler
 from p2pledger.node.client_port.feed import Feed
-from p2pledger.node.client_port.receipts import Receipts
-from p2pledger.node.client_port.submissions import SubmissionHandler
+from p2pledger.node.client_port.ledger_server import LedgerServer
 from p2pledger.node.keys.deposits import DepositHandler
 from p2pledger.node.keys.share_release import ShareReleaseHandler
-from p2pledger.node.monitoring.logs import Level
-from p2pledger.node.monitoring.peer_reports import PeerReports
-from p2pledger.node.reload import Reloaded
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import encode
-from p2pledger.primitives.errors import Code, ConfigError, Rejected, Unavailable
-from p2pledger.primitives.ids import AccountKey, Height, Nonce
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
+from p2pledger.primitives.ids import AccountKey, Bytes16, Height
 from p2pledger.state import tree
 
 
 @dataclass
-class Server:
-    """The handler for client requests. It answers from the engine's state, on the driver's thread."""
+class Server(LedgerServer):
+    """The handler for client requests on a chain that runs the health application."""
 
-    engine: Engine
-    ledger: LedgerStore
-    receipts: Receipts
-    intake: SubmissionHandler
-    reports: PeerReports
     releasing: ShareReleaseHandler
     depositing: DepositHandler
-    reload: Callable[[Level | None], Reloaded]
-    """Reloads the settings file, optionally overriding the log level. Raises ConfigError."""
-    compact: Callable[[bool], None] = lambda _: None
-    """Restarts the node to compact its stores. If called with True, it does so even if the chain would stall. Raises
-    ConfigError.
-    """
     feed: Feed = field(init=False)
     affairs: BulkReadHandler = field(init=False)
     log_page_bytes: int = limits.LOG_PAGE_BYTES_MAX
@@ -74,6 +50,16 @@ class Server:
         """Return the role that this key has on the chain."""
         return queries.role_of(account, self.engine.executor.state)
 
+    def _identity_of(self, account: AccountKey) -> tuple[str, Bytes16 | None]:
+        return queries.identity_of(account, self.engine.executor.state)
+
+    def _may_see_all(self, account: AccountKey) -> bool:
+        return queries.may_see_all(account, self.engine.executor.state)
+
+    def _organisations(self, request: api.GetOrganisations) -> api.Reply:
+        found = queries.organisations(self.engine.executor.state)
+        return api.OrganisationsReply(request.id, tuple((one.id, one.name, one.kind) for one in found))
+
     async def next_page(self, session: Session, request: Subscribe, place: Cursor) -> FeedReply:
         """Return the next page of a subscription. Raises Rejected(E_ROLE)."""
         return await self.feed.next_page(session.account, request, place)
@@ -81,37 +67,17 @@ class Server:
     async def handle(self, session: Session, request: api.Query) -> api.Reply:
         """Answer one request. Raises Rejected or Unavailable, which the client port turns into a failure reply."""
         match request:
-            case api.AwaitReceipt():
-                return await self._await_receipt(session, request)
-            case status_api.GetStatus():
-                return self.reports.own.status(request.id)
-            case status_api.GetCondition():
-                return self.reports.own.condition(request.id)
-            case status_api.GetMember():
-                return await self.reports.member(request)
-            case api.GetBlock():
-                return self._block(session, request)
-            case api.GetState():
-                return self._state(session, request)
-            case api.GetCurrent():
-                self._demand_state(session, request.key)
-                return api.CurrentReply(request.id, self.engine.executor.state.get(request.key))
             case bulk_read_api.GetAffairs() | bulk_read_api.GetValues() | bulk_read_api.GetDuties():
                 return await self.affairs.answer(session.account, request)
             case api.GetLog():
                 return self._log(session, request)
             case api.GetLine():
                 return self._line(session, request)
-            case api.GetAccount():
-                return self._account(session, request)
             case api.GetConsents():
                 return self._consents(session, request)
             case api.GetAlerts():
                 self._demand_right(session, request.pid)
                 return api.AlertsReply(request.id, integrity.alerts_of(request.pid, self.engine.executor.state))
-            case api.GetOrganisations():
-                found_names = queries.organisations(self.engine.executor.state)
-                return api.OrganisationsReply(request.id, tuple((one.id, one.name, one.kind) for one in found_names))
             case api.GetReviews():
                 return self._reviews(session, request)
             case api.GetGuardians():
@@ -140,60 +106,8 @@ class Server:
                 return self._holders(session, request)
             case medicine_api.GetPackContents():
                 return self._pack_contents(session, request)
-            case epoch_api.GetPassages():
-                return self._passages(request)
-            case settings_api.Reload():
-                return self._reload(session, request)
-            case settings_api.Compact():
-                return self._compact(session, request)
             case _:
-                assert_never(request)
-
-    def _require_own_key(self, session: Session) -> None:
-        if bytes(session.account) != self.engine.me:
-            raise Rejected(
-                Code.E_ROLE, f"key {session.account.hex()} is not this node's own key, which this request requires"
-            )
-
-    def _compact(self, session: Session, request: settings_api.Compact) -> api.Reply:
-        self._require_own_key(session)
-        try:
-            self.compact(request.anyway)
-        except ConfigError as error:
-            return settings_api.CompactReply(request.id, str(error))
-        return settings_api.CompactReply(request.id)
-
-    def _reload(self, session: Session, request: settings_api.Reload) -> api.Reply:
-        self._require_own_key(session)
-        try:
-            done = self.reload(request.log_level)
-        except ConfigError as error:
-            return settings_api.ReloadReply(request.id, (), (), str(error))
-        return settings_api.ReloadReply(request.id, done.changed, done.pending)
-
-    # Transactions
-
-    def take(self, session: Session, request: api.Request, decided: Decided) -> bool:
-        """Handle a request directly if it needs no task of its own, and return whether it was handled.
-
-        This applies to submissions, and to a client that waits for its own receipt without asking for a proof.
-        """
-        match request:
-            case api.SubmitMany():
-                self.intake.take_many(session, request, decided)
-                return True
-            case api.Submit():
-                self.intake.take_one(request, decided)
-                return True
-            case api.AwaitReceipt() if request.account == session.account and not request.proven:
-                return self.receipts.answer(session, request, decided)
-            case _:
-                return False
-
-    async def _await_receipt(self, session: Session, request: api.AwaitReceipt) -> api.Reply:
-        if request.account != session.account and not self._is_member(session):
-            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} may ask for its own receipts only")
-        return await self.receipts.reply(session, request)
+                return await super().handle(session, request)
 
     # State and logs
 
@@ -264,23 +178,9 @@ class Server:
         )
         return medicine_api.HoldersReply(request.id, tuple(rows))
 
-    def _checkpoint(self) -> tuple[StateSnapshot, Anchor]:
-        """Return the newest checkpoint that can be proven, with the anchor of its state root."""
-        for snapshot in self.engine.executor.checkpoints():
-            anchor = self.receipts.sealed(snapshot.height) if snapshot.height else None
-            if anchor is not None:
-                return snapshot, anchor
-        raise Unavailable("no committed header lists the state root of a checkpoint yet; try again soon")
-
     def _demand_state(self, session: Session, key: bytes) -> None:
         if not queries.may_read_state(session.account, key, self.engine.executor.state):
             raise Rejected(Code.E_ROLE, "only member organisations and the people it concerns may read this state")
-
-    def _state(self, session: Session, request: api.GetState) -> api.Reply:
-        self._demand_state(session, request.key)
-        snapshot, anchor = self._checkpoint()
-        proof = tree.prove(snapshot.tree, request.key)
-        return api.StateReply(request.id, snapshot.height, snapshot.get(request.key), proof, anchor)
 
     def _log(self, session: Session, request: api.GetLog) -> api.Reply:
         self._demand_right(session, request.pid)
@@ -324,39 +224,3 @@ class Server:
                 f"no committed header covers height {line.height} of line {request.sequence} yet; try again soon"
             )
         return api.LineReply(request.id, data, evidence)
-
-    def _account(self, session: Session, request: api.GetAccount) -> api.Reply:
-        state = self.engine.executor.state
-        number = keys.account_number(session.account, state)
-        highest = 0 if number is None else keys.window_at(keys.nonces(number), state).highest
-        role, identity = queries.identity_of(session.account, state)
-        return api.AccountReply(request.id, role, Nonce(highest + 1), identity)
-
-    # Blocks
-
-    def _is_member(self, session: Session) -> bool:
-        """Return whether the client is a member. Members validate everything anyway; others see only their own data."""
-        return self.role_of(session.account) == "organisation"
-
-    def _block(self, session: Session, request: api.GetBlock) -> api.Reply:
-        height = request.height or self.ledger.tip()
-        record = self.ledger.block(Height(height)) if height else None
-        if record is None:
-            raise Rejected(Code.E_NOT_FOUND, f"there is no block {height}; the tip is {self.ledger.tip()}")
-        executor = self.engine.executor
-        self.receipts.old_blocks.demand(record.header.height)
-        if not self._is_member(session):  # counting the receipts does not require loading them
-            count = executor.count_receipts(Height(height))
-            return api.BlockReply(request.id, record.header, record.certificate, (), count)
-        receipts = tuple(executor.receipts_at(Height(height)))
-        return api.BlockReply(request.id, record.header, record.certificate, receipts, len(receipts))
-
-    def _passages(self, request: epoch_api.GetPassages) -> api.Reply:
-        page: list[EpochChangeProof] = []
-        room = epoch_api.PAGE_BYTES_MAX
-        for passage in passages(self.ledger, request.first):
-            room -= len(encode(passage))
-            if page and room < 0:
-                break
-            page.append(passage)
-        return epoch_api.PassagesReply(request.id, tuple(page))

@@ -9,12 +9,12 @@ request is called its place.
 from collections import Counter
 from collections.abc import Sequence
 from functools import partial
+from typing import TYPE_CHECKING
 
 from p2pledger.chain.receipt import Executed
 from p2pledger.chain.transaction import Transaction, parse
 from p2pledger.engine.engine import Engine
-from p2pledger.health import queries
-from p2pledger.network import api
+from p2pledger.network import ledger_api
 from p2pledger.network.clients import STRANGER, Decided, Session
 from p2pledger.node.client_port.forwarding import HandIn
 from p2pledger.node.client_port.receipts import Receipts
@@ -22,6 +22,9 @@ from p2pledger.node.driver import Answered, Driver
 from p2pledger.node.monitoring.metrics import Metrics
 from p2pledger.node.verifier import Submission, groups
 from p2pledger.primitives.errors import Code, Rejected
+
+if TYPE_CHECKING:
+    pass
 
 SUBMISSIONS_MAX = 4_000
 """With this many unverified transactions queued, the node answers E_BUSY."""
@@ -42,7 +45,7 @@ class _Bulk:
         self,
         intake: "SubmissionHandler",
         session: Session,
-        request: api.SubmitMany,
+        request: ledger_api.SubmitMany,
         decided: Decided,
         until_ms: int,
         sees_all: bool,
@@ -60,7 +63,7 @@ class _Bulk:
         self.counted = 0
         """How many transactions count against the session's limit."""
         self.receipts: list[tuple[int, Executed]] = []
-        self.refusals: list[api.Refusal] = []
+        self.refusals: list[ledger_api.Refusal] = []
         """Like `receipts`: outcomes that have not been sent yet."""
 
     def with_duplicates(self, place: int) -> tuple[int, ...]:
@@ -88,7 +91,9 @@ class _Bulk:
     def refuse(self, place: int, refusal: Rejected) -> None:
         """Record a refusal as the final outcome of the transaction at this index."""
         self.open.pop(place, None)
-        self.refusals.append(api.Refusal(place, int(refusal.code), refusal.detail[: api.DETAIL_CHARS_MAX]))
+        self.refusals.append(
+            ledger_api.Refusal(place, int(refusal.code), refusal.detail[: ledger_api.DETAIL_CHARS_MAX])
+        )
 
 
 class SubmissionHandler:
@@ -112,7 +117,7 @@ class SubmissionHandler:
 
     # Single transactions
 
-    def take_one(self, request: api.Submit, decided: Decided) -> None:
+    def take_one(self, request: ledger_api.Submit, decided: Decided) -> None:
         """Submit one transaction to the engine, after checking the cheap admission rules, queue space and signatures.
 
         Raises Rejected if an admission rule or a full queue refuses the transaction at once. Otherwise `decided` is
@@ -134,7 +139,7 @@ class SubmissionHandler:
                 return
             self._metrics.admission_accepted.inc()
             self._receipts.note_submitted(transaction)
-            decided(api.Accepted(request.id, transaction.id))
+            decided(ledger_api.Accepted(request.id, transaction.id))
 
         def verified(refusals: Sequence[Rejected | None]) -> None:
             if refusals[0] is None:
@@ -152,10 +157,12 @@ class SubmissionHandler:
 
     # Bulk requests
 
-    def take_many(self, session: Session, request: api.SubmitMany, decided: Decided) -> None:
-        """Submit each transaction as `take_one` does, and call `decided` with Outcomes until all have an outcome."""
+    def take_many(self, session: Session, request: ledger_api.SubmitMany, decided: Decided, sees_all: bool) -> None:
+        """Submit each transaction as `take_one` does, and call `decided` with Outcomes until all have an outcome.
+
+        `sees_all` says whether the client may see the events of other senders' transactions.
+        """
         until_ms = self._receipts.until_ms(request.timeout_ms)
-        sees_all = queries.may_see_all(session.account, self._engine.executor.state)
         bulk = _Bulk(self, session, request, decided, until_ms, sees_all)
         fresh = self._screen(bulk, request.transactions)
         bulk.counted = len(bulk.open)
@@ -284,7 +291,7 @@ class SubmissionHandler:
             del self._under_way[carrier]
         if is_last:
             self._receipts.waiting.pop(bulk, None)
-        reply = api.Outcomes(bulk.id, tuple(bulk.receipts), tuple(bulk.refusals), is_last)
+        reply = ledger_api.Outcomes(bulk.id, tuple(bulk.receipts), tuple(bulk.refusals), is_last)
         bulk.receipts, bulk.refusals = [], []
         bulk.decided(reply)
 

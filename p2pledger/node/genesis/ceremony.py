@@ -33,6 +33,7 @@ from p2pledger.chain.genesis import (
 )
 from p2pledger.chain.member_names import check_names_differ
 from p2pledger.network.certificates import check_certificate, make_certificate
+from p2pledger.node.application import absolute, load_application, name_of
 from p2pledger.node.config import Address
 from p2pledger.node.genesis.files import (
     CARD_FORMAT,
@@ -192,12 +193,13 @@ def assemble_genesis(
     parameters: Mapping[str, str],
     cards: Sequence[SignedCard],
     rules: int = FINAL_VERSION,
+    application: str = "",
 ) -> Genesis:
     """Return the unsigned genesis for all members to sign. Raises InvalidInput."""
     for signed in cards:
         check_certificate(signed.card.certificate, signed.card.node)
     check_names_differ([signed.card.name for signed in cards])
-    return assemble(name, Millis(created_ms), parse_parameters(parameters), cards, rules)
+    return assemble(name, Millis(created_ms), parse_parameters(parameters), cards, rules, application)
 
 
 def parse_parameters(given: Mapping[str, str]) -> Parameters:
@@ -300,11 +302,13 @@ def create_consortium(
     keys_apart: bool = False,
     has_records: bool = True,
     rules: int = FINAL_VERSION,
+    application: str = "",
 ) -> list[CreatedMember]:
     """Create homes for all members, with one genesis and loopback addresses. For demonstrations only.
 
     With `keys_apart`, the organisations' keys go into a folder `organisations` next to the homes. With `has_records`,
-    the validators generate a threshold key as soon as they run.
+    the validators generate a threshold key as soon as they run. `application` is the reference to an application that
+    replaces the health application, such as `counters.py:COUNTERS`.
 
     The first member uses ports `base_port` to `base_port` + 2, and each further member's are ten higher. With
     `base_port` 0, any free ports are used. Raises InvalidInput.
@@ -315,6 +319,8 @@ def create_consortium(
         raise InvalidInput(f"{folder} is not empty; a consortium needs a new folder")
     check_names_differ([member for member, _ in members])
     settings = parse_parameters(parameters or {})
+    application = application and absolute(application)
+    application_name = application and name_of(load_application(application))
     addresses = _addresses(len(members), base_port)
     homes = _home_names([member for member, _ in members])
     key_folders = [folder / "organisations" / home if keys_apart else None for home in homes]
@@ -322,7 +328,7 @@ def create_consortium(
         init_member(folder / home, member, kind, organisation_keys=office)
         for home, (member, kind), office in zip(homes, members, key_folders, strict=True)
     ]
-    genesis = assemble(name, Millis(created_ms), settings, cards, rules)
+    genesis = assemble(name, Millis(created_ms), settings, cards, rules, application_name)
     signatures = [
         sign_as_member(folder / home, genesis, office) for home, office in zip(homes, key_folders, strict=True)
     ]
@@ -331,7 +337,7 @@ def create_consortium(
     for home, (member, _), own, office in zip(homes, members, addresses, key_folders, strict=True):
         install_genesis(folder / home, signed)
         others = {other: addresses[i][0] for i, (other, _) in enumerate(members) if other != member}
-        write_new(folder / home / "config.toml", render_config(own, others, has_records).encode())
+        write_new(folder / home / "config.toml", render_config(own, others, has_records, application).encode())
         created.append(CreatedMember(member, folder / home, *own, office))
     return created
 
@@ -341,7 +347,9 @@ def default_members(count: int) -> list[tuple[str, str]]:
     return [DEFAULT_MEMBERS[i] if i < 4 else (f"Hospital {i + 1}", "hospital") for i in range(count)]
 
 
-def render_config(own: tuple[Address, Address, Address], peers: Mapping[str, Address], has_records: bool = True) -> str:
+def render_config(
+    own: tuple[Address, Address, Address], peers: Mapping[str, Address], has_records: bool = True, application: str = ""
+) -> str:
     """Return the text of a config.toml with these addresses. All other settings keep their defaults."""
     p2p, client, ops = own
     lines = [
@@ -364,7 +372,10 @@ def render_config(own: tuple[Address, Address, Address], peers: Mapping[str, Add
         "# Health checks and metrics over HTTP. There is no authentication, so this must be a loopback address.",
         f'listen = "{ops}"',
     ]
-    if not has_records:
+    if application:
+        reference = json.dumps(application, ensure_ascii=False)
+        lines += ["", "[node]", "# The code of the application that the genesis names.", f"application = {reference}"]
+    elif not has_records:
         lines += ["", "[release]", "# Generate a threshold key for records only on request.", 'begin = "manual"']
     return "\n".join(lines) + "\n"
 

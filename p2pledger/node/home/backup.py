@@ -14,11 +14,11 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from p2pledger.node.application import rules_of
 from p2pledger.node.home.disk_space import free_bytes
 from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance.resync import Progress, VerifiedState, stopped
 from p2pledger.primitives.errors import InvalidInput, StoreError
-from p2pledger.rules import KNOWN
 from p2pledger.storage.environment import copied
 from p2pledger.storage.files import make_folder, sync_folder
 
@@ -89,7 +89,7 @@ def prove_copy(folder: Path, progress: Progress) -> VerifiedState:
     last blocks.
     """
     home = Home.load(folder, {}, {"node.data": "data"})
-    with stopped(home, KNOWN) as node:
+    with stopped(home, rules_of(home)) as node:
         return node.prove(progress)
 
 

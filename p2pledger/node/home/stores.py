@@ -4,11 +4,13 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from p2pledger.consensus.journal import ClosedRecord, ViewRecord
 from p2pledger.engine.executor import check_not_ahead
 from p2pledger.engine.ports import LedgerStore, StateStore
 from p2pledger.engine.statesync.install import install_staged_state
+from p2pledger.node.application import rules_of
 from p2pledger.node.chain_recovery.state_handover import first_flush
 from p2pledger.node.home.disk_space import require_room
 from p2pledger.node.home.home import Home
@@ -16,17 +18,16 @@ from p2pledger.node.home.ledger import is_new, open_ledger
 from p2pledger.node.maintenance.resync import halt_mark, has_fork
 from p2pledger.primitives.errors import ConfigError, UnusableStore
 from p2pledger.primitives.ids import Height
-from p2pledger.rules import KNOWN
-from p2pledger.storage.deposit_files import DepositFiles
 from p2pledger.storage.environment import LOST_JOURNAL
 from p2pledger.storage.files import check_data_folder, make_folder
 from p2pledger.storage.home_lock import exclusive_lock
 from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.release_entries import ReleaseLog
-from p2pledger.storage.share_files import ShareFiles
 from p2pledger.storage.sign_floor import SignFloor
 from p2pledger.storage.staging import LmdbStagingStore
 from p2pledger.storage.state_store import LmdbStateStore, finish_replacing
+
+if TYPE_CHECKING:
+    from p2pledger.node.home.key_stores import KeyStores
 
 ELSEWHERE = bytes(16)
 """The value that the sign floor stores instead of a vote journal's identity when a remote signer keeps the journal."""
@@ -39,9 +40,8 @@ class Stores:
     ledger: LedgerStore
     state: StateStore
     floor: SignFloor
-    releases: ReleaseLog
-    shares: ShareFiles
-    deposits: DepositFiles
+    keys: "KeyStores | None"
+    """The health application's stores, or None if the chain runs another application."""
     settle: Callable[[], None]
     """Called last in a clean shutdown, to leave the state store in a form that release 0.1.0 can read."""
     shelf: LmdbStagingStore
@@ -69,7 +69,7 @@ def opened_stores(home: Home, accept_resign_risk: bool = False) -> Iterator[Stor
 
 
 def _open_stores(home: Home, accept_resign_risk: bool, stack: ExitStack) -> Stores:
-    founding = home.founding
+    rules = rules_of(home)
     make_folder(home.data)
     floor = SignFloor(home.layout.sign_floor)
     _check_not_closed(floor.closed is not None)
@@ -83,7 +83,7 @@ def _open_stores(home: Home, accept_resign_risk: bool, stack: ExitStack) -> Stor
     state = _state(home)
     stack.callback(state.close)
     if state.is_new:
-        state.flush(first_flush(KNOWN, home))
+        state.flush(first_flush(rules, home))
     if has_signer:  # The signer's journal is the one that counts, so the key must never sign with this one alone (P25).
         floor.adopt(ELSEWHERE, ledger.tip(), _view_record(ledger))
     elif (not floor.exists and is_new(home, ledger)) or accept_resign_risk:
@@ -98,11 +98,15 @@ def _open_stores(home: Home, accept_resign_risk: bool, stack: ExitStack) -> Stor
             f"state sync was interrupted while writing {home.state}, and the rest of the downloaded state is missing "
             f"or damaged. {_INSTALL_SNAPSHOT}"
         )
-    releases = ReleaseLog(home.releases, founding.chain, home.node, home.map_size)
-    stack.callback(releases.close)
-    shares = ShareFiles(home.layout.shares, founding.chain, home.node)
-    deposits = DepositFiles(home.layout.deposits, founding.chain, home.node)
-    return Stores(ledger, state, floor, releases, shares, deposits, state.settle, shelf, ledger.has_promised)
+    return Stores(ledger, state, floor, _key_stores(home, stack), state.settle, shelf, ledger.has_promised)
+
+
+def _key_stores(home: Home, stack: ExitStack) -> "KeyStores | None":
+    if home.founding.application:
+        return None
+    from p2pledger.node.home.key_stores import open_key_stores
+
+    return open_key_stores(home, stack)
 
 
 def check_stores(home: Home) -> None:
@@ -111,6 +115,7 @@ def check_stores(home: Home) -> None:
     The sign floor and the state are read before the ledger, so a growing ledger never appears to be behind them. Raises
     ConfigError or StoreError.
     """
+    rules_of(home)
     check_data_folder(home.data)
     require_room(home)
     floor, executed = SignFloor(home.layout.sign_floor), Height(0)
@@ -125,7 +130,9 @@ def check_stores(home: Home) -> None:
                 floor.check(ledger.identity, ledger.tip(), _view_record(ledger))
             check_not_ahead(executed, ledger.tip())
     if _store_exists(home.releases):
-        ReleaseLog(home.releases, home.founding.chain, home.node, home.map_size).close()
+        from p2pledger.node.home.key_stores import open_release_log
+
+        open_release_log(home).close()
 
 
 def promise(home: Home) -> None:

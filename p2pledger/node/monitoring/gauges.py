@@ -1,6 +1,6 @@
 """Collect what the ops port serves: current values for the metrics, and the checks behind /readyz."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from prometheus_client import Counter
@@ -9,7 +9,7 @@ from p2pledger import __version__
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.engine.diagnosis import Check, failed
 from p2pledger.engine.engine import Engine
-from p2pledger.health.records import erasure
+from p2pledger.moved import names_of
 from p2pledger.network.clients import ClientServer
 from p2pledger.network.peers import PeerLinks
 from p2pledger.node.home.disk_space import free_bytes, used_bytes
@@ -18,14 +18,11 @@ from p2pledger.node.monitoring.health_check import HealthMonitor
 from p2pledger.node.monitoring.metrics import Metrics
 from p2pledger.node.monitoring.ops_server import HealthFacts
 from p2pledger.node.verifier import Verifier
-from p2pledger.state.view import StateView
 
 ERASURES_EVERY = 60
 """Open erasure requests are counted only once in this many metric updates, because their deadlines are weeks away and
 counting uses the node's thread.
 """
-ERASURES_MAX = 1_000
-"""The maximum number of erasure requests that are counted for the metrics, earliest deadline first."""
 
 
 @dataclass
@@ -44,6 +41,8 @@ class MetricsCollector:
     metrics: Metrics
     driver_cpu_s: Mapping[str, float]
     """The driver's CPU time by phase."""
+    read_application: Callable[[], None] | None = None
+    """Updates the application's own gauges."""
     _counted: dict[Counter, float] = field(default_factory=dict)
 
     _readings_taken: int = 0
@@ -59,9 +58,8 @@ class MetricsCollector:
         self._read_network()
         self._read_stores()
         self._read_work()
-        if self._readings_taken % ERASURES_EVERY == 0:
-            last = self.engine.executor.last
-            read_erasures(self.metrics, self.home.card.organisation, last.time_ms, self.engine.executor.state)
+        if self.read_application is not None and self._readings_taken % ERASURES_EVERY == 0:
+            self.read_application()
         self._readings_taken += 1
         engine, troubles = self.engine, self.watch.troubles
         return HealthFacts(
@@ -131,9 +129,4 @@ class MetricsCollector:
         self._counted[counter] = total
 
 
-def read_erasures(metrics: Metrics, organisation: bytes, time_ms: int, state: StateView) -> None:
-    """Update the gauges for erasure requests that are unfinished, overdue or uncertified."""
-    owed = erasure.owed(organisation, time_ms, state, ERASURES_MAX)
-    metrics.erasure_unfinished.set(owed.unfinished)
-    metrics.erasure_overdue.set(owed.overdue)
-    metrics.erasure_uncertified.set(owed.uncertified)
+__getattr__ = names_of(__name__)

@@ -150,7 +150,7 @@ def server_of(
     receipts = Receipts(engine, ledger, now)
     intake = SubmissionHandler(engine, receipts, make_metrics(), driver)
     reports = PeerReports(OwnReport(engine, ledger, HealthMonitor(engine, now)), None)  # type: ignore[arg-type]
-    return Server(engine, ledger, receipts, intake, reports, None, None, None)  # type: ignore[arg-type]
+    return Server(engine, ledger, receipts, intake, reports, None, None, reload=None)  # type: ignore[arg-type]
 
 
 def counterpart() -> Counterpart:

@@ -1,0 +1,103 @@
+"""The parts of a node that exist only for the health application: key shares, deposits and queries about patients.
+
+A node that runs another application never imports this module.
+"""
+
+from collections.abc import Callable
+
+import trio
+
+from p2pledger.engine.engine import Engine
+from p2pledger.health.records import erasure
+from p2pledger.network.api import NODE
+from p2pledger.node.client_port.ledger_server import LedgerServer
+from p2pledger.node.client_port.receipts import Receipts
+from p2pledger.node.client_port.server import Server
+from p2pledger.node.driver import Driver
+from p2pledger.node.home.home import Home
+from p2pledger.node.home.stores import Stores
+from p2pledger.node.keys.deposits import DepositHandler
+from p2pledger.node.keys.share_release import ShareReleaseHandler
+from p2pledger.node.keys.threshold_key import ThresholdKeyTask
+from p2pledger.node.monitoring.metrics import Metrics
+from p2pledger.node.peer_directory import validator_peers
+from p2pledger.state.view import StateView
+
+ERASURES_MAX = 1_000
+"""The maximum number of erasure requests that are counted for the metrics, earliest deadline first."""
+
+
+class HealthServices:
+    """The health application's tasks and request handlers in one node."""
+
+    dialect = NODE
+
+    def __init__(
+        self,
+        home: Callable[[], Home],
+        stores: Stores,
+        engine: Engine,
+        driver: Driver,
+        receipts: Receipts,
+        metrics: Metrics,
+    ) -> None:
+        """Connect the components. `home` returns the node's home with its current settings."""
+        assert stores.keys is not None, "the key stores are opened for every chain of the health application"
+        self._home, self._engine, self._metrics = home, engine, metrics
+        surroundings = driver.surroundings
+        self.sharing = ThresholdKeyTask(
+            engine,
+            stores.keys.shares,
+            stores.keys.releases,
+            surroundings,
+            metrics,
+            post=driver.post,
+            news=receipts.news,
+            begins=home().config.release.begin == "auto",
+            peers=lambda charter: validator_peers(home(), charter),
+        )
+        self.depositing = DepositHandler(
+            engine,
+            stores.keys.deposits,
+            surroundings,
+            metrics,
+            post=driver.post,
+            next_block=receipts.next_block,
+            news=receipts.news,
+            threads=driver.verify_threads,
+        )
+        self.releasing = ShareReleaseHandler(
+            engine,
+            holder_of=self.sharing.holder_of,
+            one_time_holder_of=self.depositing.holder_of,
+            write_down=self.sharing.write_down,
+            next_block=receipts.next_block,
+            now=surroundings.now,
+            random=surroundings.transport.random_bytes,
+            metrics=metrics,
+            started_at=stores.ledger.tip(),
+            threads=driver.verify_threads,
+        )
+
+    def extend(self, server: LedgerServer) -> Server:
+        """Return a server that answers the health application's requests as well as the ledger's."""
+        parts = (server.engine, server.ledger, server.receipts, server.intake, server.reports)
+        return Server(*parts, self.releasing, self.depositing, reload=server.reload, compact=server.compact)
+
+    def start(self, nursery: trio.Nursery) -> None:
+        """Start the tasks that keep a validator's key shares."""
+        nursery.start_soon(self.sharing.run)
+        nursery.start_soon(self.depositing.run)
+
+    def read_metrics(self) -> None:
+        """Update the health application's gauges."""
+        executor = self._engine.executor
+        read_erasures(self._metrics, self._home().card.organisation, executor.last.time_ms, executor.state)
+
+
+def read_erasures(metrics: Metrics, organisation: bytes, time_ms: int, state: StateView) -> None:
+    """Update the gauges for erasure requests that are unfinished, overdue or uncertified."""
+    owed = erasure.owed(organisation, time_ms, state, ERASURES_MAX)
+    metrics.erasure_unfinished.set(owed.unfinished)
+    metrics.erasure_overdue.set(owed.overdue)
+    metrics.erasure_uncertified.set(owed.uncertified)
