@@ -134,6 +134,8 @@ class Running:
     exports: Exports
     teller: SubscriptionSender
     test_patient: str = ""
+    enrolment_tried: trio.Event = field(default_factory=trio.Event)
+    """Set once the gateway has tried to register its own key, which it does in the background."""
 
 
 @asynccontextmanager
@@ -157,7 +159,8 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
             people = config.overlay.people or upstream.base
         marking = CompartmentHandles(office.organisation, office.handles)
         desk = MemberDirectory(office, house.card.account, ledger, staff_keys, marking, people)
-        nursery.start_soon(_enter, desk, staff_keys)
+        tried = trio.Event()
+        nursery.start_soon(_enter, desk, staff_keys, tried)
         ledgers = Ledgers(ledger)
         decisions = Decisions(ledgers, journal, named(house.nodes, house.founding)[0])
         records: RecordReading
@@ -204,7 +207,8 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
         beside += [_elsewhere(fhir, one, RemoteGatewayReader(one, desk, decisions, http)) for one in house.houses]
         fhir = replace(fhir, beside=beside)
         patient = "" if config.overlay is None else config.overlay.test_patient
-        yield Running(fhir, desk, ledger, journal, decisions, upstream, CollectorRegistry(), exports, teller, patient)
+        registry = CollectorRegistry()
+        yield Running(fhir, desk, ledger, journal, decisions, upstream, registry, exports, teller, patient, tried)
         nursery.cancel_scope.cancel()
 
 
@@ -255,9 +259,10 @@ async def hand_over(house: GatewaySetup, cards: Sequence[ConsentCard]) -> None:
             await office.keep_card(card)
 
 
-async def _enter(desk: MemberDirectory, staff_keys: StaffKeys) -> None:
-    """Nodes give those whom they do not know little of their time."""
+async def _enter(desk: MemberDirectory, staff_keys: StaffKeys, tried: trio.Event) -> None:
+    """Register the gateway's own key on the chain, because nodes give unknown keys a low rate limit."""
     try:
         await desk.enrol(staff_keys.persona("", GATEWAY), GATEWAY, staff_keys.attestation("", GATEWAY))
     except P2PLedgerError as error:
         _log.warning("gateway_not_enrolled", reason=str(error))
+    tried.set()

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 import structlog
 
+from tests.unit.gateway.frozen_time import FrozenTime
 from tests.unit.gateway.place import Place, place_in
 
 
@@ -19,6 +20,12 @@ def plain_tracebacks() -> Iterator[None]:
         before[-1] = structlog.dev.ConsoleRenderer(colors=False, exception_formatter=structlog.dev.plain_traceback)
     yield
     before[:] = processors
+
+
+@pytest.fixture
+def frozen_time(monkeypatch: pytest.MonkeyPatch) -> FrozenTime:
+    """Run the test without the passage of time. A test that counts requests takes this as an argument."""
+    return FrozenTime(monkeypatch)
 
 
 @pytest.fixture

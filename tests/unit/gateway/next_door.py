@@ -70,6 +70,7 @@ async def next_door(place: Place, base: str | None = None) -> AsyncIterator[Next
                 "base": url,
                 "mode": "vault",
                 "tokens": {"issuer": issuer, "audience": AUDIENCE},
+                "limits": {"request_s": 120, "decision_s": 60, "upstream_s": 100},
                 "ledger": {"nodes": ["127.0.0.1:1=here"], "office": "127.0.0.1:1=here"},
             },
             "test",
@@ -77,6 +78,7 @@ async def next_door(place: Place, base: str | None = None) -> AsyncIterator[Next
         city = RemoteGateway("city", place.home.card.organisation, base or place.url, SYSTEM)
         house = GatewaySetup(folder, settings, home.founding, home.card, nodes, office, houses=[city], now_s=now_s)
         async with opened(house) as running:
+            await running.enrolment_tried.wait()
             await served(nursery, public_app(house, running), port)
             yield NextDoor(place, folder, wallet, running, url)
         nursery.cancel_scope.cancel()

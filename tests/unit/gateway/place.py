@@ -12,10 +12,10 @@ from typing import Any
 
 import httpx2
 import trio
-from msgspec.structs import replace
 
 from p2pledger.client.ledger import open_ledger
 from p2pledger.client.links import Node
+from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
@@ -24,7 +24,7 @@ from p2pledger.demo.issuer import Issuer
 from p2pledger.demo.r4_server import BASE, R4Server
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.fhir.subjects import ABOUT
-from p2pledger.gateway.config import GatewayConfig, LimitsSection, checked
+from p2pledger.gateway.config import GatewayConfig, checked
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.http.client import client
 from p2pledger.gateway.serve import public_app
@@ -53,22 +53,34 @@ from p2pledger.vault.wire import Answer, Question
 from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent, revoke_consent
 from p2pledger.wallet.keyring import OrganisationWallet, Persona, Wallet
 from tests.unit.cli.town import NAMES, HomesChain, TownNode
-from tests.unit.client.nodes import QUICK
 from tests.unit.execution.ledger import GENESIS_MS
 
 AUDIENCE = "https://fhir.city.example/r4"
 HOUR_MS = 3_600_000
+PATIENT = ClientTimeouts(silence_s=60.0, busy_first_s=0.01, busy_most_s=0.05, total_s=60.0)
+_STUCK_S = 1.0
 
 
 class StoppableNode(TownNode):
     """Takes transactions in and decides none while it is stuck, as a node without a quorum does."""
 
-    is_stuck = False
-
     def __init__(self, chain: HomesChain) -> None:
         super().__init__(chain)
+        self._is_stuck = False
+        self.timeouts: list[ClientTimeouts] = []
+        """Those of the node's clients. They are short while it is stuck, and otherwise too long for load to matter."""
         self.asked: Counter[str] = Counter()
         """By whom, and what."""
+
+    @property
+    def is_stuck(self) -> bool:
+        return self._is_stuck
+
+    @is_stuck.setter
+    def is_stuck(self, value: bool) -> None:
+        self._is_stuck = value
+        for timeouts in self.timeouts:
+            object.__setattr__(timeouts, "total_s", _STUCK_S if value else PATIENT.total_s)
 
     def take(self, session: Session, request: Request, decided: Decided) -> bool:
         if isinstance(request, SubmitMany):
@@ -210,7 +222,7 @@ def _settings(base: str, issuer: str, upstream: str, told_at: int) -> GatewayCon
             "tokens": {"issuer": issuer, "audience": AUDIENCE},
             "overlay": {"upstream": upstream},
             "ledger": {"nodes": ["127.0.0.1:1=here"], "office": "127.0.0.1:1=here"},
-            "limits": {"decision_s": 1.0},
+            "limits": {"request_s": 120, "decision_s": 60, "upstream_s": 100},
             "relay": True,
             "cors_origins": ["https://app.example"],
             "services": {"payer": {"types": ["Claim"], "months": 24, "purposes": ["HPAYMT"]}},
@@ -252,11 +264,12 @@ async def place_in(folder: Path, other: str | None = None, provider: str | None 
         office = await office_of(nursery, home, chain, nodes, own, account, now_s, office_port, node.asked)
         told_at = await free_port()
         settings = _settings(base, issuer.url, upstream, told_at)
-        if other is not None:  # a Java server that has just started takes its time
-            settings = replace(settings, limits=LimitsSection(request_s=120, decision_s=60, upstream_s=100))
         welcome = frozenset({homes[1].card.organisation})
         house = GatewaySetup(own, settings, home.founding, home.card, nodes, office, welcome=welcome, now_s=now_s)
+        (own / "staff.csv").write_text("subject,role,until\ngateway,clerk,\n")
         async with opened(house) as running:
+            await running.enrolment_tried.wait()  # Otherwise its requests and blocks would mix with the test's.
+            node.timeouts.append(running.ledger._patience)
             url = await served(nursery, public_app(house, running), own_port) + house.config.path
             place = Place(own, homes, chain, node, behind, issuer, http, running, url, told_at, setup=house)
             place.staff("dr-weber,physician,", "clerk,clerk,", "audit,auditor,")
@@ -279,7 +292,7 @@ async def office_of(
     wallet = OrganisationWallet.load(home.card.organisation, home.layout.office)
     vault = Vault(MemoryStore(), wallet.custodian.box)
     replicas = Replicas(vault.store, [], home.keys.node, chain.chain, 1, vault.can_open)
-    ledger = await nursery.start(_held, open_ledger(home.founding, nodes, wallet.account, QUICK, now_s))
+    ledger = await nursery.start(_held, open_ledger(home.founding, nodes, wallet.account, PATIENT, now_s))
     desk = CustodianDispatcher(
         lambda: ledger,
         lambda: wallet,

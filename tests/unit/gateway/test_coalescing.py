@@ -1,20 +1,18 @@
 """What a program asks about a patient at the same moment is one access: one line in the log."""
 
-import pytest
 import trio
 import trio.testing
 
-from p2pledger.gateway.access import coalescing
 from p2pledger.gateway.access.coalescing import SharedAccesses
 from p2pledger.gateway.access.decisions import AccessOutcome
 from p2pledger.gateway.access.query import RecordQuery
 from p2pledger.gateway.access.visible import PatientChart
+from tests.unit.gateway.frozen_time import FrozenTime
 from tests.unit.gateway.place import Place, observation
 
 
-async def test_requests_that_come_together_share_an_access(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_requests_that_come_together_share_an_access(place: Place, frozen_time: FrozenTime) -> None:
     """Each gets its own part of it; whoever comes alone has an access of its own at once."""
-    monkeypatch.setattr(coalescing, "SHARE_S", 10.0)
     ann, desk = (
         place.patient("ann", observation("pulse"), {"resourceType": "Condition", "id": "flu"}),
         place.running.desk,
@@ -46,10 +44,9 @@ async def test_requests_that_come_together_share_an_access(place: Place, monkeyp
 
 
 async def test_who_was_to_share_an_access_asks_alone_if_the_other_one_is_cancelled(
-    place: Place, monkeypatch: pytest.MonkeyPatch
+    place: Place, frozen_time: FrozenTime
 ) -> None:
     """Nobody waits for an answer that never comes."""
-    monkeypatch.setattr(coalescing, "SHARE_S", 10.0)
     ann, desk = place.patient("ann"), place.running.desk
     place.consent("ann")
     caller = await place.running.fhir.provider.caller(place.token()["Authorization"])

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.consents import consent, data, permit
+from tests.unit.gateway.frozen_time import FrozenTime
 from tests.unit.gateway.test_overlay import HIV, shown
 from tests.unit.gateway.vaults import ANN, finding, vault_place
 
@@ -47,7 +48,7 @@ CASES: list[tuple[str, str, str, Any, int]] = [
 ]
 
 
-async def test_a_hidden_record_in_a_vault_leaves_no_trace(tmp_path: Path) -> None:
+async def test_a_hidden_record_in_a_vault_leaves_no_trace(tmp_path: Path, frozen_time: FrozenTime) -> None:
     """In no status, header or body, nor in what vault and chain are asked for.
 
     Clerks, who take consents down, and auditors see no records at all.

@@ -1,109 +1,149 @@
-"""Nothing that leaves tells of a record that the caller may not see, whatever is asked (F-38).
+"""No interaction reveals a record that the caller may not see (F-38).
 
-Two hospitals differ in one sensitive record of each type. Every interaction that the interface lists has the same
-answer at both, writes the same into log and metrics, and asks server, office and chain for the same.
+Two hospitals differ only in one sensitive record of each type. Both get the same requests in the same order, and for
+each request they must give the same answer, write the same log lines and metrics, and make the same requests to the
+upstream server, the custodian service and the chain.
+
+To cover a new interaction, add a `Step` to `steps`. The test is deterministic as long as nothing runs beside the
+current step: trio's clock is frozen, and the chain's clock moves only with its blocks.
 """
 
 import json
 import re
 from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
+import httpx2
 import pytest
 from structlog.testing import capture_logs
 
-from p2pledger.gateway.access import member_directory
-from p2pledger.gateway.access.timing import DecisionTiming
 from p2pledger.gateway.health import ops_app
-from tests.unit.gateway.place import Place, about_ann, observation
-from tests.unit.gateway.test_export import finished
-from tests.unit.gateway.test_export import lines as lines_of
+from tests.unit.gateway.frozen_time import FrozenTime
+from tests.unit.gateway.place import Place, about_ann, observation, place_in
 from tests.unit.gateway.test_overlay import HIV, shown
 
 VERSION = {"meta": {"versionId": "1"}}
+
+
+@dataclass(frozen=True)
+class Step:
+    """One request. If it starts an export, the step also fetches the manifest and all files."""
+
+    method: str
+    path: str
+    body: Any = None
+    who: str = "dr-weber"
+    headers: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Trace:
+    """Everything that a step lets anybody observe."""
+
+    answers: list[str]
+    cost: Counter[str]
+    """The requests to other services, and the changes of the metrics."""
+    log: list[str]
 
 
 def record(kind: str, name: str, **more: Any) -> dict[str, Any]:
     return {"resourceType": kind, "id": name, **about_ann(kind), **more}
 
 
-def requests(kind: str, deeds: set[str]) -> list[tuple[str, str, Any]]:
-    """Each interaction of a type, about its hidden record."""
-    there, own = f"{kind}/hidden", record(kind, "hidden", **VERSION)
-    refers = record(kind, "new", basedOn=[{"reference": there}])
+def steps(kinds: Mapping[str, set[str]]) -> Iterator[Step]:
+    """Yield the requests to compare. `kinds` has the interactions that the gateway offers for each type."""
+    for kind, interactions in kinds.items():
+        yield from steps_of_type(kind, interactions)
+    for more in ("", "?_count=1"):
+        yield Step("GET", f"Patient/ann/$everything{more}")
+    for more in ("_summary=count", "_sort=-date", "_count=1", "_total=accurate", "_revinclude=Observation:has-member"):
+        yield Step("GET", f"Observation?patient=ann&{more}")
+    entries = [{"request": {"method": "GET", "url": "Observation/hidden"}}]
+    yield Step("POST", "", {"resourceType": "Bundle", "type": "batch", "entry": entries})
+    yield Step("POST", "Observation/_search?patient=ann")
+    yield Step("GET", "Patient/ann/$export")
+
+
+def steps_of_type(kind: str, interactions: set[str]) -> list[Step]:
+    """Return each interaction of a type, aimed at its hidden record."""
+    there = f"{kind}/hidden"
     every = {
-        "read": [("GET", there, None)],
-        "vread": [("GET", f"{there}/_history/1", None)],
-        "history-instance": [("GET", f"{there}/_history", None)],
-        "search-type": [("GET", f"{kind}?patient=ann", None), ("GET", f"{kind}?patient=ann&_id=hidden", None)],
-        "create": [("POST", kind, refers)],
-        "update": [("PUT", there, own)],
+        "read": [Step("GET", there)],
+        "vread": [Step("GET", f"{there}/_history/1")],
+        "history-instance": [Step("GET", f"{there}/_history")],
+        "search-type": [Step("GET", f"{kind}?patient=ann"), Step("GET", f"{kind}?patient=ann&_id=hidden")],
+        "create": [Step("POST", kind, record(kind, "new", basedOn=[{"reference": there}]))],
+        "update": [Step("PUT", there, record(kind, "hidden", **VERSION))],
     }
-    return [one for deed in sorted(deeds) for one in every[deed]]
+    return [step for name in sorted(interactions) for step in every[name]]
 
 
 @pytest.mark.slow
-async def test_hidden_records_leave_no_trace_in_any_interaction(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(member_directory, "_KEPT_MS", 3_600_000)  # longer than the test takes on the chain's clock
+async def test_hidden_records_leave_no_trace_in_any_interaction(tmp_path: Path, frozen_time: FrozenTime) -> None:
+    without = await world(tmp_path / "without", frozen_time, has_hidden_records=False)
+    found = await world(tmp_path / "with", frozen_time, has_hidden_records=True)
+    assert len(found) > 400
+    for (step, before), (_, after) in zip(without, found, strict=True):
+        assert after.answers == before.answers, step
+        assert (after.cost - before.cost, before.cost - after.cost) == (Counter(), Counter()), step
+        assert after.log == before.log, step
 
-    async def wait(_: DecisionTiming) -> None:
-        place.node.asked["waited as long as a decision"] += 1
 
-    monkeypatch.setattr(DecisionTiming, "wait", wait)  # the class of an answer's time is counted, not timed
-    # The staff list is checked again by the clock, whatever is asked. That must not fall into one of the two worlds.
-    monkeypatch.setattr("p2pledger.gateway.access.member_directory._KEPT_MS", 3_600_000)
-    place.patient("ann", observation("pulse"))
-    place.consent("ann")
+async def world(folder: Path, time: FrozenTime, *, has_hidden_records: bool) -> list[tuple[Step, Trace]]:
+    """Run all steps in a new hospital."""
+    folder.mkdir()
+    async with place_in(folder) as place:
+        place.patient("ann", observation("pulse"))
+        place.consent("ann")
+        kinds = await chart_types(place)
+        for kind in kinds if has_hidden_records else ():
+            place.behind.put(record(kind, "hidden", meta={**VERSION["meta"], **HIV["meta"]}))
+        ops_app(place.running)  # Registers the gauges.
+        await place.get("Patient/ann")  # The first access also asks the chain for the reader's nonce.
+        return [(step, await trace(place, time, step)) for step in steps(kinds)]
+
+
+async def chart_types(place: Place) -> dict[str, set[str]]:
+    """Return the interactions of each type of a chart, from the gateway's CapabilityStatement."""
     stated = (await place.get("metadata")).json()["rest"][0]["resource"]
     chart = [one for one in stated if "patient" in {each["name"] for each in one.get("searchParam", ())}]
     kinds = {one["type"]: {each["code"] for each in one["interaction"]} for one in chart}
     del kinds["AuditEvent"], kinds["Consent"]
     del kinds["Provenance"]  # Its targets must be looked up to decide on it; `test_search.py` compares its answers.
-    asked = [one for kind, deeds in kinds.items() for one in requests(kind, deeds)]
-    await place.get("Patient/ann/$everything")  # what is kept for a while is kept from now on
-    asked += [("GET", f"Patient/ann/$everything{more}", None) for more in ("", "?_count=1")]
-    tricks = ("_summary=count", "_sort=-date", "_count=1", "_total=accurate", "_revinclude=Observation:has-member")
-    asked += [("GET", f"Observation?patient=ann&{more}", None) for more in tricks]
-    entries = [{"request": {"method": "GET", "url": "Observation/hidden"}}]
-    asked += [("POST", "", {"resourceType": "Bundle", "type": "batch", "entry": entries})]
-    asked += [("POST", "Observation/_search?patient=ann", None)]
-    for kind in (*kinds, "Patient"):
-        await place.running.desk.ordinary(place.people["ann"].did, kind)
-    ops_app(place.running)  # which brings the gauges
-    without, export = await answers(place, asked), await exported(place)
-    for kind in kinds:
-        place.behind.put(record(kind, "hidden", meta={**VERSION["meta"], **HIV["meta"]}))
-    found = await answers(place, asked)
-    for one, before, after in zip(asked, without[0], found[0], strict=True):
-        assert after == before, one
-    assert (found[1] - without[1], without[1] - found[1]) == (Counter(), Counter())
-    assert found[2] == without[2]
-    assert await exported(place) == export
+    return kinds
 
 
-async def exported(place: Place) -> object:
-    """The files of an export, and its errors."""
-    found = (await finished(place, await place.get("Patient/ann/$export"))).json()
-    return [(one["type"], await lines_of(place, one)) for one in found["output"]], found["error"]
-
-
-def metrics(place: Place) -> Counter[str]:
-    """All but times."""
-    samples = (one for family in place.running.registry.collect() for one in family.samples)
-    times = ("_bucket", "_sum", "_created")
-    return Counter({f"{one.name} {one.labels}": one.value for one in samples if not one.name.endswith(times)})
-
-
-async def answers(place: Place, asked: list[tuple[str, str, Any]]) -> tuple[list[object], Counter[str], list[str]]:
-    """(what came, who was asked how often for what, the lines of the log)."""
-    before, found, headers = place.asked() + metrics(place), list[object](), place.token(scope="user/*.cruds")
+async def trace(place: Place, time: FrozenTime, step: Step) -> Trace:
+    before = counters(place, time)
+    headers = {**place.token(step.who, "user/*.cruds"), **step.headers}
+    content = None if step.body is None else json.dumps(step.body)
     with capture_logs() as lines:
-        for method, path, body in asked:  # one after the other: those that come together share an access
-            content = None if body is None else json.dumps(body)
-            answer = await place.http.request(method, f"{place.url}/{path}", headers=headers, content=content)
-            found.append((answer.status_code, shown(answer)))
-    told = sorted(re.sub(r"'ms': \d+", "", str(line)) for line in lines)
-    assert not re.search("ann|hidden|Patient/[^{]", " ".join(told))
-    cost = place.asked() + metrics(place) - before
-    del cost["office: FindPerson"]  # asked for once a minute, whatever is there
-    return found, cost, told
+        answer = await place.http.request(step.method, f"{place.url}/{step.path}", headers=headers, content=content)
+        answers = [answer]
+        if answer.status_code == 202 and "content-location" in answer.headers:
+            await time.exports_finished()
+            answers += await exported(place, answer.headers["content-location"], headers)
+    log = sorted(map(str, lines))
+    assert not re.search("ann|hidden|Patient/[^{]", " ".join(log))
+    texts = [re.sub(r"127\.0\.0\.1:\d+|[0-9a-f]{32}", "…", str((one.status_code, shown(one)))) for one in answers]
+    return Trace(texts, counters(place, time) - before, log)
+
+
+async def exported(place: Place, status_url: str, headers: Mapping[str, str]) -> list[httpx2.Response]:
+    """Return the manifest of a finished export, and its files."""
+    headers = {**headers, "Accept": "application/fhir+ndjson, application/json"}
+    manifest = await place.http.get(status_url, headers=headers)
+    assert manifest.status_code == 200, manifest.text
+    files = (*manifest.json()["output"], *manifest.json()["error"])
+    return [manifest, *[await place.http.get(one["url"], headers=headers) for one in files]]
+
+
+def counters(place: Place, time: FrozenTime) -> Counter[str]:
+    """Return the requests made so far, the waits that hide a missing decision, and all metrics but durations."""
+    samples = (one for family in place.running.registry.collect() for one in family.samples)
+    durations = ("_bucket", "_sum", "_created")
+    metrics = Counter({f"{one.name} {one.labels}": one.value for one in samples if not one.name.endswith(durations)})
+    return place.asked() + metrics + Counter({"waited as long as a decision": time.decision_waits})

@@ -9,6 +9,7 @@ from starlette.responses import Response
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.wallet.consents import Scope
+from tests.unit.gateway.frozen_time import FrozenTime
 from tests.unit.gateway.place import HospitalServer, Place, ids, observation
 from tests.unit.gateway.test_export import finished, lines
 from tests.unit.gateway.test_overlay import HIV
@@ -99,7 +100,9 @@ async def test_nothing_is_looked_up_for_a_record_that_hides_itself(place: Place)
     assert not [asked for asked in place.behind.asked if "Condition" in asked]
 
 
-async def test_allergies_cost_the_same_requests_with_ten_observations_and_with_a_hundred_thousand(place: Place) -> None:
+async def test_allergies_cost_the_same_requests_with_ten_observations_and_with_a_hundred_thousand(
+    place: Place, frozen_time: FrozenTime
+) -> None:
     allergy = {"resourceType": "AllergyIntolerance", "id": "nuts", "patient": {"reference": "Patient/ann"}}
     place.patient("ann", allergy | {"encounter": {"reference": "Encounter/stay"}})
     place.consent("ann")

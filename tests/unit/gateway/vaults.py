@@ -39,6 +39,7 @@ from tests.unit.client.chain import Chain
 from tests.unit.client.readers import CUSTODIAN, Ward
 from tests.unit.custodian.stage import GATEWAY, House
 from tests.unit.execution.ledger import id16
+from tests.unit.gateway.place import PATIENT
 from tests.unit.health.world import BERG, PID
 
 SYSTEM = "urn:berg:patients"
@@ -97,7 +98,7 @@ async def vault_place(folder: Path, rules: int = 2) -> AsyncIterator[VaultPlace]
     base, keys = f"http://127.0.0.1:{port}/r4", StaffKeys(bytes(32), id16("Berg"))
     async with (
         house.open() as office,
-        house.ward.reader(house.ward.holders(), account=GATEWAY) as ledger,
+        house.ward.reader(house.ward.holders(), PATIENT, account=GATEWAY) as ledger,
         client(20) as http,
         trio.open_nursery() as nursery,
     ):
@@ -122,7 +123,7 @@ async def vault_place(folder: Path, rules: int = 2) -> AsyncIterator[VaultPlace]
             now_s=now_s,
             beside=[PixHandler(desk, reading, writer)],
         )
-        await served(nursery, fhir.app("/r4", Gate(LimitsSection(), CollectorRegistry())), port)
+        await served(nursery, fhir.app("/r4", Gate(LimitsSection(request_s=120), CollectorRegistry())), port)
         yield VaultPlace(house, office, changes, issuer, http, base)
         nursery.cancel_scope.cancel()
 
