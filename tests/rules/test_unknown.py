@@ -21,7 +21,7 @@ MEMBERS = [member.node for member in FOUNDING.validators.members]
 def test_a_genesis_of_later_rules_is_no_damaged_one() -> None:
     """Whatever shape the rest has."""
     with pytest.raises(
-        UnknownRules, match=r"version 7 from height 1, but this release supports only versions up to 2\. Install"
+        UnknownRules, match=r"version 7 from height 1, but this release supports only versions up to 3\. Install"
     ) as told:
         parse_genesis(encode(((7, "another shape"), ("of all of it",))))
     assert exit_status(told.value) == 78
