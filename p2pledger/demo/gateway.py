@@ -109,7 +109,7 @@ async def hospital(cluster: Cluster, folder: Path, *, vault: bool) -> AsyncItera
         own, layout, hospital = folder / "gateway", cluster.member(A).layout, cluster.wallet(A)
         where = Addresses(issuer.audience, upstream, issuer.url, str(cluster.address(A)), "set below")
         account = create(own, where, layout.genesis.read_bytes(), hospital.organisation)
-        (layout.root / "staff.csv").write_text(f"subject,role,until\ngateway,clerk,\n{DOCTOR},physician,\n")
+        (layout.root / "staff.csv").write_text(f"subject,role,until\n{DOCTOR},physician,\n")
         card = await _enter(cluster, upstream, patients)
         with vault_service(cluster, A, f"fhir={account.hex()}") as service:
             setup = _setup(cluster, own, port, await service.address())

@@ -1,13 +1,19 @@
-"""A new gateway's folder: settings to complete, and what it needs to know of its house."""
+"""Create a new gateway's folder, and authorise the gateway in its organisation's home directory."""
 
 import json
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys, create_secret
 from p2pledger.gateway.config import FILE, checked
-from p2pledger.node.home.home import load_seed, write_new
+from p2pledger.node.config import CONFIG_BYTES_MAX, read_toml
+from p2pledger.node.home.home import load_seed, read_bounded, write_new
+from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.primitives.text import text_of
+from p2pledger.storage.files import put_private, sync_folder
 
 GENESIS, STAFF, LABELS = "genesis", "staff.secret", "labels"
 _TEXT = """\
@@ -25,14 +31,14 @@ audience = {base}
 upstream = {upstream}
 
 [ledger]
-nodes = [{node}]               # add other members' nodes, for when our own is silent
+nodes = [{node}]               # add other members' nodes, for when our own is down
 office = {office}
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Addresses:
-    """Whom a gateway stands between."""
+    """The addresses of a gateway and of the services that it uses."""
 
     base: str
     upstream: str
@@ -41,21 +47,53 @@ class Addresses:
     office: str
 
 
-def create(folder: Path, where: Addresses, genesis: bytes, organisation: bytes) -> AccountKey:
-    """The account key by which the house's vault service knows the gateway.
+def create(
+    folder: Path, where: Addresses, genesis: bytes, organisation: bytes, settings: Mapping[str, str] | None = None
+) -> AccountKey:
+    """Create the folder, and return the account key by which the vault service knows the gateway.
 
-    Raises ConfigError for an address that cannot be used, InvalidInput where a gateway lies there already.
+    `settings` are further values by dotted name. Raises ConfigError for an unusable address or setting, before anything
+    is written, and InvalidInput if the folder already holds a gateway.
     """
-    tables = {
-        "tokens": {"issuer": where.issuer, "audience": where.base},
-        "overlay": {"upstream": where.upstream},
-        "ledger": {"nodes": [where.node], "office": where.office},
-    }
-    checked({"base": where.base, **tables}, "options")
     names = ("base", "upstream", "issuer", "node", "office")
-    quoted = {name: json.dumps(getattr(where, name), ensure_ascii=False) for name in names}
+    text = _TEXT.format(**{name: json.dumps(getattr(where, name), ensure_ascii=False) for name in names})
+    for name, value in (settings or {}).items():
+        text = _with_setting(text, name.split("."), _value_of(value))
+    checked(read_toml(text.encode(), "options"), "options")
     (folder / LABELS).mkdir(mode=0o700, parents=True, exist_ok=True)
-    write_new(folder / FILE, _TEXT.format(**quoted).encode())
+    write_new(folder / FILE, text.encode())
     write_new(folder / GENESIS, genesis)
     create_secret(folder / STAFF)
     return StaffKeys(load_seed(folder / STAFF), organisation).persona("", GATEWAY).account
+
+
+def authorise(config: Path, account: AccountKey) -> None:
+    """Add a gateway's key under `[vault.gateways]` in a node's settings file. Raises ConfigError or StoreError."""
+    data = read_bounded(config, CONFIG_BYTES_MAX) if config.exists() else b""
+    path = ["vault", "gateways", f"fhir-{account[:4].hex()}"]
+    put_private(config, _with_setting(text_of(data, str(config), CONFIG_BYTES_MAX), path, account.hex()).encode())
+    sync_folder(config.parent)
+
+
+def _value_of(text: str) -> Any:
+    """Read a value as TOML, such as a number or a list; anything else is a string."""
+    try:
+        return read_toml(f"value = {text}".encode(), "--set")["value"]
+    except ConfigError:
+        return text
+
+
+def _with_setting(text: str, path: list[str], value: Any) -> str:
+    """Return a TOML document with one value set, keeping its comments and layout."""
+    import tomlkit  # Installations from before it was a dependency can still run their gateways.
+
+    document = tomlkit.parse(text)
+    table: Any = document
+    for depth, name in enumerate(path[:-1]):
+        if name not in table:
+            table[name] = {}
+        table = table[name]
+        if not isinstance(table, dict):
+            raise ConfigError(f"cannot set {'.'.join(path)}, because {'.'.join(path[: depth + 1])} is not a section")
+    table[path[-1]] = value
+    return tomlkit.dumps(document)

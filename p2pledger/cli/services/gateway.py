@@ -45,28 +45,51 @@ def gateway() -> None:
     metavar="URL",
     help="The identity provider's issuer URL, exactly as it appears in its tokens.",
 )
+@click.option(
+    "--authorise", is_flag=True, help="Add the gateway's key to this home's config.toml, for the vault service."
+)
+@click.option(
+    "--set",
+    "settings",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Another setting for gateway.toml, such as tokens.subject_claim=oid. Can be repeated.",
+)
 @with_connection
-def init(connection: Connection, folder: Path, base: str, upstream: str, issuer: str) -> None:
+def init(connection: Connection, folder: Path, authorise: bool, settings: tuple[str, ...], **urls: str) -> None:
     """Create FOLDER with the settings and keys of a gateway for this home's member.
 
     You can move the folder to another machine.
 
     \b
     Example:
-      p2pledger gateway init gw --base https://fhir.example.org \\
+      p2pledger gateway init gw --authorise \\
+          --base https://fhir.example.org \\
           --upstream http://127.0.0.1:8080/fhir \\
           --issuer https://login.example.org
     """
-    from p2pledger.gateway.folder import Addresses, create
+    from p2pledger.cli.governance.genesis_options import parse_pairs
+    from p2pledger.gateway import folder as folders
 
+    if (authorise or settings) and find_spec("tomlkit") is None:
+        raise ConfigError("--authorise and --set need tomlkit: pip install 'p2pledger[gateway]'")
     home = connection.home()
     name = home.card.name if home.is_founder else home.node.hex()  # A member that joined later is addressed by node id.
     listen = home.config.client_listen
-    where = Addresses(base, upstream, issuer, f"{listen}={name}", f"{home.config.vault_listen}={name}")
-    account = create(folder, where, home.layout.genesis.read_bytes(), home.card.organisation)
+    where = folders.Addresses(**urls, node=f"{listen}={name}", office=f"{home.config.vault_listen}={name}")
+    genesis = home.layout.genesis.read_bytes()
+    account = folders.create(folder, where, genesis, home.card.organisation, parse_pairs(settings))
+    if authorise:
+        folders.authorise(home.layout.config, account)
+        say(f"{folder} is ready, and {home.layout.config} lists its key under [vault.gateways].")
+    else:
+        say(
+            f"{folder} is ready. To let it use the vault service, add this line under [vault.gateways] in "
+            f'{home.layout.config}:\n  fhir = "{account.hex()}"'
+        )
     say(
-        f"{folder} is ready. To let it use the vault service, add this line under [vault.gateways] in "
-        f'{home.layout.config}:\n  fhir = "{account.hex()}"\nand add this line to the staff list:\n  gateway,clerk,'
+        f"Next, list your staff in {home.layout.root / home.config.vault.staff}, start or restart 'p2pledger vault "
+        f"serve', and run 'p2pledger gateway start {folder}'."
     )
 
 

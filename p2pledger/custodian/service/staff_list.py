@@ -26,6 +26,8 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
 from p2pledger.primitives.table import SURPLUS, read_headed
 
+GATEWAY = "gateway"
+"""The subject under which an organisation's gateways register themselves. No person can sign in with it."""
 _DAY_MS = 24 * 3600 * 1000
 _ROLES: Mapping[str, Role] = {role: role for role in get_args(Role)}
 _EMERGENCY = "emergency"
@@ -77,8 +79,11 @@ class StaffList:
     """The number of active rows whose role the ledger does not have, such as cooks."""
 
     def get(self, subject: str) -> tuple[ListedPerson, ...]:
-        """Return all of a person's employment contracts, including past and future ones."""
-        return self.contracts.get(_folded(subject), ())
+        """Return all of a person's employment contracts, including past and future ones.
+
+        The organisation's own gateways need no row, because no personnel system would export one.
+        """
+        return self.contracts.get(_folded(subject), (ListedPerson("clerk", None, None),) if subject == GATEWAY else ())
 
     def employee(self, subject: str, now_ms: int) -> ListedPerson | None:
         """Return the contract under which a person works now, or None.

@@ -1,19 +1,20 @@
-"""Keys of a house's staff: derived from one secret and from whom the identity provider names, as wallets derive theirs.
+"""Derive the staff's keys from one secret and each person's name at the identity provider.
 
-So there is no store of keys, and all gateways of a house agree. Whoever has the secret can ask as any of its people.
+No keys need to be stored, and all of an organisation's gateways agree. Anybody who has the secret can act as any member
+of its staff.
 """
 
 import secrets
 from hashlib import blake2b
 from pathlib import Path
 
+from p2pledger.custodian.service import staff_list
 from p2pledger.node.home.home import load_seed, write_new
 from p2pledger.primitives.codec import encode
 from p2pledger.wallet.keyring import Persona, Wallet
 
 SECRET_BYTES = 32
-GATEWAY = "gateway"
-"""What the staff list calls the gateways themselves, which sign in with no provider."""
+GATEWAY = staff_list.GATEWAY
 
 
 class StaffKeys:

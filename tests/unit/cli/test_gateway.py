@@ -1,5 +1,6 @@
 """`p2pledger gateway init`: a folder is made, and not overwritten."""
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -8,9 +9,11 @@ from msgspec.structs import replace
 from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.cli.common.output import CommandContext
 from p2pledger.cli.services.gateway import load_gateway_setup
+from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
+from p2pledger.gateway.config import load_config
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.node.genesis.ceremony import create_consortium
-from p2pledger.node.home.home import Home
+from p2pledger.node.home.home import Home, load_seed
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.ids import Height
 from tests.unit.cli.test_later_members import joins_later
@@ -34,6 +37,33 @@ def test_init_makes_a_folder_and_overwrites_none(town: Town, tmp_path: Path) -> 
     assert (tmp_path / "new" / "staff.secret").stat().st_mode & 0o077 == 0
     again = run("gateway", "init", tmp_path / "new", *ADDRESSES, *town.as_organisation(), expect=2)
     assert "already exists" in said(again)
+
+
+@pytest.mark.parametrize(
+    "before",
+    [
+        "",
+        "# ours\r\n[vault]\r\ncopies = 1\r\n[vault.gateways]\r\nold = 'ab'\r\n",
+        "vault = { gateways = { old = 'ab' } }\n",
+    ],
+)
+def test_init_authorises_the_gateway_and_keeps_the_other_settings(town: Town, tmp_path: Path, before: str) -> None:
+    config = shutil.copytree(town.as_organisation()[1], tmp_path / "home") / "config.toml"
+    config.write_bytes(before.encode())
+    options = ["--authorise", "--set", "tokens.subject_claim=oid", "--set", "limits.records=70"]
+    run("gateway", "init", tmp_path / "new", *ADDRESSES, *options, "--home", config.parent)
+    home = Home.load(config.parent, {})
+    key = StaffKeys(load_seed(tmp_path / "new" / "staff.secret"), home.card.organisation).persona("", GATEWAY).account
+    assert set(home.config.vault.gateways.values()) == {key.hex(), *(["ab"] if before else [])}
+    assert ("# ours" in config.read_text()) == ("# ours" in before)
+    settings = load_config(tmp_path / "new")
+    assert (settings.tokens.subject_claim, settings.limits.records) == ("oid", 70)
+
+
+@pytest.mark.parametrize("setting", ["tokens.subjekt=oid", "base.x=1", "limits.records=many", "listen=0.0.0.0:1"])
+def test_init_writes_nothing_if_a_setting_is_wrong(town: Town, tmp_path: Path, setting: str) -> None:
+    run("gateway", "init", tmp_path / "new", *ADDRESSES, "--set", setting, *town.as_organisation(), expect=78)
+    assert not (tmp_path / "new").exists()
 
 
 def test_init_refuses_a_provider_whose_keys_anybody_could_change(town: Town, tmp_path: Path) -> None:
