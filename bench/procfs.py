@@ -68,3 +68,15 @@ def confine(pid: int, cores: tuple[int, ...]) -> None:
 def cores_of(cores: tuple[int, ...]) -> int:
     """Return the number of cores. An empty tuple means all that this process may use."""
     return len(cores) or len(os.sched_getaffinity(0))
+
+
+def owns_connection(pid: int, local_port: int, remote_port: int) -> bool:
+    """Tell whether a process holds the TCP connection from `local_port` to `remote_port` on loopback."""
+    ends = (f"0100007F:{local_port:04X}", f"0100007F:{remote_port:04X}")
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    sockets = {f"socket:[{row[9]}]" for row in rows if (row[1], row[2]) == ends}
+    for descriptor in Path(f"/proc/{pid}/fd").glob("*"):
+        with suppress(OSError):  # The process may close the descriptor at any time.
+            if str(descriptor.readlink()) in sockets:
+                return True
+    return False

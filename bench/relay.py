@@ -1,150 +1,162 @@
-"""A TCP relay between validators that can delay or cut their links: `python -m bench.relay`.
+"""A TCP relay that emulates a wide-area network between nodes, and can cut their links: `python -m bench.relay`.
 
-The first line on stdin is JSON with the links as [listen port, target port], and the one-way delay and jitter in
-milliseconds. Later lines are commands: {"cut": [0, 3]} drops the connections of those links and rejects new ones, and
-{"heal": true} restores all links. The process exits when stdin closes.
+The first line on stdin is a `RelayPlan` as JSON. The relay listens on one port for each route and prints the list of
+these ports. Later lines are `RelayCommand`s. The process exits when stdin closes. `running_relay.py` is the other end.
 
-This emulation runs in user space. Bytes stay in order, nothing is lost and TCP sees only loopback, so it does not show
-slow start or retransmissions over a long distance. The relay's own CPU time is reported in the results.
+The emulation runs in user space, and the nodes' TCP sees only loopback. `WanModel` decides when each chunk of data is
+delivered, as it does for each message in the simulator. The relay's own CPU time is reported in the results.
 """
 
 import json
 import os
 import random
-import sys
-from collections import deque
+import resource
 from collections.abc import AsyncIterator
 from contextlib import suppress
-from dataclasses import dataclass, field
+from functools import partial
 
+import msgspec
 import trio
 
+from bench.procfs import owns_connection
+from p2pledger.sim.wan import Wan, WanModel
+
 _CHUNK = 64 * 1024
-_HELD_MAX = 64 * 1024 * 1024
-"""The bytes buffered in one direction before reading pauses. It is far above the bandwidth-delay product of
-any test.
-"""
+_CHUNKS_HELD_MAX = 4_096
+"""The chunks buffered in one direction before reading pauses, far above the bandwidth-delay product of any test."""
 _ENDS = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
 
 
-@dataclass
-class Link:
-    """The route over which one validator dials another."""
+class Route(msgspec.Struct, frozen=True):
+    """The way in which one node dials another. Nodes are given by their indexes."""
 
-    listen: int
+    source: int | None
+    """None if all nodes dial the same address, as in etcd. The relay then finds the dialler among the `pids`."""
     target: int
-    is_cut: bool = False
-    scopes: set[trio.CancelScope] = field(default_factory=set)
+    target_port: int
 
-    def cut(self) -> None:
-        self.is_cut = True
-        for scope in self.scopes:
-            scope.cancel()
+
+class RelayPlan(msgspec.Struct, frozen=True):
+    """The routes and the network to emulate."""
+
+    routes: list[Route]
+    wan: Wan
+    seed: int
+    reserved_ports: frozenset[int] = frozenset()
+    """Ports that the nodes will bind later, and that the relay must therefore leave free."""
+
+
+class RelayCommand(msgspec.Struct, frozen=True):
+    """A change to a running relay."""
+
+    cut: int | None = None
+    """A node whose connections are dropped, and whose new ones are rejected."""
+    heal: bool = False
+    """Whether to restore all links."""
+    pids: tuple[int, ...] = ()
+    """The process id of each node."""
 
 
 class Relay:
-    """All links of a stage."""
+    """All links between the nodes of one cluster."""
 
-    def __init__(self, links: list[Link], one_way_s: float, jitter_s: float, seed: int) -> None:
-        self.links = links
-        self._one_way_s = one_way_s
-        self._jitter_s = jitter_s
-        self._rng = random.Random(seed)
+    def __init__(self, wan: Wan, seed: int) -> None:
+        self._wan = wan
+        self._model = WanModel(wan, random.Random(seed))
+        self._cut: set[int] = set()
+        self._pids: tuple[int, ...] = ()
+        self._connections: dict[trio.CancelScope, tuple[int, int]] = {}
 
-    async def run(self, orders: AsyncIterator[bytes]) -> None:
-        """Relay until the stream of commands ends."""
-        async with trio.open_nursery() as nursery:
-            for link in self.links:
-                await nursery.start(self._serve, link)
-            print(json.dumps({"ready": True}), flush=True)
-            async for line in orders:
-                self._obey(json.loads(line))
-            nursery.cancel_scope.cancel()
+    def apply(self, command: RelayCommand) -> None:
+        """Carry out a command."""
+        self._pids = command.pids or self._pids
+        if command.heal:
+            self._cut.clear()
+        if command.cut is not None:
+            self._cut.add(command.cut)
+            for scope, nodes in self._connections.items():
+                if command.cut in nodes:
+                    scope.cancel()
 
-    def _obey(self, order: dict[str, object]) -> None:
-        for index in order.get("cut", ()):  # type: ignore[attr-defined]
-            self.links[index].cut()
-        if order.get("heal"):
-            for link in self.links:
-                link.is_cut = False
-
-    async def _serve(self, link: Link, task_status: trio.TaskStatus[list[trio.SocketListener]]) -> None:
-        async def accept(near: trio.SocketStream) -> None:
-            with trio.CancelScope() as scope:
-                link.scopes.add(scope)
-                try:
-                    if not link.is_cut:
-                        await self._connect(near, link)
-                finally:
-                    link.scopes.discard(scope)
-                    await trio.aclose_forcefully(near)
-
-        await trio.serve_tcp(accept, link.listen, host="127.0.0.1", task_status=task_status)
-
-    async def _connect(self, near: trio.SocketStream, link: Link) -> None:
-        await trio.sleep(self._one_way_s)
-        try:
-            far = await trio.open_tcp_stream("127.0.0.1", link.target)
-        except OSError:
+    async def accept(self, route: Route, near: trio.SocketStream) -> None:
+        """Connect an incoming connection to the route's target, and relay it until either side closes it."""
+        source = self._dialler(near) if route.source is None else route.source
+        if source is None or self._cut & {source, route.target}:
             return
-        try:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._carry, near, far, nursery.cancel_scope)
-                nursery.start_soon(self._carry, far, near, nursery.cancel_scope)
-        finally:
-            await trio.aclose_forcefully(far)
+        with trio.CancelScope() as scope, suppress(OSError):
+            self._connections[scope] = source, route.target
+            try:
+                await trio.sleep(self._wan.link(source, route.target).one_way_ms / 1000)
+                async with await trio.open_tcp_stream("127.0.0.1", route.target_port) as far:
+                    await self.join(near, far, source, route.target)
+            finally:
+                del self._connections[scope]
 
-    async def _carry(self, source: trio.SocketStream, sink: trio.SocketStream, scope: trio.CancelScope) -> None:
-        """Forward one direction of a connection, in order, delaying each chunk by `one_way_s` plus jitter."""
-        held: deque[tuple[float, bytes]] = deque()
-        size, changed = 0, trio.Event()
-        is_over = False
+    def _dialler(self, near: trio.SocketStream) -> int | None:
+        with suppress(OSError):
+            ports = near.socket.getpeername()[1], near.socket.getsockname()[1]
+            return next((node for node, pid in enumerate(self._pids) if owns_connection(pid, *ports)), None)
+        return None
 
-        async def deliver() -> None:
-            nonlocal size, changed
-            while held or not is_over:
-                if not held:
-                    changed = trio.Event()
-                    await changed.wait()
-                    continue
-                due, data = held[0]
-                await trio.sleep_until(due)
-                with suppress(*_ENDS):
-                    await sink.send_all(data)
-                held.popleft()
-                size -= len(data)
-            scope.cancel()
-
+    async def join(self, near: trio.abc.Stream, far: trio.abc.Stream, source: int, target: int) -> None:
+        """Forward data in both directions between two nodes' streams, until one of them ends."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(deliver)
-            last = 0.0
-            with suppress(*_ENDS):
-                while data := bytes(await source.receive_some(_CHUNK)):
-                    last = max(last, trio.current_time() + self._one_way_s + self._rng.random() * self._jitter_s)
-                    held.append((last, data))
-                    size += len(data)
-                    changed.set()
-                    while size > _HELD_MAX:
-                        await trio.sleep(0.01)
-            is_over = True
-            changed.set()
+            for reader, writer, nodes in ((near, far, (source, target)), (far, near, (target, source))):
+                hold, held = trio.open_memory_channel[tuple[float, bytes]](_CHUNKS_HELD_MAX)
+                nursery.start_soon(self._read, reader, hold, nodes)
+                nursery.start_soon(_deliver, held, writer, nursery.cancel_scope)
+
+    async def _read(
+        self, stream: trio.abc.Stream, hold: trio.MemorySendChannel[tuple[float, bytes]], nodes: tuple[int, int]
+    ) -> None:
+        with hold, suppress(*_ENDS):
+            while data := bytes(await stream.receive_some(_CHUNK)):
+                due_ms = self._model.arrival_ms(1000 * trio.current_time(), *nodes, len(data))
+                await hold.send((due_ms / 1000, data))
+
+
+async def _deliver(
+    held: trio.MemoryReceiveChannel[tuple[float, bytes]], stream: trio.abc.Stream, scope: trio.CancelScope
+) -> None:
+    async for due_s, data in held:
+        if due_s > trio.current_time():
+            await trio.sleep_until(due_s)
+        with suppress(*_ENDS):
+            await stream.send_all(data)
+    scope.cancel()
+
+
+async def _listen(reserved_ports: frozenset[int]) -> trio.SocketListener:
+    while True:
+        (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+        if listener.socket.getsockname()[1] not in reserved_ports:
+            return listener
+        await listener.aclose()
 
 
 async def _lines() -> AsyncIterator[bytes]:
     stdin, rest = trio.lowlevel.FdStream(os.dup(0)), b""
-    while data := await stdin.receive_some(4096):
+    while data := await stdin.receive_some(65_536):
         *lines, rest = (rest + bytes(data)).split(b"\n")
         for line in lines:
             yield line
 
 
 async def _main() -> None:
-    orders = _lines()
-    plan = json.loads(await anext(orders))
-    links = [Link(*pair) for pair in plan["links"]]
-    await Relay(links, plan["one_way_ms"] / 1000, plan["jitter_ms"] / 1000, plan["seed"]).run(orders)
+    lines = _lines()
+    plan = msgspec.json.decode(await anext(lines), type=RelayPlan)
+    relay = Relay(plan.wan, plan.seed)
+    listeners = [await _listen(plan.reserved_ports) for _ in plan.routes]
+    async with trio.open_nursery() as nursery:
+        for route, listener in zip(plan.routes, listeners, strict=True):
+            nursery.start_soon(trio.serve_listeners, partial(relay.accept, route), [listener])
+        print(json.dumps([listener.socket.getsockname()[1] for listener in listeners]), flush=True)
+        async for line in lines:
+            relay.apply(msgspec.json.decode(line, type=RelayCommand))
+        nursery.cancel_scope.cancel()
 
 
 if __name__ == "__main__":
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # 50 nodes need about 5,000 sockets.
     trio.run(_main)
-    sys.exit(0)

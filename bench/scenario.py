@@ -5,7 +5,10 @@ A scenario has one or more stages. A stage creates a consortium of n validators,
 InvalidInput with its location.
 """
 
+import json
 import tomllib
+from collections.abc import Mapping
+from dataclasses import fields
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -13,6 +16,8 @@ import msgspec
 from msgspec import Meta
 
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.limits import VALIDATORS_MAX
+from p2pledger.sim.wan import Wan
 
 SCENARIOS = Path(__file__).parent / "scenarios"
 
@@ -21,6 +26,7 @@ Baseline = Literal["cometbft", "release", "pysyncobj", "etcd", "postgres"]
 Positive = Annotated[float, Meta(gt=0)]
 NotNegative = Annotated[float, Meta(ge=0)]
 Count = Annotated[int, Meta(ge=1)]
+Sizes = Annotated[tuple[Annotated[int, Meta(ge=1, le=VALIDATORS_MAX)], ...], Meta(min_length=1)]
 Slug = Annotated[str, Meta(pattern=r"^[a-z0-9][a-z0-9-]{0,40}$")]
 
 
@@ -79,19 +85,11 @@ class Point(_Table, frozen=True):
     faults: tuple[Fault, ...] = ()
 
 
-class Wan(_Table, frozen=True):
-    """Emulated latency on the links between validators. Clients have no added latency to their node."""
-
-    one_way_ms: NotNegative
-    jitter_ms: NotNegative = 0.0
-    """The largest random delay added to each chunk of data. The order is preserved."""
-
-
 class Stage(_Table, frozen=True, kw_only=True):
     """One consortium and the loads that it is given."""
 
     name: Slug
-    n: tuple[Annotated[int, Meta(ge=1, le=16)], ...] = (4,)
+    n: Sizes = (4,)
     workload: Workload = "minimal"
     points: Annotated[tuple[Point, ...], Meta(min_length=1)]
     clients: Annotated[int, Meta(ge=1, le=16)] = 2
@@ -104,6 +102,7 @@ class Stage(_Table, frozen=True, kw_only=True):
     prefill: Annotated[int, Meta(ge=0)] = 0
     """The number of minimal transactions written to the chain before the validators start (bench/history.py)."""
     wan: Wan | None = None
+    """The network between the validators (p2pledger/sim/wan.py). Clients have no added latency to their node."""
     relays: bool = False
     """Whether links go through relays even without a delay, so that they can be cut."""
     settings: dict[str, str | int] = {}
@@ -124,12 +123,21 @@ class Scenario(_Table, frozen=True):
     stages: tuple[Stage, ...] = ()
     baselines: tuple[Baseline, ...] = ()
     baseline_seconds: Positive = 10.0
+    baseline_n: Sizes = (4,)
+    """The numbers of validators with which CometBFT runs."""
+    wan: Wan | None = None
+    """The network of the baselines, and of every stage that has no `wan` of its own."""
     rounds: Count = 1
     """The number of times to run everything in turn, so that changes in the machine's speed affect all parts alike."""
     time_scale: Positive = 1.0
     """The factor by which all durations were multiplied."""
     floor_seconds: Positive = 2.0
     """How long the floor is measured before and after each point."""
+
+    @property
+    def baseline_wan(self) -> Wan | None:
+        """The network between a baseline's nodes: the scenario's own, or else that of the first stage."""
+        return self.wan or (self.stages[0].wan if self.stages else None)
 
 
 def load(path: Path) -> Scenario:
@@ -138,18 +146,39 @@ def load(path: Path) -> Scenario:
     if not path.exists() and shipped.exists():
         path = shipped
     try:
-        return parse(path.read_text(), str(path))
+        return parse(path.read_text(errors="replace"), str(path))
     except OSError as error:
         raise InvalidInput(f"scenario {path} cannot be read: {error.strerror}") from error
 
 
 def parse(text: str, source: str) -> Scenario:
-    """Parse and check a scenario. Raise InvalidInput on any mistake."""
+    """Parse and check a scenario in TOML, or the scenario.json of a run. Raise InvalidInput on any mistake."""
     try:
-        data: dict[str, Any] = tomllib.loads(text)
-        scenario = msgspec.convert(data, Scenario)
-    except (tomllib.TOMLDecodeError, msgspec.ValidationError) as error:
+        data = json.loads(text) if source.endswith(".json") else tomllib.loads(text)
+    except ValueError as error:
         raise InvalidInput(f"{source}: {error}") from error
+    return _convert(data, source)
+
+
+def overridden(scenario: Scenario, top: Mapping[str, object], each_stage: Mapping[str, object]) -> Scenario:
+    """Replace keys of a scenario and of all its stages, and check the result. Raise InvalidInput on any mistake."""
+    data = msgspec.to_builtins(scenario)
+    stages = [stage | dict(each_stage) for stage in data["stages"]]
+    return _convert(data | dict(top) | {"stages": stages}, f"scenario {scenario.name} with the given options")
+
+
+def _convert(data: Any, source: str) -> Scenario:
+    try:
+        scenario = msgspec.convert(data, Scenario)
+    except (msgspec.ValidationError, InvalidInput) as error:
+        raise InvalidInput(f"{source}: {error}") from error
+    known = [field.name for field in fields(Wan)]
+    for table in (data, *data.get("stages", ())):  # msgspec ignores the unknown keys of a dataclass.
+        for key in table.get("wan") or ():
+            if key not in known:
+                raise InvalidInput(f"{source}: wan has no key {key!r}; use {', '.join(known)}")
+    stages = tuple(msgspec.structs.replace(stage, wan=stage.wan or scenario.wan) for stage in scenario.stages)
+    scenario = msgspec.structs.replace(scenario, stages=stages)
     _check(scenario, source)
     return scenario
 
@@ -161,6 +190,7 @@ def _check(scenario: Scenario, source: str) -> None:
     for stage in scenario.stages:
         where = f"{source}: stage {stage.name}"
         _check_distinct([point.name for point in stage.points], f"{where}: points")
+        _check_distinct([str(n) for n in stage.n], f"{where}: sizes")
         earlier: dict[str, Point] = {}
         for point in stage.points:
             _check_point(point, earlier, f"{where}, point {point.name}", bool(stage.wan or stage.relays))

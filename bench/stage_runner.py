@@ -22,7 +22,7 @@ from bench.population import PlannedTransaction, Population
 from bench.progress import ProgressDisplay
 from bench.scenario import Point, Stage, Workload
 from bench.stats import arrivals, median
-from bench.summary import CatchUp, PointResult, Window, client_figures, validator_figures, window_of
+from bench.summary import CatchUp, PointResult, Window, client_figures, setup_fields, validator_figures, window_of
 from bench.validators import SETTLE_S, Counters, Sample, Validators
 from p2pledger.primitives.errors import Unavailable
 
@@ -122,14 +122,7 @@ class StageRunner:
         figures = client_figures(loaded.rows, window, point.loop == "open", operations)
         done = [planned[row.number].signatures for row in loaded.rows if row.is_done]
         result = PointResult(
-            stage=stage.name,
-            n=self.n,
-            point=point.name,
-            workload=workload,
-            operations=point.operations,
-            loop=point.loop,
             wanted_rate=rate,
-            load=point.load,
             faults=line.notes,
             validators=validator_figures(
                 before,
@@ -145,12 +138,11 @@ class StageRunner:
             ran_dry=ran_dry,
             relay_cpu_s=relay_cpu_s,
             executed_before=self._executed,
-            settings=dict(stage.settings),
-            one_way_ms=stage.wan.one_way_ms if stage.wan else 0.0,
             distance=validators.distance,
             rss_idle_bytes=self._rss_idle,
             catch_up=catch_up,
             lacks_native_code=not has_native_code(),
+            **setup_fields(stage, self.n, point, planned),  # type: ignore[arg-type]
             **figures,  # type: ignore[arg-type]
         )
         self._done[point.name] = result.throughput

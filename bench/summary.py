@@ -1,17 +1,19 @@
 """Compute a point's figures from the clients' timings and the validators' counters. README.md defines each figure."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 
 import msgspec
 
 from bench.floor import Floor
 from bench.load_plan import NEVER, OPEN_CODE, TARGET_CODE, ClientReport, Row
+from bench.population import PlannedTransaction
 from bench.procfs import Usage
-from bench.scenario import Point
-from bench.stats import cdf, longest_gap, per_second, quantile, ratio
+from bench.scenario import Point, Stage
+from bench.stats import cdf, longest_gap, median, per_second, quantile, ratio
 from bench.validators import Counters, Sample
 from p2pledger.primitives.errors import Code
+from p2pledger.sim.wan import Wan
 
 REST = "rest"
 """The phase for CPU time that no counter covers: TLS, framing, the client port, signing and the event loop."""
@@ -49,6 +51,10 @@ class ValidatorFigures(msgspec.Struct, frozen=True):
     """Resident memory after the load, without LMDB's memory maps."""
     sent_bytes_per_tx: float
     written_bytes_per_tx: float | None
+    votes_per_tx: float | None = None
+    """Consensus messages verified per transaction."""
+    commits_per_tx: float | None = None
+    """Durable writes to the ledger store per transaction."""
 
 
 class CatchUp(msgspec.Struct, frozen=True):
@@ -109,7 +115,7 @@ class PointResult(msgspec.Struct, frozen=True, kw_only=True):
     catch_up: CatchUp | None = None
     settings: dict[str, str | int] = {}
     one_way_ms: float = 0.0
-    """Delay of the links between validators."""
+    """The mean delay of the links between validators."""
     distance: str = ""
     """How links were delayed or cut: `relay` or `queue`. Empty if the links were direct."""
     caveat: str = ""
@@ -119,11 +125,31 @@ class PointResult(msgspec.Struct, frozen=True, kw_only=True):
     """The p2pledger release that was measured. Empty for the current code."""
     lacks_native_code: bool = False
     """Whether the current code ran without the Rust extension."""
+    round: int = 0
+    """The round in which the point was measured, counted from 0."""
+    seed: int | None = None
+    """The round's random seed."""
+    payload_bytes: int = 0
+    transaction_bytes: float | None = None
+    """The mean size of the signed transactions."""
+    in_flight: int | None = None
+    """The number of transactions in flight in a closed loop."""
+    wan: Wan | None = None
+    parameters: dict[str, str | int] = {}
+    """The genesis parameters that the stage set."""
+    latency_timeline: list[tuple[float, float]] = []
+    """For each second of the window, the median latency of the transactions that began in it, in seconds."""
+    servers: int | None = None
+    """For a baseline whose size the scenario chose, the number of its nodes."""
+    is_simulated: bool = False
+    """Whether the figures come from `python -m bench simulate` and are in virtual time."""
 
     @property
     def name(self) -> str:
         """The point's name in tables: stage, number of validators and point."""
-        return f"{self.stage} n={self.n} {self.point}" if self.n else f"{self.stage} {self.point}"
+        size = self.n or self.servers
+        name = f"{self.stage} n={size} {self.point}" if size else f"{self.stage} {self.point}"
+        return f"{name} (simulated)" if self.is_simulated else name
 
 
 def latency_of(values: Sequence[float]) -> Latency | None:
@@ -204,6 +230,34 @@ def client_figures(
         "by_kind": dict(Counter(row.kind for row in done)),
         "timeline": per_second([row.done_s for row in rows if row.is_done], window.start_s, window.end_s),
         "longest_gap_s": longest_gap([row.done_s for row in rows if row.is_done], window.start_s, window.end_s),
+        "latency_timeline": _latency_by_second(good, window, is_open),
+    }
+
+
+def _latency_by_second(rows: Sequence[Row], window: Window, is_open: bool) -> list[tuple[float, float]]:
+    by_second: defaultdict[int, list[float]] = defaultdict(list)
+    for row in rows:
+        by_second[int(began(row, is_open) - window.start_s)].append(row.done_s - began(row, is_open))
+    return [(float(second), median(latencies)) for second, latencies in sorted(by_second.items())]
+
+
+def setup_fields(stage: Stage, n: int, point: Point, planned: Sequence[PlannedTransaction]) -> dict[str, object]:
+    """Return the fields of a PointResult that say what was run."""
+    return {
+        "stage": stage.name,
+        "n": n,
+        "point": point.name,
+        "workload": point.workload or stage.workload,
+        "operations": point.operations,
+        "loop": point.loop,
+        "load": point.load,
+        "payload_bytes": point.payload_bytes,
+        "transaction_bytes": ratio(sum(len(one.data) for one in planned), len(planned)),
+        "in_flight": point.in_flight if point.loop == "closed" else None,
+        "settings": dict(stage.settings),
+        "parameters": dict(stage.parameters),
+        "wan": stage.wan,
+        "one_way_ms": stage.wan.mean_one_way_ms(n) if stage.wan else 0.0,
     }
 
 
@@ -264,6 +318,8 @@ def _figures(
         own_bytes=None if after.map_bytes is None else after.rss_bytes - after.map_bytes,
         sent_bytes_per_tx=(after.sent_bytes - before.sent_bytes) / executed,
         written_bytes_per_tx=written,
+        votes_per_tx=checked.get("vote", 0) / executed,
+        commits_per_tx=(after.commits - before.commits) / executed,
     )
 
 

@@ -1,11 +1,7 @@
 """Manage the validators of one stage: real daemons with their homes, ports, relays and counters."""
 
-import json
 import os
 import signal
-import socket
-import subprocess
-import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -17,18 +13,20 @@ import msgspec
 import trio
 
 from bench.procfs import Usage, confine, map_bytes, usage
+from bench.relay import RelayCommand, RelayPlan
+from bench.running_relay import RunningRelay, full_mesh
 from bench.scenario import Stage
-from bench.sessions import end
 from p2pledger.demo.cluster import Cluster, Member
 from p2pledger.node.config import ENV_PREFIX, Address
 from p2pledger.node.genesis.ceremony import render_config
 from p2pledger.primitives.errors import InvalidInput, Unavailable
+from p2pledger.sim.wan import Wan
 from p2pledger.wallet.keyring import OrganisationWallet
 
 NAMESPACE = "BENCH_NAMESPACE"
 """The environment variable that is set when a run has its own network namespace."""
 READY_S_MAX = 300.0
-"""The startup timeout. A node reads all its keys, perhaps millions, at startup, and up to 16 nodes share the cores."""
+"""The startup timeout. A node reads all its keys, perhaps millions, at startup, and up to 50 nodes share the cores."""
 SETTLE_S = 0.7
 """The wait for fresh counters. A node updates them every half second."""
 
@@ -45,6 +43,8 @@ class Counters(msgspec.Struct, frozen=True):
     rss_bytes: int
     height: int
     is_primary: bool
+    commits: int = 0
+    """Durable writes to the ledger store."""
     unflushed: int = 0
     """Executed transactions that are not yet in the state store."""
     map_bytes: int | None = None
@@ -80,9 +80,8 @@ class Validators:
         settings = {"verify.threads": verify_threads(stage, n), **stage.settings}
         self._environ = {f"{ENV_PREFIX}{_variable(name)}": str(value) for name, value in settings.items()}
         self._seed = seed
-        self._relay: trio.Process | None = None
+        self._relay: RunningRelay | None = None
         self.distance = distance_of(stage)
-        self._links = self._routed() if self.distance == "relay" else []
         self._slow: dict[int, trio.CancelScope] = {}
 
     def __enter__(self) -> "Validators":
@@ -94,8 +93,8 @@ class Validators:
         for member in self.cluster.members.values():
             _continue(member)  # Resume suspended processes before killing and waiting for them.
         self.cluster.kill(*self.names)
-        if self._relay is not None and self._relay.returncode is None:
-            self._relay.kill()
+        if self._relay is not None and self._relay.process.returncode is None:
+            self._relay.process.kill()
 
     @property
     def n(self) -> int:
@@ -131,7 +130,7 @@ class Validators:
         """Stop all validators cleanly. Raise ProcessFailed unless each exits with status 0."""
         await self.cluster.stop(timeout_s=60)
         if self._relay is not None:
-            await end(self._relay)
+            await self._relay.aclose()
 
     def crash(self, seats: Sequence[int]) -> None:
         """Kill these validators with SIGKILL."""
@@ -166,64 +165,37 @@ class Validators:
 
     # Relays
 
-    def _routed(self) -> list[tuple[int, int, int, int]]:
-        """Configure the homes to dial through the relay. Return (dialler, peer, relay port, peer's port)
-        for each link.
-        """
-        links = []
-        members = list(self.cluster.members.values())
-        for dialing, member in enumerate(members):
-            peers = {}
-            for dialled, other in enumerate(members):
-                if other is member:
-                    continue
-                with socket.socket() as probe:
-                    probe.bind(("127.0.0.1", 0))
-                    port = int(probe.getsockname()[1])
-                links.append((dialing, dialled, port, other.created.p2p.port))
-                peers[other.name] = Address("127.0.0.1", port)
-            own = member.created
-            member.layout.config.write_text(render_config((own.p2p, own.client, own.ops), peers))
-        return links
-
     async def _start_relay(self) -> None:
-        module = "bench.relay" if self.distance == "relay" else "bench.packet_delay"
-        command = [sys.executable, "-m", module]
-        pipe = subprocess.PIPE
-        self._relay = await trio.lowlevel.open_process(command, stdin=pipe, stdout=pipe, start_new_session=True)
-        wan = self.stage.wan
-        await self._tell_relay(
-            {
-                "links": [(listen, target) for _, _, listen, target in self._links],
-                "ports": [member.created.p2p.port for member in self.cluster.members.values()],
-                "one_way_ms": wan.one_way_ms if wan else 0.0,
-                "jitter_ms": wan.jitter_ms if wan else 0.0,
-                "seed": self._seed,
-            }
-        )
-        assert self._relay.stdout is not None
-        if not await self._relay.stdout.receive_some(200):
-            raise Unavailable(f"{module} exited before it was ready")
+        """Start emulating the network. With a relay, rewrite each home's configuration to dial its peers through it."""
+        members = list(self.cluster.members.values())
+        ports, wan = [member.created.p2p.port for member in members], self.stage.wan or Wan()
+        if self.distance == "queue":
+            self._relay = await RunningRelay.start_packet_delay(ports, wan, self._seed)
+            return
+        addresses = [(member.created.p2p, member.created.client, member.created.ops) for member in members]
+        reserved = frozenset(address.port for own in addresses for address in own)
+        relay = self._relay = await RunningRelay.start(RelayPlan(full_mesh(ports), wan, self._seed, reserved))
+        for source, member in enumerate(members):
+            others = [(target, other.name) for target, other in enumerate(members) if target != source]
+            peers = {name: Address("127.0.0.1", relay.ports[source, target]) for target, name in others}
+            member.layout.config.write_text(render_config(addresses[source], peers))
 
-    async def _tell_relay(self, order: dict[str, object]) -> None:
+    async def _tell_relay(self, command: RelayCommand) -> None:
         if self._relay is None:
             raise InvalidInput("cutting links needs relays; set relays = true or wan in the stage")
-        assert self._relay.stdin is not None
-        await self._relay.stdin.send_all(json.dumps(order).encode() + b"\n")
+        await self._relay.send(command)
 
     async def cut(self, seat: int) -> None:
         """Cut all links of this validator, in both directions."""
-        indexes = [i for i, (one, other, _, _) in enumerate(self._links) if seat in (one, other)]
-        await self._tell_relay({"cut": indexes})
+        await self._tell_relay(RelayCommand(cut=seat))
 
     async def heal(self) -> None:
         """Restore all links."""
-        await self._tell_relay({"heal": True})
+        await self._tell_relay(RelayCommand(heal=True))
 
     def relay_cpu_s(self) -> float:
         """Return the relay's CPU time, or 0 if there is no relay."""
-        seen = usage(self._relay.pid) if self._relay is not None else None
-        return seen.cpu_s if seen else 0.0
+        return 0.0 if self._relay is None else self._relay.cpu_s()
 
     # Monitoring
 
@@ -287,6 +259,7 @@ def parse_counters(text: str, own: Usage) -> Counters:
         rss_bytes=own.rss_bytes,
         height=int(plain.get("p2pledger_consensus_height", 0)),
         is_primary=plain.get("p2pledger_consensus_is_primary", 0) == 1,
+        commits=int(plain.get("p2pledger_store_commits_total", 0)),
         unflushed=int(plain.get("p2pledger_execution_unflushed_transactions", 0)),
     )
 
@@ -294,7 +267,12 @@ def parse_counters(text: str, own: Usage) -> Counters:
 def distance_of(stage: Stage) -> str:
     """Return how this stage's links are delayed or cut: `relay`, `queue` (NFQUEUE), or "" if they are direct."""
     is_cut = any(fault.do == "cut" for point in stage.points for fault in point.faults)
-    if stage.wan is not None and NAMESPACE in os.environ and not (stage.relays or is_cut):
+    if (
+        stage.wan is not None
+        and stage.wan.is_uniform_delay
+        and NAMESPACE in os.environ
+        and not (stage.relays or is_cut)
+    ):
         return "queue"
     return "relay" if stage.wan is not None or stage.relays else ""
 

@@ -4,6 +4,8 @@ import hashlib
 import random
 from dataclasses import dataclass
 
+from p2pledger.sim.wan import Wan
+
 AIMS = ["PrePrepare", "Prepare", "Commit", "ViewChange", "NewView", "ViewRecord", "LockRecord", "AppendBlock"]
 """The kinds of write that faults can target, one for each protocol phase. A validator writes `LockRecord` when it
 locks.
@@ -60,6 +62,8 @@ class Faults:
     """The fraction of transactions that a client submits to a second node too."""
     flood: float = 0.0
     """The probability that a submitted transaction is followed by fifty more at once."""
+    wan: Wan | None = None
+    """A wide-area network, whose delays replace `delay_ms`. Distance is not a fault, so it remains after healing."""
 
 
 class Chance:

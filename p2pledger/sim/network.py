@@ -3,6 +3,7 @@
 import random
 
 from p2pledger.sim.faults import Faults
+from p2pledger.sim.wan import WanModel
 
 TAIL_CAP_MS = 10_000
 LATE_MS = (200, 3_000)
@@ -17,6 +18,7 @@ class Network:
         self._faults = faults
         self._chance = chance
         self._links = links
+        self._wan = None if faults.wan is None else WanModel(faults.wan, chance)
         self._cut: set[tuple[int, int]] = set()
         self._isolated: dict[int, tuple[int, int | None]] = {}
         """For each isolated node: when the isolation ends, and the one peer that it can still reach, if any."""
@@ -28,26 +30,31 @@ class Network:
         """Return whether the topology has a link between two nodes."""
         return self._links is None or frozenset((a, b)) in self._links
 
-    def deliveries(self, now: int, source: int, target: int) -> list[int]:
-        """Return a message's delivery delays in ms: none if it is lost, and two if it is duplicated."""
+    def deliveries(self, now: int, source: int, target: int, size: int = 0) -> list[int]:
+        """Return the delivery delays in ms of a message of `size` bytes: none if it is lost, and two if duplicated."""
         if not self.may_link(source, target):
             return []
         if self.is_healed:
-            return [self._chance.randint(*HEALED_DELAY_MS)]
+            return [self._transit_ms(now, source, target, size)]
         if self._is_cut(now, source, target):
             return []
         faults, chance = self._faults, self._chance
         if faults.loss and chance.random() < faults.loss:
             return []
-        delays = [self._delay()]
+        delays = [self._transit_ms(now, source, target, size) + self._extra_ms()]
         if faults.duplicate and chance.random() < faults.duplicate:
-            delays.append(self._delay())
+            delays.append(self._transit_ms(now, source, target, size) + self._extra_ms())
         return delays
 
-    def _delay(self) -> int:
+    def _transit_ms(self, now: int, source: int, target: int, size: int) -> int:
+        if self._wan is not None:
+            return round(self._wan.arrival_ms(now, source, target, size)) - now
+        return self._chance.randint(*(HEALED_DELAY_MS if self.is_healed else self._faults.delay_ms))
+
+    def _extra_ms(self) -> int:
+        """Draw the delay that faults add to a message."""
         faults, chance = self._faults, self._chance
-        low, high = faults.delay_ms
-        delay = chance.randint(low, high)
+        high, delay = faults.delay_ms[1], 0
         if faults.heavy_tail and chance.random() < faults.heavy_tail:
             delay += min(TAIL_CAP_MS, int(high * chance.paretovariate(1.1)))
         if faults.slow and chance.random() < faults.slow:
@@ -82,7 +89,7 @@ class Network:
         return "one-way partition" if is_one_way else "partition"
 
     def heal(self) -> None:
-        """End all network faults: from now on every link works and delays are short."""
+        """End all network faults: from now on every link works, and delays are short or those of the `wan`."""
         self.is_healed = True
         self._cut.clear()
         self._isolated.clear()

@@ -264,7 +264,7 @@ class World:
                 return
             receiver = hearer
         after += max(0, self.nodes[source].stalled_until - self.now)
-        for delay in self.network.deliveries(self.now, source, target):
+        for delay in self.network.deliveries(self.now, source, target, len(body)):
             self.deliver(after + delay, receiver, FromPeer(self.nodes[source].id, body))
 
     def delivered(self, node: SimNode, sender: NodeId, body: bytes) -> None:

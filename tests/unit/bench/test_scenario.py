@@ -31,7 +31,9 @@ def test_each_shipped_scenario_is_good_and_has_its_files_name(path: Path) -> Non
         (STAGE + 'faults = [{ at_s = 1, do = "cut" }]\n', "relays"),
         (STAGE + 'faults = [{ at_s = 1, do = "crash", who = "everybody" }]\n', "everybody"),
         (STAGE + 'warm_up_s = 2\nfaults = [{ at_s = -3, do = "crash" }]\n', "before the load"),
-        (STAGE.replace('"s"', '"s"\nn = [17]'), "<= 16"),
+        (STAGE.replace('"s"', '"s"\nn = [51]'), "<= 50"),
+        (STAGE.replace('"s"', '"s"\nwan = { los = 0.1 }'), "wan has no key 'los'"),
+        (STAGE.replace('"s"', '"s"\nwan = { preset = "mars" }'), "x.toml: .*unknown preset 'mars'"),
         ("name = ", "x.toml"),
     ],
 )
