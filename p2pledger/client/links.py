@@ -78,6 +78,11 @@ class Links:
         if node in (None, self.preferred):
             self._sessions.first = (self._sessions.first + 1) % len(self._sessions.nodes)
 
+    def reorder(self, nodes: Sequence[Node]) -> None:
+        """Try the same nodes in this order from now on."""
+        assert set(nodes) == set(self._sessions.nodes), "only the order can change"
+        self._sessions.nodes, self._sessions.first = tuple(nodes), 0
+
     async def call(self, node: Node, request: Question) -> Reply:
         """Send a request to a node and return its reply. Raises Unavailable, PeerFault, Rejected or InvalidInput."""
         return await self._sessions.call(node, request, self._account)

@@ -115,6 +115,10 @@ class Asker:
         """All known nodes, starting with the preferred one."""
         return tuple(self._links.in_order())
 
+    def reorder(self, nodes: Sequence[Node]) -> None:
+        """Try the same nodes in this order from now on, for all accounts that share this client's connections."""
+        self._links.reorder(nodes)
+
     async def ask_one(self, node: Node, request: Question, kind: type[R]) -> R:
         """Return one node's reply, of type `kind`, without verifying it. Raises Rejected or another of `FAULTS`."""
         with trio.fail_after(self._patience.silence_s):

@@ -5,6 +5,7 @@ with the same keys. It checks with its own node before serving anything to a rea
 """
 
 import json
+import math
 import os
 import re
 import signal
@@ -32,6 +33,7 @@ from p2pledger.health.records.batches import RecordedBatch
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.integrity import IntegrityAlert
 from p2pledger.network.port import ClientCounters
+from p2pledger.node.config import Address
 from p2pledger.node.home.disk_space import has_room
 from p2pledger.node.home.home import Home
 from p2pledger.node.monitoring.ops_server import HealthBoard, HealthFacts, OpsServer
@@ -163,12 +165,32 @@ def replicas_of(home: Home, vault: Vault) -> Replicas:
     )
 
 
-class VaultProcess:
-    """The vault service process for one home directory."""
+@dataclass(frozen=True, slots=True)
+class ServiceInstance:
+    """One of the vault services of a home directory. They share all state, but each has its own addresses."""
 
-    def __init__(self, home: Home, vault: Vault, node: OwnNode) -> None:
+    name: str
+    """Empty for the first service."""
+    listen: Address
+    ops_listen: Address
+
+    @staticmethod
+    def first(home: Home) -> "ServiceInstance":
+        """Return the service that the home's settings describe."""
+        return ServiceInstance("", home.config.vault_listen, home.config.vault_ops_listen)
+
+
+def instance_file(path: Path, instance: str) -> Path:
+    """Return the named service's variant of a file that each service needs for itself."""
+    return path.with_stem(f"{path.stem}.{instance}") if instance else path
+
+
+class VaultProcess:
+    """A vault service process for one home directory."""
+
+    def __init__(self, home: Home, vault: Vault, node: OwnNode, instance: ServiceInstance | None = None) -> None:
         """Raises ConfigError."""
-        self.home = home
+        self.home, self._instance = home, instance or ServiceInstance.first(home)
         self.members: dict[NodeId, Bytes16] = {}
         """The organisations that may store replicas here, by node key."""
         self._node = node
@@ -201,6 +223,7 @@ class VaultProcess:
             own | gateways_of("vault.partners", settings.partners),
             Tables(layout.office_tables, custodian),
         )
+        self._locks = tables.locks
         self._briefers = {
             place: FailoverUpdater(vault, tables, gateways, node.now_ms) for place in failover_replicas_of(home)
         }
@@ -222,8 +245,8 @@ class VaultProcess:
         registry = CollectorRegistry()
         service = self.service
         registry.register(VaultMetrics(service.counters, lambda: len(service.sessions), self.home.layout.vault_audit))
-        listen = self.home.config.vault_listen
-        with OpsServer(self.home.config.vault_ops_listen, self.board, registry) as ops:
+        listen = self._instance.listen
+        with OpsServer(self._instance.ops_listen, self.board, registry) as ops:
             async with trio.open_nursery() as nursery:
                 try:
                     port: int = await nursery.start(self.service.serve, listen.host, listen.port)
@@ -233,14 +256,16 @@ class VaultProcess:
                     ) from error
                 nursery.start_soon(self._raise_alarms)
                 nursery.start_soon(self._follow_members)
-                for place, briefer in self._briefers.items():
-                    nursery.start_soon(briefer.brief_always, partial(self._open_holder, place))
+                if self._briefers:
+                    nursery.start_soon(self._update_failover_replicas)
                 if self.home.config.vault.gateways:
                     nursery.start_soon(self._dispatcher.staff.check_always)
                     nursery.start_soon(self._dispatcher.staff.enter_always)
                     nursery.start_soon(self._dispatcher.summaries.anchor_always)
                 ports = {"vault": port, "ops": ops.port}
-                _write_ports(self.home, ports)
+                _replace(
+                    instance_file(self.home.layout.vault_ports, self._instance.name), {**ports, "pid": os.getpid()}
+                )
                 log.info("vault_started", version=__version__, **ports)
                 nursery.start_soon(run_watchdog)
                 task_status.started(ports)
@@ -249,6 +274,12 @@ class VaultProcess:
                         HealthFacts({"listening": True, "room": self._has_room()}, {"version": __version__})
                     )
                     await trio.sleep(POST_EVERY_S)
+
+    async def _update_failover_replicas(self) -> None:
+        """Keep the failover replicas up to date. One service does this, and another takes over when it ends."""
+        async with self._locks.hold("failover replicas", wait_s=math.inf), trio.open_nursery() as nursery:
+            for place, briefer in self._briefers.items():
+                nursery.start_soon(briefer.brief_always, partial(self._open_holder, place))
 
     async def _follow_members(self) -> None:
         while True:
@@ -409,25 +440,26 @@ def last_audit(path: Path) -> tuple[float, int]:
         return 0.0, 0
 
 
-def _write_ports(home: Home, ports: dict[str, int]) -> None:
-    _replace(home.layout.vault_ports, {**ports, "pid": os.getpid()})
-
-
 def _replace(path: Path, document: Mapping[str, int]) -> None:
     temporary = path.with_suffix(".new")
     temporary.write_text(json.dumps(document) + "\n")
     temporary.replace(path)
 
 
-async def serve_vault(home: Home, vault: Vault, node: OwnNode) -> None:
+async def serve_vault(home: Home, vault: Vault, node: OwnNode, instance: ServiceInstance | None = None) -> None:
     """Run the vault service until SIGTERM or SIGINT.
 
-    Only one vault service can run per home directory. Raises ConfigError or StoreError.
+    Several services can run on one home directory, each as another instance. Raises ConfigError or StoreError.
     """
-    with exclusive_lock(home.layout.vault_lock), trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+    instance = instance or ServiceInstance.first(home)
+    why = "this vault service is running already; to start a second one, use --instance, --listen and --ops-listen"
+    with (
+        exclusive_lock(instance_file(home.layout.vault_lock, instance.name), why),
+        trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals,
+    ):
         async with node.reached(), trio.open_nursery() as nursery:
             await node.refresh_members()
-            await nursery.start(VaultProcess(home, vault, node).run)
+            await nursery.start(VaultProcess(home, vault, node, instance).run)
             async for number in signals:
                 log.info("vault_stopping", signal=int(number))
                 tell("STOPPING=1")

@@ -1,4 +1,7 @@
-"""The vault service's client for its own node. It acts as the organisation and keeps its connections open."""
+"""The vault service's client for its own node, and for the nodes in `vault.nodes` while that one is down.
+
+It acts as the organisation and keeps its connections open.
+"""
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
@@ -11,7 +14,9 @@ from p2pledger.client.epochs import Epochs
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.links import Links
 from p2pledger.client.links import Node as NodeAddress
+from p2pledger.client.node_watch import NodeWatch
 from p2pledger.client.timeouts import ClientTimeouts
+from p2pledger.custodian.trusted_ledger import TrustedLedger
 from p2pledger.health.key_release.policy import ReleaseRequest
 from p2pledger.network.api import Judge, JudgeReply, Question
 from p2pledger.node.home.home import Home, load_seed
@@ -33,7 +38,13 @@ class OwnNode:
         self.home, self.where, self.account, self._now_s = home, where, account, now_s
         self._epochs = Epochs(home.founding, home.layout.passages)
         self._nursery: trio.Nursery | None = None
-        self._ledger: LedgerClient | None = None
+        self._ledger: TrustedLedger | None = None
+        self._watching = trio.CancelScope()
+        self._others = [
+            NodeAddress(address.host, address.port, node, home.founding.names.get(node, ""))
+            for node, address in home.vault_nodes().items()
+            if node != home.node
+        ]
 
     @asynccontextmanager
     async def reached(self) -> AsyncIterator[None]:
@@ -45,14 +56,17 @@ class OwnNode:
 
     @property
     def ledger(self) -> LedgerClient:
-        """A ledger client that uses only this node, at its current address."""
+        """A ledger client that prefers this node, at its current address."""
         assert self._nursery is not None, "reached() comes first"
         address = self.where()
-        if self._ledger is None or self._ledger.nodes != (address,):
+        if self._ledger is None or self._ledger.own != address:
             founding = self.home.founding
-            links = Links(self._nursery, founding.chain, [address], self.account)
+            links = Links(self._nursery, founding.chain, [address, *self._others], self.account)
             patience = ClientTimeouts(silence_s=JUDGE_S_MAX)
-            self._ledger = LedgerClient(founding, links, self.account, patience, self._now_s, self._epochs)
+            self._ledger = TrustedLedger(founding, links, self.account, patience, self._now_s, self._epochs)
+            self._watching.cancel()
+            self._watching = trio.CancelScope()
+            self._nursery.start_soon(_watch, NodeWatch(self._ledger, address), self._watching)
         return self._ledger
 
     def now_ms(self) -> int:
@@ -69,9 +83,7 @@ class OwnNode:
         """Send a request and return the reply. Raises Unavailable, also for a rejection or timeout, or PeerFault."""
         address, what = self.where(), type(question).__name__
         try:
-            return await self.ledger.ask_one(address, question, kind)
-        except trio.TooSlowError as error:
-            raise Unavailable(f"our own {address} has not answered within {JUDGE_S_MAX:g} s") from error
+            return await self.ledger.ask_unverified(question, kind)
         except Rejected as error:
             raise Unavailable(f"our own {address} refuses {what}: {error.detail}") from error
 
@@ -87,3 +99,8 @@ class OwnNode:
         """Update the epoch cache in the home directory with the current validators. A failure leaves it unchanged."""
         with trio.move_on_after(JUDGE_S_MAX), suppress(P2PLedgerError, PeerFault):
             await self.ledger.update_epochs()
+
+
+async def _watch(watch: NodeWatch, scope: trio.CancelScope) -> None:
+    with scope:
+        await watch.watch_always()

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 import trio
 
+from p2pledger.custodian.daemon import instance_file
 from p2pledger.demo.cluster import POLL_S, READY_S_MAX, Cluster, ProcessFailed
 from p2pledger.moved import names_of
 from p2pledger.node.config import ENV_PREFIX
@@ -26,13 +27,15 @@ class DemoVaultService:
     layout: Layout
     node: NodeId
     process: subprocess.Popen[bytes]
+    instance: str = ""
 
     async def address(self) -> VaultAddress:
         """Wait until the service is listening, and return its address. Raises ProcessFailed."""
+        ports = instance_file(self.layout.vault_ports, self.instance)
         with trio.move_on_after(READY_S_MAX):
             while self.process.poll() is None:
-                if self.layout.vault_ports.exists():
-                    port = int(json.loads(self.layout.vault_ports.read_text())["vault"])
+                if ports.exists():
+                    port = int(json.loads(ports.read_text())["vault"])
                     return VaultAddress(self.name, "127.0.0.1", port, self.node)
                 await trio.sleep(POLL_S)
         said = (self.layout.root / "vault.log").read_text(errors="replace")[-2_000:]
@@ -40,13 +43,17 @@ class DemoVaultService:
 
 
 @contextmanager
-def vault_service(cluster: Cluster, name: str, gateways: str = "", partners: str = "") -> Iterator[DemoVaultService]:
+def vault_service(
+    cluster: Cluster, name: str, gateways: str = "", partners: str = "", instance: str = ""
+) -> Iterator[DemoVaultService]:
     """Serve a member's vault on a free port until the block ends.
 
-    `gateways` and `partners` are the values of the settings `vault.gateways` and `vault.partners`.
+    `gateways` and `partners` are the values of the settings `vault.gateways` and `vault.partners`. With `instance`,
+    this is a further service on the same home directory.
     """
     layout = cluster.member(name).layout
-    layout.vault_ports.unlink(missing_ok=True)
+    instance_file(layout.vault_ports, instance).unlink(missing_ok=True)
+    further = ["--instance", instance, "--listen", "127.0.0.1:0", "--ops-listen", "127.0.0.1:0"] if instance else []
     environ = {f"{ENV_PREFIX}VAULT__{key}": "127.0.0.1:0" for key in ("LISTEN", "OPS_LISTEN")}
     environ |= {f"{ENV_PREFIX}VAULT__GATEWAYS": gateways, f"{ENV_PREFIX}VAULT__PARTNERS": partners}
     with (layout.root / "vault.log").open("ab") as log:
@@ -61,6 +68,7 @@ def vault_service(cluster: Cluster, name: str, gateways: str = "", partners: str
                 str(layout.root),
                 "--organisation-keys",
                 str(layout.office),
+                *further,
             ],
             stdin=subprocess.DEVNULL,
             stdout=log,
@@ -69,7 +77,7 @@ def vault_service(cluster: Cluster, name: str, gateways: str = "", partners: str
             start_new_session=True,
         )
     try:
-        yield DemoVaultService(name, layout, cluster.address(name).key, process)
+        yield DemoVaultService(name, layout, cluster.address(name).key, process, instance)
     finally:
         process.kill()
         process.wait()

@@ -31,9 +31,13 @@ class LedgerSection(_Section, frozen=True):
     """How the gateway reaches its own organisation's services. NODE is a member's name or a node key."""
 
     nodes: Annotated[tuple[str, ...], Meta(min_length=1)]
-    """Client ports of nodes, as HOST:PORT=NODE. List your own node first; the others are used while it is down."""
+    """Client ports of nodes, as HOST:PORT=NODE. Your own node is preferred; the others are used while it is down or
+    behind.
+    """
     office: str
     """The address of your vault service, as HOST:PORT=NODE."""
+    offices: tuple[str, ...] = ()
+    """The addresses of your further vault services (`vault serve --instance`), which are used if that one fails."""
 
 
 class TokensSection(_Section, frozen=True):
@@ -109,6 +113,8 @@ class CustodianSection(_Section, frozen=True):
     """The identifier system under which its patient ids are listed in your identifier table."""
     stand_in: str = ""
     """The failover replica to use while that vault is down, as HOST:PORT=NODE: one of its `vault.stand_ins`."""
+    offices: tuple[str, ...] = ()
+    """The addresses of its further vault services, which are used if `office` fails."""
 
 
 class RemoteGatewaySection(_Section, frozen=True):
@@ -158,8 +164,8 @@ class LimitsSection(_Section, frozen=True):
     request_s: Seconds = 10.0
     """The time limit for answering one request."""
     decision_s: Seconds = 2.0
-    """How long to wait for the chain's decision. After that, your own staff's accesses are decided locally and
-    journalled until the chain is back.
+    """How long to wait for the chain's decision at one node. If a second node does not decide either, your own staff's
+    accesses are decided locally and journalled until the chain is back.
     """
     upstream_s: Seconds = 8.0
     """The timeout of one request to the upstream server."""

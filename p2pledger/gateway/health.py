@@ -15,12 +15,14 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
+from p2pledger.gateway.auth.staff_keys import GATEWAY
 from p2pledger.gateway.federation.client import NO_HOUSE
 from p2pledger.gateway.http.client import client, get
 from p2pledger.gateway.http.errors import FHIR_JSON, NO_UPSTREAM, NOT_FOUND, Ended
 from p2pledger.gateway.upstream import SEARCH_REFUSED, Upstream
 from p2pledger.gateway.wiring import GatewaySetup, Running, office_of, opened
 from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.vault.connection import VaultAddress, open_vault
 from p2pledger.vault.custodian_wire import AllowedReply, ListAllowed
 from p2pledger.vault.wire import AskStandIn
 
@@ -34,7 +36,7 @@ def checks(running: Running) -> Mapping[str, Check]:
     """Return the readiness checks by name. Each raises an error that says what is wrong."""
     found: dict[str, Check] = {
         "identity provider (tokens.issuer)": running.fhir.provider.described,
-        "own node (ledger.nodes)": partial(running.ledger.status, running.ledger.nodes[0]),
+        "a node (ledger.nodes)": running.ledger.status,
         "office (ledger.office, and vault.gateways there)": partial(running.desk.pid, "nobody"),
         "journal": partial(trio.to_thread.run_sync, running.journal.check),
     }
@@ -54,6 +56,8 @@ async def _finding(check: Check, timeout_s: float) -> str:
             await check()
         except Ended as ended:
             return ended.reason or str(ended.__cause__ or "") or ended.fault.text
+        except trio.TooSlowError:
+            return "no answer in time"
         except (P2PLedgerError, OSError) as error:
             return str(error.__cause__ or error) or type(error).__name__
         return "ok"
@@ -102,6 +106,7 @@ async def check_house(house: GatewaySetup) -> dict[str, str]:
         }
         others["staff list (vault.staff there)"] = office.check_staff_list
         links, nothing = office.links, ListAllowed(house.card.organisation, bytes(16), "TREAT")
+        others |= _each_alone(house, running)
         for one in house.custodians:
             others[f"another vault (vault.custodians.{one.name})"] = partial(
                 links.ask, one.office, nothing, AllowedReply
@@ -116,6 +121,22 @@ async def check_house(house: GatewaySetup) -> dict[str, str]:
             read = partial(_read_chart, running.upstream, running.fhir.interface.chart_types, running.test_patient)
             found["a whole chart (overlay.test_patient)"] = await _finding(read, _CHART_S)
         return found
+
+
+def _each_alone(house: GatewaySetup, running: Running) -> dict[str, Check]:
+    """Return a check for each node and vault service that has an alternative, which would hide its failure."""
+    found: dict[str, Check] = {}
+    for node in running.ledger.nodes if len(house.nodes) > 1 else ():
+        found[f"{node} (ledger.nodes)"] = partial(running.ledger.status, node)
+    for first, others in house.further_services.items():
+        for address in (first, *others):
+            found[f"{address} (office, offices)"] = partial(_service_answers, house, address)
+    return found
+
+
+async def _service_answers(house: GatewaySetup, address: VaultAddress) -> None:
+    async with open_vault(address, house.staff_keys().persona("", GATEWAY).signing, house.founding.chain) as connection:
+        await connection.ask(ListAllowed(house.card.organisation, bytes(16), "TREAT"), AllowedReply)
 
 
 async def _answers(http: httpx2.AsyncClient, base: str) -> None:

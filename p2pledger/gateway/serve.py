@@ -7,6 +7,7 @@ import structlog
 import trio
 from anycorn.config import Config as ServerConfig
 
+from p2pledger.client.node_watch import NodeWatch
 from p2pledger.gateway.access.journal_sender import send_always
 from p2pledger.gateway.config import GatewayConfig
 from p2pledger.gateway.health import ops_app
@@ -30,6 +31,7 @@ async def run(house: GatewaySetup, task_status: trio.TaskStatus[list[str]] = tri
         app = public_app(house, running)
         nursery.start_soon(send_always, running.desk.office, running.ledger, running.journal, running.decisions)
         nursery.start_soon(running.teller.tell_always)
+        nursery.start_soon(NodeWatch(running.ledger, house.own_node).watch_always)
         await nursery.start(running.exports.clean_always)
         await nursery.start(serve_at, ops_app(running), _server(config.ops_listen, config, is_open=False))
         async with trio.open_nursery() as open_port:

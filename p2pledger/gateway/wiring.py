@@ -62,7 +62,6 @@ from p2pledger.gateway.upstream import Upstream
 from p2pledger.node.home.home import load_seed
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.wallet.consents import ConsentCard
 
 _SIGNED_FOR_S = 23 * 3600.0
@@ -90,7 +89,6 @@ class GatewaySetup:
     card: KeyedMember
     """The member's; from the directory where it joined later."""
     nodes: Sequence[Node]
-    """Our own first."""
     office: VaultAddress
     custodians: Sequence[Neighbour] = ()
     houses: Sequence[RemoteGateway] = ()
@@ -99,6 +97,27 @@ class GatewaySetup:
     now_s: Callable[[], float] = time
     stand_ins: Mapping[bytes, VaultAddress] = field(default_factory=dict)
     """By the organisation for which each serves."""
+    further_services: Mapping[VaultAddress, Sequence[VaultAddress]] = field(default_factory=dict)
+    """The other vault services of the custodian at each address, our own included."""
+
+    @property
+    def own_node(self) -> Node | None:
+        """Our own node, if it is listed. A vault service authenticates with the key of its organisation's node."""
+        return next((node for node in named(self.nodes, self.founding) if node.key == self.office.node), None)
+
+    def timeouts(self) -> ClientTimeouts:
+        """Return the ledger client's timeouts, which leave time to try a second node."""
+        limits = self.config.limits
+        second_s = min(limits.decision_s, limits.request_s / 2 - limits.decision_s) if len(self.nodes) > 1 else 0
+        total_s = limits.decision_s + max(second_s, 0)
+        return ClientTimeouts(silence_s=limits.decision_s, total_s=total_s, expiry_s=_SIGNED_FOR_S)
+
+    def vault_links(self, nursery: trio.Nursery) -> FailoverLinks:
+        """Return the gateway's connections to vault services."""
+        links = FailoverLinks(nursery, self.founding.chain, self.staff_keys().persona("", GATEWAY).signing)
+        for address, others in self.further_services.items():
+            links.add_services(address, others)
+        return links
 
     def staff_keys(self) -> StaffKeys:
         """Raises ConfigError."""
@@ -145,14 +164,14 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
     staff_keys, judges, journal = house.staff_keys(), house.judges(), Journal(house.folder / "journal")
     own = staff_keys.persona("", GATEWAY)
     epochs = Epochs(house.founding, house.folder / "passages")
-    hasty = ClientTimeouts(silence_s=limits.decision_s, total_s=limits.decision_s, expiry_s=_SIGNED_FOR_S)
+    nodes = sorted(house.nodes, key=lambda node: node != house.own_node)
     async with (
-        open_ledger(house.founding, house.nodes, own.signing, hasty, house.now_s, epochs=epochs) as ledger,
+        open_ledger(house.founding, nodes, own.signing, house.timeouts(), house.now_s, epochs=epochs) as ledger,
         client(limits.upstream_s) as http,
         house.upstream(http) as upstream,
         trio.open_nursery() as nursery,
     ):
-        links = FailoverLinks(nursery, house.founding.chain, own.signing)
+        links = house.vault_links(nursery)
         office = CachingCustodianClient(links, house.office, house.card.organisation)
         people = config.vault.people
         if config.mode == "overlay" and config.overlay is not None and upstream is not None:
@@ -162,7 +181,7 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
         tried = trio.Event()
         nursery.start_soon(_enter, desk, staff_keys, tried)
         ledgers = Ledgers(ledger)
-        decisions = Decisions(ledgers, journal, named(house.nodes, house.founding)[0])
+        decisions = Decisions(ledgers, journal, house.own_node)
         records: RecordReading
         changes: OverlayWriting | VaultWriting
         base = config.base.rstrip("/")
@@ -245,10 +264,8 @@ def _elsewhere(fhir: Fhir, other: RemoteGateway, records: RemoteGatewayReader) -
 @asynccontextmanager
 async def office_of(house: GatewaySetup) -> AsyncIterator[CustodianClient]:
     """The house's office, asked in the gateway's name."""
-    own = house.staff_keys().persona("", GATEWAY)
     async with trio.open_nursery() as nursery:
-        links = VaultConnectionPool(nursery, house.founding.chain, own.signing)
-        yield CustodianClient(links, house.office, house.card.organisation)
+        yield CustodianClient(house.vault_links(nursery), house.office, house.card.organisation)
         nursery.cancel_scope.cancel()
 
 

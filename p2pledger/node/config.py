@@ -269,6 +269,10 @@ class VaultSection(_Section, frozen=True):
     """The members that keep replicas of this organisation's encrypted records. Each key is a member name, or an
     organisation or node id in hexadecimal; each value is the host:port of that member's vault service.
     """
+    nodes: dict[str, str] = msgspec.field(default_factory=dict)
+    """Other members' nodes, which the vault service asks while this home's node is down or behind. Each key is a member
+    name or id; each value is the host:port of its client port. f + 1 of them must agree, so list at least that many.
+    """
     stand_ins: dict[str, str] = msgspec.field(default_factory=dict)
     """The failover replicas: entries of `replicas`, repeated here, that also serve this organisation's readers while
     its own service is down. To do so they receive its manifests and consent cards, but they cannot decrypt any record.
@@ -511,6 +515,7 @@ _DIALED = (
     "p2p.peers.",
     "p2p.advertise",
     "vault.replicas.",
+    "vault.nodes.",
     "signer.at",
     "observers.sources.",
     "observers.advertise",
@@ -524,6 +529,7 @@ def _check_addresses(config: Config) -> None:
         "ops.listen": config.ops.listen,
         "vault.listen": config.vault.listen,
         "vault.ops_listen": config.vault.ops_listen,
+        **{f"vault.nodes.{name}": address for name, address in config.vault.nodes.items()},
         **{f"vault.replicas.{name}": address for name, address in config.vault.replicas.items()},
         **{f"p2p.peers.{name}": address for name, address in config.p2p.peers.items()},
         **{f"observers.sources.{name}": address for name, address in config.observers.sources.items()},

@@ -1,5 +1,6 @@
 """`p2pledger vault`: serve, audit and repair the store of encrypted records and its replicas."""
 
+import re
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -17,6 +18,7 @@ from p2pledger.primitives.ids import Bytes16
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
+    from p2pledger.custodian.daemon import ServiceInstance
     from p2pledger.custodian.repair import VaultRepairReport
     from p2pledger.node.home.home import Home
     from p2pledger.records.vault import Vault
@@ -35,15 +37,25 @@ def vault() -> None:
 
 
 @vault.command("serve")
+@click.option(
+    "--instance",
+    default="",
+    metavar="NAME",
+    help="Run a further service on the same home, under this name. It needs --listen and --ops-listen.",
+)
+@click.option("--listen", metavar="HOST:PORT", help="The address to serve on, instead of vault.listen.")
+@click.option("--ops-listen", metavar="HOST:PORT", help="The address for health checks, instead of vault.ops_listen.")
 @with_connection
-def serve(connection: Connection) -> None:
+def serve(connection: Connection, instance: str, listen: str | None, ops_listen: str | None) -> None:
     """Run the vault service.
 
     It serves this home's vault to permitted readers, and keeps copies for other custodians. SIGTERM stops it.
 
     \b
-    Example:
+    Examples:
       p2pledger vault serve
+      p2pledger vault serve --instance b \\
+          --listen 0.0.0.0:7433 --ops-listen 127.0.0.1:7434
     """
     import trio
 
@@ -56,7 +68,22 @@ def serve(connection: Connection) -> None:
     home, wallet = connection.home(), connection.organisation()
     configure_logs(home.config.node.log_level, home.config.node.log_format)
     node = OwnNode(home, lambda: own_node(home), wallet.account)
-    trio.run(serve_vault, home, home_vault(connection, home), node)
+    trio.run(serve_vault, home, home_vault(connection, home), node, _instance(home, instance, listen, ops_listen))
+
+
+def _instance(home: "Home", name: str, listen: str | None, ops_listen: str | None) -> "ServiceInstance":
+    """Return the service that the options of `vault serve` describe. Raises InvalidInput or ConfigError."""
+    from p2pledger.custodian.daemon import ServiceInstance
+    from p2pledger.node.config import Address
+
+    if not re.fullmatch("[a-z0-9-]{0,32}", name):
+        raise InvalidInput(f"--instance {name!r} is not a name of up to 32 lower-case letters, digits and hyphens")
+    if name and not (listen and ops_listen):
+        raise InvalidInput("a further service needs addresses of its own; add --listen and --ops-listen")
+    ops = Address.parse(ops_listen) if ops_listen else home.config.vault_ops_listen
+    if not ops.is_loopback:
+        raise InvalidInput(f"--ops-listen {ops_listen}: the ops port has no authentication; use a loopback address")
+    return ServiceInstance(name, Address.parse(listen) if listen else home.config.vault_listen, ops)
 
 
 @vault.command("put")

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from p2pledger.client.organisations import KeyedMember
     from p2pledger.gateway.wiring import GatewaySetup
     from p2pledger.primitives.ids import NodeId
+    from p2pledger.vault.connection import VaultAddress
 
 FOLDER = click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
 _HEADER = "Authorization: Bearer "
@@ -256,14 +257,16 @@ def load_gateway_setup(session: CommandContext, folder: Path) -> "GatewaySetup":
     connection = Connection(session, folder / GENESIS, config.ledger.nodes, None, None)
     founding, nodes = connection.founding(), connection.nodes()
     office, others = vault_address(connection, config.ledger.office), list[Neighbour]()
-    card = _member_of(connection, nodes[0].key)
+    card = _member_of(connection, office.node)
     if card is None:
-        raise ConfigError(f"ledger.nodes begins with {config.ledger.nodes[0]!r}, which is not a member's node")
+        raise ConfigError(f"ledger.office = {config.ledger.office!r} does not name a member's node")
+    further = _further_services(connection, "ledger", office, config.ledger.offices)
     for name, one in config.vault.custodians.items():
         where = vault_address(connection, one.office)
         neighbour = _member_of(connection, where.node)
         if neighbour is None:
             raise ConfigError(f"vault.custodians.{name}.office = {one.office!r} does not name a member's node")
+        further |= _further_services(connection, f"vault.custodians.{name}", where, one.offices)
         others.append(Neighbour(name, neighbour.organisation, where, one.people))
     houses = [
         RemoteGateway(name, _named(connection, f"houses.{name}.member", one.member), one.base.rstrip("/"), one.people)
@@ -274,7 +277,31 @@ def load_gateway_setup(session: CommandContext, folder: Path) -> "GatewaySetup":
     named = {one.organisation: config.vault.custodians[one.name].stand_in for one in others}
     named[card.organisation] = config.vault.stand_in
     stand_ins = {whose: vault_address(connection, text) for whose, text in named.items() if text}
-    return GatewaySetup(folder, config, founding, card, nodes, office, others, houses, welcome, stand_ins=stand_ins)
+    return GatewaySetup(
+        folder,
+        config,
+        founding,
+        card,
+        nodes,
+        office,
+        others,
+        houses,
+        welcome,
+        stand_ins=stand_ins,
+        further_services=further,
+    )
+
+
+def _further_services(
+    connection: Connection, section: str, first: "VaultAddress", texts: tuple[str, ...]
+) -> "dict[VaultAddress, list[VaultAddress]]":
+    """Parse the setting `offices` of a section. Raise ConfigError if it names another member's service."""
+    from p2pledger.cli.records.vault import vault_address
+
+    others = [vault_address(connection, text) for text in texts]
+    if any(one.node != first.node for one in others):
+        raise ConfigError(f"{section}.offices must name the same member as {section}.office")
+    return {first: others} if others else {}
 
 
 def _named(connection: Connection, setting: str, name: str) -> bytes:

@@ -31,6 +31,10 @@ class Cards:
         Raises InvalidInput, or Rejected if the chain has no such consent.
         """
         card = ConsentCard.load(text)
+        async with self.tables.locks.hold(TABLE, card.pid):
+            await self._add(card)
+
+    async def _add(self, card: ConsentCard) -> None:
         consents = {one.terms.consent_id: one for one in await self.ledger().consents(card.pid)}
         if card.consent_id not in consents:
             raise Rejected(Code.E_NOT_FOUND, f"the chain has no consent {card.consent_id.hex()} of this patient")

@@ -13,6 +13,7 @@ from pathlib import Path
 from threading import Lock
 
 from p2pledger.client.encryption import decrypt, encrypt
+from p2pledger.custodian.service.locks import ServiceLocks
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput, StoreError
 from p2pledger.wallet.keyring import Custodian
@@ -30,6 +31,7 @@ class Tables:
 
     def __init__(self, path: Path, custodian: Custodian) -> None:
         self._path = path
+        self.locks = ServiceLocks(path)
         self._custodian = custodian
         self._key = blake2b(b"office", key=custodian.handle_key, digest_size=32, person=b"p2pl/office/1").digest()
 

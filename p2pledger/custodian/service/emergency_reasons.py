@@ -35,11 +35,19 @@ class EmergencyReasons:
                 Code.E_COMMIT_MISMATCH,
                 f"the access statement is for access {slip.access_id.hex()}, not for this access",
             )
-        kept = [one for one in await self.of(request.pid) if AccessStatement.load(one).access_id != slip.access_id]
-        rows = {request.pid: encode((*kept, slip.dump())[-SLIPS_MAX:])}
-        await trio.to_thread.run_sync(self.tables.put, TABLE, rows)
+        await trio.to_thread.run_sync(self._add, request.pid, slip)
+
+    def _add(self, pid: bytes, slip: AccessStatement) -> None:
+        with self.tables.transaction() as rows:
+            kept = [
+                one for one in _decoded(rows.get(TABLE, pid)) if AccessStatement.load(one).access_id != slip.access_id
+            ]
+            rows.put(TABLE, {pid: encode((*kept, slip.dump())[-SLIPS_MAX:])})
 
     async def of(self, pid: bytes) -> tuple[str, ...]:
         """Return a patient's access statements, oldest first. Raises StoreError."""
-        data = await trio.to_thread.run_sync(self.tables.get, TABLE, pid)
-        return () if data is None else decode(tuple[str, ...], data, ROW_BYTES_MAX)
+        return _decoded(await trio.to_thread.run_sync(self.tables.get, TABLE, pid))
+
+
+def _decoded(data: bytes | None) -> tuple[str, ...]:
+    return () if data is None else decode(tuple[str, ...], data, ROW_BYTES_MAX)

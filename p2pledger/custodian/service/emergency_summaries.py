@@ -89,4 +89,5 @@ class Summaries:
         """Report to the chain the offline openings of emergency summaries that it lacks, and return their number."""
         if not (self.folder / "openings").is_dir():
             return 0
-        return await self.shelf.anchor(self.ledger())
+        async with self.staff.tables.locks.hold("emergency openings"):
+            return await self.shelf.anchor(self.ledger())

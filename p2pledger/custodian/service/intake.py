@@ -5,10 +5,9 @@ earlier work and gets the same reply.
 """
 
 from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from weakref import WeakValueDictionary
 
 import trio
 
@@ -68,8 +67,6 @@ class RecordIntake:
     people: PeopleTable
     labels: Path
     """The directory of the organisation's code tables."""
-    _locks: WeakValueDictionary[bytes, trio.Lock] = field(default_factory=WeakValueDictionary)
-    """One lock per patient, so that the version that a record supersedes cannot change during a request."""
     _room: trio.Semaphore = field(default_factory=lambda: trio.Semaphore(AT_ONCE_MAX))
 
     async def take(self, question: TakeIn) -> TakenReply:
@@ -79,7 +76,7 @@ class RecordIntake:
         """
         async with self._room, AsyncExitStack() as stack:
             for pid in sorted({pid for _, pid in question.patients}):
-                await stack.enter_async_context(self._locks.setdefault(pid, trio.Lock()))
+                await stack.enter_async_context(self._locked(pid))
             charts = await trio.to_thread.run_sync(_read, question)
             patients = {name: await self._patient(pid) for name, pid in question.patients}
             origin = await self._origin(question, list(patients.values()))
@@ -92,7 +89,7 @@ class RecordIntake:
     async def revise(self, question: ReviseRecord) -> TakenReply:
         """Ingest a record as the next version of another. Raises like `take`; see also `ReviseRecord`."""
         name, pid = question.patient
-        async with self._room, self._locks.setdefault(pid, trio.Lock()):
+        async with self._room, self._locked(pid):
             patient = await self._patient(pid)
             taken = TakeIn(with_meta(question.data, lastUpdated=instant(self.ledger().time.now_ms())), ((name, pid),))
             origin = await self._origin(taken, [patient])
@@ -108,6 +105,10 @@ class RecordIntake:
             await trio.to_thread.run_sync(self._keep, found)
             await self._commit(found)
             return TakenReply(await trio.to_thread.run_sync(self._records, found.batches))
+
+    def _locked(self, pid: bytes) -> AbstractAsyncContextManager[None]:
+        """Lock a chart, so that the version that a record supersedes cannot change during a request."""
+        return self.people.tables.locks.hold("ingest", pid)
 
     def _revised(self, part: ChartPart, patient: Patient, origin: IngestContext) -> _Found:
         """Prepare a new version. Raises Rejected: E_NOT_FOUND for a wrong earlier record, E_STATE if it is outdated."""

@@ -6,7 +6,7 @@ consent is on the chain, its cards are added to the organisation's consent cards
 
 import re
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from random import SystemRandom
 
 import structlog
@@ -68,7 +68,6 @@ class Proposals:
     """Returns a client of the organisation's own node."""
     vault: Vault
     custodian: Custodian
-    _changing: trio.Lock = field(default_factory=trio.Lock)
 
     async def propose(self, question: ProposeConsent) -> Bytes16:
         """Queue a consent and return its id. Proposing the same document while it is pending returns the same id.
@@ -83,7 +82,7 @@ class Proposals:
         names = await self._names(question.pid, read)
         patient = ConsentingPatient(question.patient, question.pid, self.custodian.organisation)
         policy = self.ledger().epochs.charters.newest.parameters.default_policy
-        async with self._changing:
+        async with self.tables.locks.hold(TABLE, question.pid):
             waiting = await self._waiting(question.pid)
             for one in waiting:
                 if any(ConsentCard.load(card).document == question.document for card in one.cards):
@@ -105,7 +104,7 @@ class Proposals:
         Raises Rejected(E_NOT_FOUND).
         """
         await self.settle(pid)
-        async with self._changing:
+        async with self.tables.locks.hold(TABLE, pid):
             waiting = await self._waiting(pid)
             others = [one for one in waiting if one.consent_id != consent_id]
             if any(one.consent_id == consent_id and one.cards for one in waiting):
@@ -121,7 +120,7 @@ class Proposals:
         if not await self._waiting(pid):
             return
         consents, now_ms = await self.ledger().consents(pid), self.ledger().time.now_ms()
-        async with self._changing:
+        async with self.tables.locks.hold(TABLE, pid):
             kept = await self._waiting(pid)
             signed = [one for one in kept if one.is_signed(consents)]
             for card in (card for one in signed for card in one.cards):

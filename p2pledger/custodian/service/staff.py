@@ -4,7 +4,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from weakref import WeakValueDictionary
 
 import structlog
 import trio
@@ -75,8 +74,6 @@ class Staff:
     tables: Tables
     path: Path
     """The path of the staff list. The file is read on every use, because other programs write it."""
-    _locks: WeakValueDictionary[str, trio.Lock] = field(default_factory=WeakValueDictionary)
-    """One lock per person, so that changes to one person do not overlap."""
     _waiting: dict[str, str] = field(default_factory=dict)
     """The deferred registration drafts by subject. They are also stored in the database."""
     _reader: StaffListReader = field(default_factory=StaffListReader)
@@ -108,16 +105,16 @@ class Staff:
 
     async def enter_always(self) -> None:
         """Keep retrying the staff registrations that were deferred while the chain was unavailable, until cancelled."""
-        await self.remember_waiting()
         while True:
-            await trio.sleep(ENTER_AGAIN_S)
             try:
+                await self.remember_waiting()
                 await self.enter_waiting()
             except P2PLedgerError as error:
                 log.warning("staff_waits", reason=str(error))
+            await trio.sleep(ENTER_AGAIN_S)
 
     async def remember_waiting(self) -> None:
-        """Load the staff registrations that an earlier run deferred during a chain outage. Raises StoreError."""
+        """Load the staff registrations that an earlier run or another service has deferred. Raises StoreError."""
         found = await trio.to_thread.run_sync(lambda: list(self.tables.all(WAITING)))
         self._waiting.update((name.decode(), draft.decode()) for name, draft in found if draft)
 
@@ -134,7 +131,7 @@ class Staff:
     async def _enrolled(self, question: Enrol) -> EnrolledReply:
         now_ms = self.ledger().time.now_ms()
         employee = await self._employee(question.subject, now_ms)
-        async with self._locks.setdefault(question.subject, trio.Lock()):
+        async with self.tables.locks.hold(TABLE, question.subject.encode()):
             known = await self._known(question.subject)
             if question.draft is not None:
                 known = await self._enter(question.subject, question.draft, known)
@@ -259,7 +256,7 @@ class Staff:
 
     async def _settle(self, subject: str, employee: ListedPerson | None, now_ms: int) -> bool:
         """Update or suspend one person, and return whether they were suspended."""
-        async with self._locks.setdefault(subject, trio.Lock()):
+        async with self.tables.locks.hold(TABLE, subject.encode()):
             person = await self._known(subject)  # who may have signed in with new keys since
             if person is None or person.is_settled(employee, now_ms):
                 return False

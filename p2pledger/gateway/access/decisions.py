@@ -73,11 +73,11 @@ class Decisions:
             await self._catch_up(ledger)
         signed = await self._signed(ledger, asker, requests)
         if not self.is_degraded and not asker.is_waiting:
-            outcomes = await ledger.send_all(signed, prove=ledger.nodes[0] != self._own)
+            outcomes = await self._send(ledger, signed)
             if any(isinstance(outcome, Rejected) and outcome.code is Code.E_NONCE for outcome in outcomes):
                 self._collided(ledger)
                 signed = await self._signed(ledger, asker, requests)
-                outcomes = await ledger.send_all(signed, prove=ledger.nodes[0] != self._own)
+                outcomes = await self._send(ledger, signed)
             if not any(isinstance(outcome, Unavailable) for outcome in outcomes):
                 self._caught_up.clear()
                 return AccessOutcome(_places(requests, [self._is_allowed(outcome) for outcome in outcomes]))
@@ -87,6 +87,17 @@ class Decisions:
             raise Ended(NO_LEDGER)
         await self._keep(signed, requests)
         return AccessOutcome(_places(requests, [request.is_foreseen for request in requests]), is_journalled=True)
+
+    async def _send(self, ledger: LedgerClient, signed: Sequence[bytes]) -> list[Outcome]:
+        """Submit transactions, and return outcomes that either come from our own node or are proven."""
+        outcomes = await ledger.send_all(signed, prove=ledger.nodes[0] != self._own)
+        for place, outcome in enumerate(outcomes):
+            if isinstance(outcome, UnprovenResult) and outcome.node != self._own:  # Our node failed during this call.
+                try:
+                    outcomes[place] = await ledger.send(signed[place])
+                except (Rejected, Unavailable) as error:
+                    outcomes[place] = Unavailable(str(error))
+        return outcomes
 
     async def _catch_up(self, ledger: LedgerClient) -> None:
         """Skip the numbers that other gateways have left behind: the chain would never take them from the journal."""
@@ -162,8 +173,6 @@ class Decisions:
     def _is_allowed(self, outcome: Outcome) -> bool:
         if isinstance(outcome, Rejected | Unavailable):
             raise outcome
-        if isinstance(outcome, UnprovenResult) and outcome.node != self._own:
-            raise Ended(NO_LEDGER)  # our node has just failed; the next request asks for proofs
         return outcome.code == Code.OK and decision_of(outcome.executed).is_allowed
 
 

@@ -1,7 +1,10 @@
-"""While a custodian's vault is silent, its readers' questions go to its stand-in (F-09,
-`custodian/service/failover.py`).
+"""Keep reaching a custodian while one of its vault services is down.
+
+A request goes first to the custodian's own services, which share their state and can answer anything. If none of them
+answers, a reader's request goes to the custodian's failover replica (`custodian/service/failover.py`).
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
@@ -9,58 +12,102 @@ import structlog
 import trio
 
 from p2pledger.primitives.crypto import SigningKey
-from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.vault.wire import Answer, AskStandIn, Question, ReaderQuestion
 
 R = TypeVar("R", bound=Answer)
+NEXT_SERVICE_S = 1.0
+"""How long to wait for one service before the next one is asked as well. A slow answer still counts if it is first."""
 _AGAIN_S = 10.0
-"""After a silence, others do not wait for the custodian for so long."""
+"""After the custodian has failed to answer, requests go straight to its failover replica for this long."""
 _log = structlog.get_logger()
 
 
 @dataclass(slots=True)
 class Failover:
-    """Who serves for one custodian."""
+    """The failover replica of one custodian."""
 
     custodian: bytes
     stand_in: VaultAddress
     patience_s: float
-    """For the custodian's own answer."""
+    """How long to wait for the custodian's own answer."""
     silent_until_s: float = float("-inf")
     served_s: float = float("-inf")
-    """When the stand-in has answered last."""
+    """When the failover replica last answered."""
 
 
 class FailoverLinks(VaultConnectionPool):
-    """Connections to vaults, some of which have a stand-in."""
+    """Connections to custodians, some of which have several vault services or a failover replica."""
 
     def __init__(self, nursery: trio.Nursery, chain: ChainId, account: SigningKey) -> None:
         super().__init__(nursery, chain, account)
         self.failovers: dict[VaultAddress, Failover] = {}
+        self._services: dict[VaultAddress, list[VaultAddress]] = {}
+        """All services of a custodian by its configured first address. The one that answered last comes first."""
+
+    def add_services(self, address: VaultAddress, others: Sequence[VaultAddress]) -> None:
+        """Name further services that can answer the requests for this address."""
+        self._services[address] = [address, *others]
 
     async def ask(
         self, address: VaultAddress, question: Question, kind: type[R], reader: SigningKey | None = None
     ) -> R:
-        """A custodian's refusal is final. Where the stand-in fails, too, a slow custodian gets all its time."""
+        """Send a request. A custodian's refusal is final. If its failover replica fails too, wait for the custodian."""
         failover = self.failovers.get(address)
         if failover is None or not isinstance(question, ReaderQuestion):
-            return await super().ask(address, question, kind, reader)
+            return await self._ask_custodian(address, question, kind, reader)
         if failover.silent_until_s <= trio.current_time():
             try:
                 with trio.fail_after(failover.patience_s):
-                    return await super().ask(address, question, kind, reader)
+                    return await self._ask_custodian(address, question, kind, reader)
             except (Unavailable, PeerFault, trio.TooSlowError):
                 failover.silent_until_s = trio.current_time() + _AGAIN_S
                 _log.warning("vault_silent", vault=address.name)
         try:
             found = await super().ask(failover.stand_in, AskStandIn(failover.custodian, question), kind, reader)
         except (Unavailable, PeerFault, Rejected) as error:
-            if isinstance(error, Rejected) and error.code is not Code.E_FORMAT:  # which an older vault says
+            if isinstance(error, Rejected) and error.code is not Code.E_FORMAT:  # An older vault replies E_FORMAT.
                 raise
             _log.warning("stand_in_failed", reason=str(error))
-            return await super().ask(address, question, kind, reader)
+            return await self._ask_custodian(address, question, kind, reader)
         failover.served_s = trio.current_time()
         return found
+
+    async def _ask_custodian(
+        self, address: VaultAddress, question: Question, kind: type[R], reader: SigningKey | None
+    ) -> R:
+        """Return the first answer of any of the custodian's services. Requests are idempotent, so two may get one."""
+        services, ask_one = self._services.get(address, [address]), super().ask
+        if len(services) == 1:
+            return await ask_one(address, question, kind, reader)
+        answers, failures = list[tuple[VaultAddress, R | P2PLedgerError]](), list[Exception]()
+
+        async def ask(service: VaultAddress, failed: trio.Event) -> None:
+            try:
+                answers.append((service, await ask_one(service, question, kind, reader)))
+            except (Unavailable, PeerFault) as error:
+                failures.append(error)
+                failed.set()
+                return
+            except P2PLedgerError as error:
+                answers.append((service, error))
+            nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            for service in tuple(services):
+                failed = trio.Event()
+                nursery.start_soon(ask, service, failed)
+                with trio.move_on_after(NEXT_SERVICE_S):
+                    await failed.wait()
+        if not answers:
+            raise Unavailable(f"no vault service of {address.name} answers: {'; '.join(map(str, failures))}")
+        service, answer = answers[0]
+        if service != services[0]:
+            _log.warning("vault_service_switched", vault=address.name, port=service.port)
+            services.sort(key=lambda one: one != service)
+        if isinstance(answer, P2PLedgerError):
+            raise answer
+        return answer

@@ -233,6 +233,11 @@ class Home:
         """Return the addresses of the replicas' vaults by node id. Raises ConfigError as `peers` does."""
         return self._by_node("vault.replicas", self.config.vault_replicas)
 
+    def vault_nodes(self) -> dict[NodeId, Address]:
+        """Return the client addresses of the vault service's fallback nodes. Raises ConfigError as `peers` does."""
+        addresses = {name: Address.parse(address) for name, address in self.config.vault.nodes.items()}
+        return self._by_node("vault.nodes", addresses)
+
     def sources(self) -> dict[NodeId, Address]:
         """Return the addresses of the nodes that this observer follows, by node id. Empty on a validator.
 
