@@ -897,6 +897,8 @@ NAMES: dict[str, str] = {
     "gateway.patient_gateway.OwnDesk": "gateway.patient_gateway.WalletDirectory",
     "gateway.routes.consents.ConsentDesk": "gateway.routes.consents.ConsentHandler",
     "gateway.routes.export.ExportDesk": "gateway.routes.export.ExportHandler",
+    "gateway.routes.export.PATIENTS_MAX": "gateway.routes.export_request.PATIENTS_MAX",
+    "gateway.routes.export_jobs.PROOFS": "gateway.backends.export_source.PROOFS",
     "gateway.routes.pix.PixDesk": "gateway.routes.pix.PixHandler",
     "gateway.routes.subscription.SubscriptionDesk": "gateway.routes.subscription.SubscriptionHandler",
     "gateway.routes.subscription_sender.Teller": "gateway.routes.subscription_sender.SubscriptionSender",

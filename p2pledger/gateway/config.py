@@ -161,6 +161,8 @@ class LimitsSection(_Section, frozen=True):
     """The most records that the upstream server may return for one search."""
     memory_mib: Annotated[int, Meta(ge=16, le=65_536)] = 128
     """Total size of the records that all requests may hold, as sent. The process needs several times as much memory."""
+    exports_mib: Annotated[int, Meta(ge=1, le=16_777_216)] = 1_024
+    """Total size of the bulk exports on disk. Each is kept for a day, unless its client deletes it."""
     request_s: Seconds = 10.0
     """The time limit for answering one request."""
     decision_s: Seconds = 2.0

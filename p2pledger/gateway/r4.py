@@ -40,6 +40,7 @@ _FEDERATED = (
 _US_CORE = frozenset({"asserted-date", "description", "discharge-disposition", "role", "death-date"})
 _US_CORE |= {"race", "ethnicity", "gender-identity"}
 """Parameters that US Core adds to R4. They concern the record itself, so they are passed to a server that has them."""
+_BULK = "http://hl7.org/fhir/uv/bulkdata"
 _OPERATIONS: Mapping[str, Mapping[str, str]] = {
     "Patient": {
         "everything": "http://hl7.org/fhir/OperationDefinition/Patient-everything",
@@ -61,7 +62,7 @@ class Interface:
     bundles: tuple[str, ...] = ("batch",)
     """The types of Bundle that clients can send."""
     operations: Mapping[str, Mapping[str, str]] = field(default_factory=lambda: _OPERATIONS)
-    """The URL of each operation's definition, by type and name."""
+    """The URL of each operation's definition, by type and name. Operations on the whole server have an empty type."""
     searches_across_charts: bool = False
     """Whether a search can find its patients by its filters, such as a name."""
     sort_keys: frozenset[str] | None = None
@@ -112,12 +113,14 @@ class Interface:
     def capability_statement(self, base: str, started: str, security: Mapping[str, Any]) -> bytes:
         """Return a CapabilityStatement that lists exactly what works. `security` describes how to get a token."""
         resources = [self._described(name, one) for name, one in self.types.items()]
+        operations = [{"name": name, "definition": at} for name, at in self.operations.get("", {}).items()]
         return json.dumps(
             {
                 "resourceType": "CapabilityStatement",
                 "status": "active",
                 "date": started,
                 "kind": "instance",
+                **({"instantiates": [f"{_BULK}/CapabilityStatement/bulk-data"]} if "Group" in self.operations else {}),
                 "software": {"name": "p2pledger gateway", "version": __version__},
                 "implementation": {"description": "Shows what patients' consents allow, and logs it", "url": base},
                 "fhirVersion": "4.0.1",
@@ -128,6 +131,7 @@ class Interface:
                         "security": security,
                         "resource": resources,
                         **({"interaction": [{"code": kind} for kind in self.bundles]} if self.bundles else {}),
+                        **({"operation": operations} if operations else {}),
                     }
                 ],
             }
@@ -176,7 +180,14 @@ _LEDGERS = {
 _OVERLAY = {name: _upstream_type(name) for name in ("Patient", *PARAMETERS) if name not in _LEDGERS}
 
 OVERLAY = Interface(
-    {**_OVERLAY, "Binary": Type(("read",), {}, source="attachment"), **_LEDGERS}, searches_across_charts=True
+    {**_OVERLAY, "Binary": Type(("read",), {}, source="attachment"), **_LEDGERS},
+    operations={
+        **_OPERATIONS,
+        "Patient": {**_OPERATIONS["Patient"], "export": f"{_BULK}/OperationDefinition/patient-export"},
+        "Group": {"export": f"{_BULK}/OperationDefinition/group-export"},
+        "": {"export": f"{_BULK}/OperationDefinition/export"},
+    },
+    searches_across_charts=True,
 )
 """In front of an upstream server: R4's Patient compartment, Device, Task, Binary and the directory."""
 VAULT = Interface(

@@ -29,7 +29,6 @@ from p2pledger.gateway.access.handles import CompartmentHandles
 from p2pledger.gateway.access.journal import Journal
 from p2pledger.gateway.access.ledgers import Ledgers
 from p2pledger.gateway.access.member_directory import MemberDirectory
-from p2pledger.gateway.access.query import RecordReading
 from p2pledger.gateway.auth.role_limits import RoleLimitTable
 from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.auth.tokens import Provider
@@ -49,7 +48,7 @@ from p2pledger.gateway.http.client import client, get
 from p2pledger.gateway.http.errors import NO_PROVIDER, Ended
 from p2pledger.gateway.r4 import ELSEWHERE, OVERLAY, VAULT
 from p2pledger.gateway.routes.export import ExportHandler
-from p2pledger.gateway.routes.export_files import ExportFolder
+from p2pledger.gateway.routes.export_files import Bounds, ExportFolder
 from p2pledger.gateway.routes.export_jobs import Exports
 from p2pledger.gateway.routes.pix import PixHandler
 from p2pledger.gateway.routes.read import Elsewhere, Fhir
@@ -127,6 +126,10 @@ class GatewaySetup:
         """Raises InvalidInput for a table of labels that is none."""
         return LabellingPolicy.of_folder(self.folder / LABELS)
 
+    def export_folder(self) -> ExportFolder:
+        """Return the folder for bulk exports."""
+        return ExportFolder(self.folder / "exports", self.now_s, Bounds(size=self.config.limits.exports_mib * 2**20))
+
     @asynccontextmanager
     async def upstream(self, http: httpx2.AsyncClient) -> AsyncIterator[Upstream | None]:
         """Open a client with credentials for the upstream server, if there is one. Raise ConfigError."""
@@ -182,7 +185,7 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
         nursery.start_soon(_enter, desk, staff_keys, tried)
         ledgers = Ledgers(ledger)
         decisions = Decisions(ledgers, journal, house.own_node)
-        records: RecordReading
+        records: OverlayReading | VaultReading
         changes: OverlayWriting | VaultWriting
         base = config.base.rstrip("/")
         writer, guests = Writer(base, None if upstream is None else upstream.base), list[Routed]()
@@ -199,7 +202,7 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
             records = VaultReading(houses, desk, VaultSessions(house.founding.chain, ledgers, decisions))
             changes = VaultWriting(desk, records, ChainRules(ledger))
         interface = OVERLAY if config.mode == "overlay" else VAULT
-        exports = Exports(ExportFolder(house.folder / "exports", house.now_s), records, writer, nursery, house.now_s)
+        exports = Exports(house.export_folder(), records, writer, nursery, house.now_s)
         told = SubscriptionFolder(house.folder / "subscriptions")
         teller = SubscriptionSender(told, desk, http, allowed_by(config.subscriptions), house.now_s)
         guests += [SummaryHandler(desk, decisions), PixHandler(desk, records, writer)]

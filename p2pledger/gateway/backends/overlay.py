@@ -25,7 +25,7 @@ from p2pledger.gateway.bundles import PAGE, remarks_of
 from p2pledger.gateway.http.errors import NEEDS_PATIENT, NOT_FOUND, STRANGERS, Ended
 from p2pledger.gateway.r4 import OVERLAY, finds
 from p2pledger.gateway.requests import NOBODY
-from p2pledger.gateway.upstream import FORBIDDEN_UPSTREAM, Upstream
+from p2pledger.gateway.upstream import FORBIDDEN_UPSTREAM, Upstream, UpstreamResult
 
 _PATIENTS_AT_ONCE = 16
 _ACCESS_MS = 60_000
@@ -177,6 +177,25 @@ class OverlayReading:
         selection = await self._select(chart, asker, patient, items, WHOLE)
         return Visible(tuple(selection.shown(selection.page)), selection.total, remarks=selection.remarks)
 
+    async def allowed_now(self, enquiry: RecordQuery, patient: str, items: Sequence[ExtractedResource]) -> Visible:
+        """Return those of a patient's records, which the chain has allowed earlier, that the reader may still see."""
+        member = await self._member(enquiry, "Patient")
+        eligible = await self._eligible(enquiry, member, await in_charts(self.upstream, items))
+        shown = eligible if member is None else await self.preview(enquiry, member, patient, eligible.items)
+        return replace(shown, remarks=(*eligible.remarks, *shown.remarks))
+
+    async def is_open(self, enquiry: RecordQuery, patient: str, resource_type: str) -> bool:
+        """Return whether a search of this chart would be answered, without asking the chain."""
+        member = await self._member(enquiry, "Patient")
+        if member is None or not enquiry.is_about(patient):
+            return enquiry.is_about(patient)
+        pid, asker = await self.desk.pid(patient), requester(enquiry, member, self.desk, _ACCESS_MS)
+        return pid is not None and (await PatientChart.of(self.desk, pid, resource_type)).is_open_to(asker)
+
+    async def require_reader(self, enquiry: RecordQuery) -> None:
+        """Raise Ended unless the caller is a patient, or is on the staff list and has a usable purpose."""
+        await self._member(enquiry, "Patient")
+
     async def _select(
         self, chart: PatientChart, asker: Requester, patient: str, items: Sequence[ExtractedResource], part: Slice
     ) -> ChartSelection:
@@ -198,22 +217,26 @@ class OverlayReading:
         patient: str,
         parameters: Sequence[tuple[str, str]],
         part: Slice,
+        fetched: UpstreamResult | None = None,
     ) -> Visible:
-        """Search one patient's records. An unknown patient is refused like one who has not consented."""
+        """Search one patient's records. An unknown patient is refused like one who has not consented.
+
+        An export fetches a chart in batches, and passes each as `fetched` in place of the search's results.
+        """
         member = await self._member(enquiry, resource_types[0])
         pid = await self.desk.pid(patient)
         if not enquiry.is_about(patient) or (pid is None and member is not None):
             await self.pace.wait()
             raise refusal(enquiry, member)
         if member is None or pid is None:
-            items, remarks = await self._found(enquiry, member, resource_types, patient, parameters)
+            items, remarks = await self._found(enquiry, member, resource_types, patient, parameters, fetched)
             return replace(part.page(items), remarks=remarks)
         asker = requester(enquiry, member, self.desk, _ACCESS_MS)
         with self.accesses.coming(asker, pid):
             chart = await PatientChart.of(self.desk, pid, resource_types[0])
             is_open = chart.is_open_to(asker)
             if is_open:
-                items, remarks = await self._found(enquiry, member, resource_types, patient, parameters)
+                items, remarks = await self._found(enquiry, member, resource_types, patient, parameters, fetched)
                 selection = await self._select(chart, asker, patient, items, part)
             else:
                 selection = chart.nothing(asker)
@@ -231,9 +254,10 @@ class OverlayReading:
         resource_types: Sequence[str],
         patient: str,
         parameters: Sequence[tuple[str, str]],
+        fetched: UpstreamResult | None = None,
     ) -> tuple[tuple[ExtractedResource, ...], tuple[ExtractedResource, ...]]:
         """Return a patient's eligible matches, before consents are applied to them, and the server's warnings."""
-        records, warnings = await patient_records(self.upstream, resource_types, patient, parameters)
+        records, warnings = await patient_records(self.upstream, resource_types, patient, parameters, fetched)
         self.documents.note(self.upstream, [one.item for one in records])
         eligible = await self._eligible(enquiry, member, records)
         return eligible.items, (*remarks_of(warnings), *eligible.remarks)

@@ -15,7 +15,7 @@ from p2pledger.gateway.http.errors import NOT_FOUND, STRANGERS, Ended
 from p2pledger.gateway.r4 import OVERLAY, finds
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.references import binaries_in, comma_lists, target_of
-from p2pledger.gateway.upstream import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream
+from p2pledger.gateway.upstream import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream, UpstreamResult
 
 _BINARIES_MAX = 20_000
 _Name = tuple[str, str]
@@ -32,14 +32,18 @@ class ChartRecord:
 
 
 async def patient_records(
-    upstream: Upstream, resource_types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]]
+    upstream: Upstream,
+    resource_types: Sequence[str],
+    patient: str,
+    parameters: Sequence[tuple[str, str]],
+    fetched: UpstreamResult | None = None,
 ) -> tuple[list[ChartRecord], tuple[str, ...]]:
     """Return a patient's matching records, and warnings. Raises STRANGERS if the server returns somebody else's."""
     if tuple(resource_types) == ("Provenance",) and any(name == "target" for name, _ in parameters):
         # R4's `patient` parameter would find only those that have the Patient itself among their targets.
         found = await upstream.find(resource_types, parameters)
     else:
-        found = await upstream.records_of(resource_types, patient, parameters)
+        found = fetched or await upstream.records_of(resource_types, patient, parameters)
         if any(patient not in upstream.owners(item) for item in found.items):
             raise Ended(STRANGERS)
     if any(item.resource_type not in resource_types for item in found.items):

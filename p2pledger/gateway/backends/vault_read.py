@@ -19,7 +19,7 @@ from p2pledger.gateway.access.precheck import Requester
 from p2pledger.gateway.access.query import RecordQuery, Slice, Visible
 from p2pledger.gateway.access.timing import DecisionTiming
 from p2pledger.gateway.backends.failover import Failover
-from p2pledger.gateway.backends.vault_sessions import SESSION_MS, Readable, VaultSessions, VaultUnreachable
+from p2pledger.gateway.backends.vault_sessions import SESSION_MS, Readable, VaultSessions, VaultUnreachable, served_part
 from p2pledger.gateway.bundles import remarks_of
 from p2pledger.gateway.http.errors import NEEDS_PATIENT, NO_LEDGER, NO_METHOD, NOT_FOUND, Ended, Fault
 from p2pledger.gateway.search.matching import LocalSearch
@@ -191,11 +191,13 @@ class VaultReading:
     async def committed(
         self, enquiry: RecordQuery, resource_types: Sequence[str], patient: str
     ) -> AsyncIterator[Sequence[tuple[ExtractedResource, OpenedRecord | None]]]:
-        """All of a patient's records of these types, part by part, each as it was committed to; first what is missing.
+        """Yield warnings, and then a patient's records of these types in parts, each as it was committed to.
 
         Raises what `search` does.
         """
         asker = await self._asker(enquiry)
+        for _, pid in await self._charts(patient):
+            self.sessions.outdate(pid)  # An access that is already in use would not list the newest records.
         readable, silent = await self._readable(enquiry, asker, patient)
         if not readable:
             raise refusal(enquiry, await self.desk.member(enquiry.caller))
@@ -205,6 +207,15 @@ class VaultReading:
             opened = await self.sessions.open(asker, found[start : start + _PART])
             items = [(_item(one), one) for one in opened]
             yield [(item, one) for item, one in items if item is not None and enquiry.caller.scopes.show(item.resource)]
+
+    async def allowed_versions(self, enquiry: RecordQuery, patient: str) -> set[str]:
+        """Return the version ids of the records that the reader could request now, without asking the chain."""
+        asker, found = await self._asker(enquiry), set[str]()
+        for house, pid in await self._charts(patient):
+            for part in await house.office.allowed(asker.persona, pid, asker.purpose):
+                served = served_part(asker, part)
+                found.update(version_id(record.ref) for record in (() if served is None else served.records))
+        return found
 
     async def _asker(self, enquiry: RecordQuery) -> Requester:
         return requester(enquiry, await self.desk.reader(enquiry.caller), self.desk, SESSION_MS)

@@ -164,7 +164,7 @@ class VaultSessions:
         self, asker: Requester, pid: bytes, office: CustodianClient, parts: Sequence[RequestableRecords]
     ) -> tuple[Readable, ...]:
         requests, records = list[Request](), list[list[Readable]]()
-        for part in filter(None, (_served(asker, one) for one in parts)):
+        for part in filter(None, (served_part(asker, one) for one in parts)):
             operation, ticket = ask_for(
                 asker.persona,
                 self._chain,
@@ -225,7 +225,7 @@ def _may_limit_classes(asker: Requester, part: RequestableRecords) -> bool:
     return asker.purpose != "BTG" and (part.declared or "classes" in needed(part.card, part.index))
 
 
-def _served(asker: Requester, part: RequestableRecords) -> RequestableRecords | None:
+def served_part(asker: Requester, part: RequestableRecords) -> RequestableRecords | None:
     """Return the records that the gateway serves to this reader, out of those that the chain would allow.
 
     A stored Invoice has only the class `other`, and another custodian's consents are not known here. So the types that

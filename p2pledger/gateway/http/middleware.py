@@ -57,12 +57,18 @@ class Gate:
             "p2pledger_gateway_request_seconds", "Time to answer a request.", ("route", "status"), registry=registry
         )
 
-    def to(self, handler: Handler, route: str, also: Sequence[str] = ()) -> Callable[[Request], Awaitable[Response]]:
-        """The handler as Starlette calls it; `also`: formats that clients may ask for beside JSON."""
+    def to(
+        self, handler: Handler, route: str, also: Sequence[str] = (), at_least_s: float = 0
+    ) -> Callable[[Request], Awaitable[Response]]:
+        """Wrap a handler for Starlette.
+
+        `also` lists the formats that clients may ask for besides JSON, and `at_least_s` raises the time limit.
+        """
+        limit_s = max(self._limits.request_s, at_least_s)
 
         async def answer(request: Request) -> Response:
             began = trio.current_time()
-            found = await self._answered(handler, request, also)
+            found = await self._answered(handler, request, also, limit_s)
             seconds = trio.current_time() - began
             self._seconds.labels(route, str(found.status)).observe(seconds)
             _log.info("request_answered", route=route, status=found.status, ms=round(seconds * 1000))
@@ -74,11 +80,11 @@ class Gate:
         """What no route leads to."""
         return _response(_refusal(NO_METHOD if getattr(error, "status_code", 404) == 405 else NOT_FOUND))
 
-    async def _answered(self, handler: Handler, request: Request, also: Sequence[str]) -> HttpReply:
+    async def _answered(self, handler: Handler, request: Request, also: Sequence[str], limit_s: float) -> HttpReply:
         who = blake2b(request.headers.get("authorization", "").encode(), digest_size=16).digest()
         try:
             async with self._admission.admit(who):
-                with trio.move_on_after(self._limits.request_s):
+                with trio.move_on_after(limit_s):
                     _require_json(request, also)
                     return await handler(request)
             return _refusal(TOO_SLOW)

@@ -1,9 +1,10 @@
-"""Bulk export over HTTP, as FHIR's asynchronous requests are: asked for, waited for, and then fetched file by file."""
+"""The routes of FHIR Bulk Data: start an export, poll its status, download its files, and delete it."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass
 from email.utils import formatdate
-from typing import Any
+from functools import partial
+from typing import Any, Literal
 
 import msgspec
 from starlette.requests import Request
@@ -11,104 +12,126 @@ from starlette.routing import Route
 
 from p2pledger.client.times import instant
 from p2pledger.gateway.access.query import RecordQuery
+from p2pledger.gateway.backends.export_source import OUTCOMES, PROOFS
 from p2pledger.gateway.bundles import Writer
-from p2pledger.gateway.http.errors import NO_SCOPE, NOT_FOUND, Ended, Fault
+from p2pledger.gateway.http.errors import Ended, Fault
 from p2pledger.gateway.http.middleware import Gate, Handler, HttpReply
 from p2pledger.gateway.r4 import Interface
-from p2pledger.gateway.requests import name_in, types_of
+from p2pledger.gateway.requests import name_in
 from p2pledger.gateway.routes.export_files import ExportFile, ExportManifest
-from p2pledger.gateway.routes.export_jobs import OUTCOMES, PROOFS, Exports, Order, owner_of
-from p2pledger.gateway.routes.write import Enquire, body_of
-from p2pledger.primitives.errors import InvalidInput
-from p2pledger.primitives.json_text import read_json
+from p2pledger.gateway.routes.export_jobs import Exports, Order, owner_of
+from p2pledger.gateway.routes.export_request import (
+    NDJSON,
+    criteria_in,
+    parameters_in,
+    patients_in,
+    require_known,
+    types_in,
+)
+from p2pledger.gateway.routes.write import Enquire, body_of, preference
 
-PATIENTS_MAX = 50
-"""Of one export: who asks for too many charts that are closed to them is shut out by the chain."""
-_NDJSON = ("application/fhir+ndjson", "application/ndjson", "application/x-ndjson", "ndjson")
-_FORM_BYTES_MAX = 64 * 1024
-_AGAIN_S = 2
-_NO_PARAMETERS = Fault(400, "invalid", f"An export names 1 to {PATIENTS_MAX} patients in a resource Parameters.")
-_UNKNOWN = Fault(400, "not-supported", "An export takes _type and _outputFormat=application/fhir+ndjson only.")
-_NO_GLASS = Fault(400, "not-supported", "Whoever breaks the glass reads, and exports nothing.")
+_Level = Literal["Patient", "Group", ""]
+"""The type in the URL of a kick-off request; empty for the whole server."""
+_BODY_BYTES_MAX = 64 * 1024
+_RETRY_S = 2
+_DOWNLOAD_S = 120.0
+"""A download checks the consents of many patients, so it may take longer than other requests."""
+_WITHHELD = {"Warning": '199 - "Records that you may no longer see have been left out of this file"'}
+_NO_GLASS = Fault(400, "not-supported", "Records cannot be exported by breaking the glass. Search for them instead.")
+_NO_COHORTS = Fault(
+    400, "not-supported", "Vaults can be exported only for named patients. POST their ids to Patient/$export."
+)
+_ONE_CHART = Fault(403, "forbidden", "This token is for one patient. Use Patient/ID/$export.")
+_SERVICES_ONLY = Fault(
+    403, "forbidden", "Only a service client can export all patients. Export a Group, or name the patients."
+)
+_NAMED_TWICE = Fault(400, "invalid", "The URL names the patient, so the parameter 'patient' is not allowed.")
 
 
 @dataclass(frozen=True, slots=True)
 class ExportHandler:
-    """Takes orders, and hands out what is ready."""
+    """Handles the requests about exports."""
 
     exports: Exports
     interface: Interface
     writer: Writer
 
     def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
-        """Beside those of the records."""
+        """Return the routes below a path."""
 
-        async def one(request: Request) -> HttpReply:
-            return await self._begun(request, await enquire(request, "Patient", "r"), [request.path_params["id"]])
-
-        async def some(request: Request) -> HttpReply:
-            return await self._begun(request, await enquire(request, "Patient", "r"), [])
+        async def kick_off(level: _Level, request: Request) -> HttpReply:
+            job = await self.exports.start(await self._order(await enquire(request, None, "s"), request, level))
+            return HttpReply(b"", {"Content-Location": self.writer.url(("$export", job))}, status=202)
 
         async def status(request: Request) -> HttpReply:
-            return await self._status(await enquire(request, "Patient", "r"), request.path_params["job"])
+            return await self._status(await enquire(request, None, "s"), request.path_params["job"])
 
-        async def file(request: Request) -> HttpReply:
-            return await self._file(await enquire(request, "Patient", "r"), request)
+        async def download(request: Request) -> HttpReply:
+            job, name = request.path_params["job"], request.path_params["file"]
+            data, is_whole = await self.exports.download(await enquire(request, None, "s"), job, name)
+            return HttpReply(data, {} if is_whole else _WITHHELD, media_type=NDJSON[0])
 
         async def delete(request: Request) -> HttpReply:
-            await self.exports.delete(owner_of(await enquire(request, "Patient", "r")), request.path_params["job"])
+            await self.exports.delete(owner_of(await enquire(request, None, "s")), request.path_params["job"])
             return HttpReply(b"", status=202)
 
-        handlers: list[tuple[str, str, Handler]] = [
-            ("GET", "/Patient/{id}/$export", one),
-            ("POST", "/Patient/$export", some),
-            ("GET", "/$export/{job}", status),
-            ("DELETE", "/$export/{job}", delete),
-            ("GET", "/$export/{job}/{file}", file),
+        handlers: list[tuple[list[str], str, Handler]] = [
+            (["GET", "POST"], "/Patient/{id}/$export", partial(kick_off, "Patient")),
+            (["GET", "POST"], "/Patient/$export", partial(kick_off, "Patient")),
+            (["GET", "POST"], "/Group/{id}/$export", partial(kick_off, "Group")),
+            (["GET", "POST"], "/$export", partial(kick_off, "")),
+            (["GET"], "/$export/{job}", status),
+            (["DELETE"], "/$export/{job}", delete),
         ]
-        return [Route(path + at, door.to(handler, at, _NDJSON), methods=[method]) for method, at, handler in handlers]
+        files = "/$export/{job}/{file}"
+        return [
+            *(Route(path + at, door.to(handler, at, NDJSON), methods=methods) for methods, at, handler in handlers),
+            Route(path + files, door.to(download, files, NDJSON, at_least_s=_DOWNLOAD_S), methods=["GET"]),
+        ]
 
-    async def _begun(self, request: Request, enquiry: RecordQuery, patients: Sequence[str]) -> HttpReply:
-        given = request.query_params.multi_items()
-        if not patients:
-            named = _parameters(await body_of(request, _FORM_BYTES_MAX))
-            patients = [value.removeprefix("Patient/") for name, value in named if name == "patient"]
-            given += [(name, value) for name, value in named if name != "patient"]
-        patients = tuple(dict.fromkeys(map(name_in, patients)))
-        if not 0 < len(patients) <= PATIENTS_MAX:
-            raise Ended(_NO_PARAMETERS)
+    async def _order(self, enquiry: RecordQuery, request: Request, level: _Level) -> Order:
+        """Return what a kick-off request asks for. Raises Ended."""
+        query, is_lenient = request.query_params.multi_items(), preference(request, "handling") == "lenient"
+        given = [*query, *parameters_in(await body_of(request, _BODY_BYTES_MAX) if request.method == "POST" else b"")]
         if enquiry.named_purpose == "BTG":
             raise Ended(_NO_GLASS)
-        kinds = self._kinds(enquiry, given, is_lenient="handling=lenient" in request.headers.get("prefer", ""))
-        asked = ("Patient", *request.path_params.values(), "$export")
-        order = Order(enquiry, kinds, patients, self.writer.url(asked, request.query_params.multi_items()))
-        job = await self.exports.start(order)
-        return HttpReply(b"", {"Content-Location": self.writer.url(("$export", job))}, status=202)
+        if not is_lenient:
+            require_known(given)
+        named, patients = [*map(name_in, request.path_params.values())], patients_in(given)
+        if level == "Patient" and named:
+            if patients:
+                raise Ended(_NAMED_TWICE)
+            patients = tuple(named)
+        chart = self.interface.chart_types
+        every = (*chart, *(name for name, one in self.interface.types.items() if one.source == "directory"))
+        types = types_in(given, every, chart if level else every, enquiry.caller.scopes, is_lenient=is_lenient)
+        criteria = criteria_in(given, self.interface, named[0] if level == "Group" else None)
+        url = self.writer.url((*filter(None, [level]), *named, "$export"), query)
+        order = Order(enquiry, types, patients, url, criteria)
+        if order.is_for_cohort:
+            self._require_cohorts(enquiry, is_group=level == "Group")
+        return order
 
-    def _kinds(self, enquiry: RecordQuery, given: Iterable[tuple[str, str]], *, is_lenient: bool) -> tuple[str, ...]:
-        """The types that are exported. Raises Ended for parameters that would be passed over in silence."""
-        given = list(given)
-        is_understood = all(
-            name in ("_type", "_format") or (name == "_outputFormat" and value.replace(" ", "+") in _NDJSON)
-            for name, value in given
-        )
-        if not is_understood and not is_lenient:
-            raise Ended(_UNKNOWN)
-        asked = types_of(given, self.interface.chart_types)
-        kinds = tuple(kind for kind in asked if enquiry.caller.scopes.cover(kind, "s"))
-        if not kinds:
-            raise Ended(NO_SCOPE if asked else _UNKNOWN)
-        return kinds
+    def _require_cohorts(self, enquiry: RecordQuery, *, is_group: bool) -> None:
+        if not self.interface.searches_across_charts:
+            raise Ended(_NO_COHORTS)
+        if enquiry.caller.patient is not None:
+            raise Ended(_ONE_CHART)
+        # Under a default policy that allows treatment, any physician could otherwise copy the whole hospital.
+        if not is_group and not enquiry.caller.is_service:
+            raise Ended(_SERVICES_ONLY)
 
     async def _status(self, enquiry: RecordQuery, job: str) -> HttpReply:
+        await self.exports.resume(enquiry, job)
         found = await self.exports.finished(owner_of(enquiry), job)
         if found is None:
-            return HttpReply(b"", {"Retry-After": str(_AGAIN_S), "X-Progress": "in progress"}, status=202)
-        manifest, end_s = found
-        headers = {"Expires": formatdate(end_s, usegmt=True)}
-        return HttpReply(self._listed(manifest, job), headers, media_type="application/json")
+            progress = f"{self.exports.charts_written(job)} charts written"
+            return HttpReply(b"", {"Retry-After": str(_RETRY_S), "X-Progress": progress}, status=202)
+        manifest, expires_s = found
+        headers = {"Expires": formatdate(expires_s, usegmt=True)}
+        return HttpReply(self._manifest(manifest, job), headers, media_type="application/json")
 
-    def _listed(self, manifest: ExportManifest, job: str) -> bytes:
+    def _manifest(self, manifest: ExportManifest, job: str) -> bytes:
         def rows(files: Iterable[ExportFile]) -> list[dict[str, Any]]:
             return [
                 {"type": one.type, "url": self.writer.url(("$export", job, one.name)), "count": one.count}
@@ -127,31 +150,6 @@ class ExportHandler:
             }
         )
 
-    async def _file(self, enquiry: RecordQuery, request: Request) -> HttpReply:
-        owner, job, name = owner_of(enquiry), request.path_params["job"], request.path_params["file"]
-        found = await self.exports.finished(owner, job)
-        if found is None or all(one.name != name for one in found[0].files):
-            raise Ended(NOT_FOUND)
-        return HttpReply(await self.exports.read(owner, job, name), media_type=_NDJSON[0])
-
 
 def _of(manifest: ExportManifest, kind: str) -> list[ExportFile]:
     return [one for one in manifest.files if one.type == kind]
-
-
-def _parameters(data: bytes) -> list[tuple[str, str]]:
-    """Names and values of a resource Parameters. Raises Ended."""
-    try:
-        found = read_json(data.decode(), "Parameters")
-        if found["resourceType"] != "Parameters":
-            raise Ended(_NO_PARAMETERS)
-        return [(str(one["name"]), _value(one)) for one in found["parameter"]]
-    except (UnicodeDecodeError, InvalidInput, KeyError, TypeError) as error:
-        raise Ended(_NO_PARAMETERS) from error
-
-
-def _value(parameter: dict[str, Any]) -> str:
-    """Whatever its type is; raises KeyError where it has none."""
-    if "valueReference" in parameter:
-        return str(parameter["valueReference"]["reference"])
-    return next((str(value) for name, value in parameter.items() if name.startswith("value")), "")

@@ -33,6 +33,7 @@ OPERATIONS = {
         "summary": ("Patient/ann/$summary", 403),
         "ihe-pix": ("Patient/$ihe-pix?sourceIdentifier=urn:none|1", 404),
     },
+    "Group": {"export": ("Group/ward/$export", 403)},
     "DocumentReference": {"docref": ("DocumentReference/$docref?patient=ann", 200)},
     "Consent": {"draft": (f"Consent/{'0' * 32}/$draft", 404)},
 }

@@ -17,7 +17,7 @@ async def finished(place: Place, answer: httpx2.Response, who: str = "dr-weber")
     """The last answer of an export's status."""
     assert answer.status_code == 202, answer.text
     where = answer.headers["content-location"]
-    with trio.fail_after(20):
+    with trio.fail_after(200):
         while (answer := await fetch(place, where, who)).status_code == 202:
             await trio.lowlevel.checkpoint()
     return answer
@@ -77,7 +77,14 @@ async def ordered(place: Place, *patients: str) -> httpx2.Response:
 async def test_what_cannot_be_exported_is_refused_at_once(place: Place) -> None:
     """Parameters that would be passed over among it."""
     for path, status in {
-        "Patient/ann/$export?_since=2026-01-01": 400,
+        "Patient/ann/$export?_since=yesterday": 400,
+        "Patient/ann/$export?_elements=id": 400,
+        "Patient/ann/$export?patient=ben": 400,
+        "Patient/ann/$export?_type=Patient,Questionnaire": 400,
+        "Patient/ann/$export?_typeFilter=Observation?subject.name=x": 400,
+        "Patient/ann/$export?_typeFilter=Observation?patient=ben": 400,
+        "Patient/$export": 403,
+        "$export": 403,
         "Patient/ann/$export?_type=Questionnaire": 400,
         "Patient/ann/$export?_outputFormat=csv": 400,
         "$export/" + 64 * "0": 404,

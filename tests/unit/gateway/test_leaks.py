@@ -25,7 +25,7 @@ from tests.unit.gateway.frozen_time import FrozenTime
 from tests.unit.gateway.place import Place, about_ann, observation, place_in
 from tests.unit.gateway.test_overlay import HIV, shown
 
-VERSION = {"meta": {"versionId": "1"}}
+VERSION = {"meta": {"versionId": "1", "lastUpdated": "2024-01-01T00:00:00Z"}}
 
 
 @dataclass(frozen=True)
@@ -65,6 +65,10 @@ def steps(kinds: Mapping[str, set[str]]) -> Iterator[Step]:
     yield Step("POST", "", {"resourceType": "Bundle", "type": "batch", "entry": entries})
     yield Step("POST", "Observation/_search?patient=ann")
     yield Step("GET", "Patient/ann/$export")
+    yield Step("GET", "Group/ward/$export?_type=Observation,Condition,Group")
+    yield Step("GET", "Group/ward/$export?_type=Observation&_since=2020-01-01T00:00:00Z")
+    yield Step("GET", "Group/ward/$export?_type=Observation&_typeFilter=Observation?_id=hidden")
+    yield Step("GET", "$export", who="payer")
 
 
 def steps_of_type(kind: str, interactions: set[str]) -> list[Step]:
@@ -97,7 +101,10 @@ async def world(folder: Path, time: FrozenTime, *, has_hidden_records: bool) -> 
     folder.mkdir()
     async with place_in(folder) as place:
         place.patient("ann", observation("pulse"))
-        place.consent("ann")
+        place.consent("ann", purposes=("TREAT", "HPAYMT"))
+        place.staff("dr-weber,physician,", "clerk,clerk,", "audit,auditor,", "payer,claims,")
+        members = [{"entity": {"reference": f"Patient/{name}"}} for name in ("ann", "unknown")]
+        place.behind.put({"resourceType": "Group", "id": "ward", "member": members})
         kinds = await chart_types(place)
         for kind in kinds if has_hidden_records else ():
             place.behind.put(record(kind, "hidden", meta={**VERSION["meta"], **HIV["meta"]}))
@@ -118,7 +125,7 @@ async def chart_types(place: Place) -> dict[str, set[str]]:
 
 async def trace(place: Place, time: FrozenTime, step: Step) -> Trace:
     before = counters(place, time)
-    headers = {**place.token(step.who, "user/*.cruds"), **step.headers}
+    headers = {**place.token(step.who, "user/*.cruds system/*.rs"), **step.headers}
     content = None if step.body is None else json.dumps(step.body)
     with capture_logs() as lines:
         answer = await place.http.request(step.method, f"{place.url}/{step.path}", headers=headers, content=content)

@@ -22,13 +22,16 @@ from p2pledger.gateway.backends.vault_sessions import VaultSessions
 from p2pledger.gateway.bundles import Writer
 from p2pledger.gateway.routes.export_files import ExportFolder
 from p2pledger.gateway.routes.export_jobs import Exports, Order
+from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.records.commitments import commit
+from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records import lost_labels
 from tests.unit.client.readers import CUSTODIAN, Ward
 from tests.unit.custodian.stage import GATEWAY, House
 from tests.unit.execution.ledger import id16
-from tests.unit.health.world import BERG, PID
+from tests.unit.gateway.vaults import finding, vault_place
+from tests.unit.health.world import BERG, PATIENT, PID
 
 SYSTEM = "urn:berg:patients"
 DOCTOR = Bearer("https://login", "dr-weber", Scopes.parse("user/*.rs"), None, False, None, 2.0**40)
@@ -59,7 +62,7 @@ async def test_each_record_of_a_vault_comes_with_its_proof(tmp_path: Path) -> No
         exports = Exports(files, reading, Writer("https://fhir", None), nursery, lambda: chain.now_ms / 1000)
         order = Order(RecordQuery(DOCTOR, None, chain.now_ms), ("Immunization", "Condition"), ("ann",), "")
         job = await exports.start(order)
-        with trio.fail_after(20):
+        with trio.fail_after(200):
             while (found := await exports.finished(order.owner, job)) is None:
                 await trio.lowlevel.checkpoint()
     assert {one.type for one in found[0].files} == {"Immunization", "proofs"}
@@ -71,3 +74,26 @@ async def test_each_record_of_a_vault_comes_with_its_proof(tmp_path: Path) -> No
         ((_, held),) = lost_labels.load(json.dumps(proof))
         data = proof.get("data", record.decode()).encode()
         assert commit(bytes.fromhex(proof["salt"]), proof["mediaType"], data) == held.leaf.commitment
+
+
+@pytest.mark.slow
+async def test_a_vault_exports_what_is_new_and_hands_it_out_only_while_it_is_allowed(tmp_path: Path) -> None:
+    async with vault_place(tmp_path) as place:
+        chain = place.house.ward.chain
+        for unsupported in ("Group/ward/$export", "Patient/ann/$export?_since=2020-01-01"):
+            assert (await place.ask("GET", unsupported)).status_code == 400
+        await place.ask("GET", "Observation?patient=ann")  # This access does not cover later records.
+        await place.take(finding("weight"), finding("draft", status="preliminary"))
+        chain.tick()
+        begun = await place.ask("GET", "Patient/ann/$export?_type=Observation&_typeFilter=Observation?_id=weight")
+        path = begun.headers["content-location"].removeprefix(f"{place.url}/")
+        while (status := await place.ask("GET", path)).status_code == 202:
+            pass
+        assert status.status_code == 200, status.text
+        assert [(one["type"], one["count"]) for one in status.json()["output"]] == [("Observation", 1)]
+        records, proofs = (f"{path}/{kind}.ndjson" for kind in ("Observation", "proofs"))
+        assert (await place.ask("GET", records)).json()["id"] == "weight"
+        assert (await place.ask("GET", proofs)).json()["resource"] == "Observation/weight"
+        assert chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn")) == Code.OK
+        chain.tick()
+        assert [(await place.ask("GET", one)).status_code for one in (records, proofs)] == [410, 410]

@@ -31,6 +31,9 @@ from p2pledger.gateway.config import LimitsSection, TokensSection
 from p2pledger.gateway.http.client import client
 from p2pledger.gateway.http.middleware import Gate
 from p2pledger.gateway.r4 import VAULT
+from p2pledger.gateway.routes.export import ExportHandler
+from p2pledger.gateway.routes.export_files import ExportFolder
+from p2pledger.gateway.routes.export_jobs import Exports
 from p2pledger.gateway.routes.pix import PixHandler
 from p2pledger.gateway.routes.read import Fhir
 from p2pledger.primitives.errors import Code
@@ -110,6 +113,7 @@ async def vault_place(folder: Path, rules: int = 2) -> AsyncIterator[VaultPlace]
         )
         changes = VaultWriting(desk, reading, ChainRules(ledger))
         writer = Writer(base, None)
+        exports = Exports(ExportFolder(folder / "exports", now_s), reading, writer, nursery, now_s)
         fhir = Fhir(
             base=base,
             interface=VAULT,
@@ -121,7 +125,7 @@ async def vault_place(folder: Path, rules: int = 2) -> AsyncIterator[VaultPlace]
             cursors=Cursors(keys.cursor_key()),
             started="",
             now_s=now_s,
-            beside=[PixHandler(desk, reading, writer)],
+            beside=[PixHandler(desk, reading, writer), ExportHandler(exports, VAULT, writer)],
         )
         await served(nursery, fhir.app("/r4", Gate(LimitsSection(request_s=120), CollectorRegistry())), port)
         yield VaultPlace(house, office, changes, issuer, http, base)
