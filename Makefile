@@ -199,7 +199,7 @@ observers: $(VENV)/.dev  ## thirty nodes without a vote on one machine, a third 
 	$(PYTEST) -s --group observers
 
 chaos: $(VENV)/.dev  ## real nodes amid bad networks, kills, full disks and wrong clocks, MINUTES=2 SEED=7; needs root
-	$(PY) -m tests.chaos --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
+	$(PY) -m p2pledger chaos --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 
 gateway-faults: $(VENV)/.dev  ## two gateways behind a balancer, while each part of a hospital fails; needs haproxy
 	$(PYTEST) --group hospital

@@ -1,9 +1,8 @@
 """Pure statistics for the benchmarks: quantiles, arrival times, the Zipf distribution, rates and gaps."""
 
 import random
-from bisect import bisect_right
 from collections.abc import Sequence
-from itertools import accumulate, pairwise
+from itertools import pairwise
 from math import ceil
 
 from p2pledger.primitives.errors import InvalidInput
@@ -48,25 +47,6 @@ def arrivals(rate: float, seconds: float, kind: str, rng: random.Random) -> list
         found.append(at)
         at += rng.expovariate(rate)
     return found
-
-
-class Zipf:
-    """A Zipf distribution over 0 to count-1, where rank k (from 1) has weight 1 / k**exponent. Exponent 0
-    is uniform.
-    """
-
-    def __init__(self, count: int, exponent: float) -> None:
-        if count < 1 or exponent < 0:
-            raise InvalidInput(f"Zipf needs a count >= 1 and an exponent >= 0, but got {count} and {exponent:g}")
-        self._sums: list[float] = list(accumulate(1.0 / rank**exponent for rank in range(1, count + 1)))
-
-    def draw(self, rng: random.Random) -> int:
-        """Draw a random index."""
-        return min(bisect_right(self._sums, rng.random() * self._sums[-1]), len(self._sums) - 1)
-
-    def share(self, index: int) -> float:
-        """Return the probability of `index`."""
-        return (self._sums[index] - (self._sums[index - 1] if index else 0.0)) / self._sums[-1]
 
 
 def longest_gap(moments: Sequence[float], start: float, end: float) -> float:

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, TypeAlias
 
-from bench.stats import Zipf
+from p2pledger.demo.population import Zipf
 
 STAFF = (("physician", 30), ("nurse", 60), ("pharmacist", 5), ("therapist", 5))
 """The share of each role, in per cent."""

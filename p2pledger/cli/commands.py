@@ -20,6 +20,7 @@ SECTIONS = {
     "Try it": (
         TopLevelCommand("demo", "demo:demo", "Run a local four-member network and watch it work."),
         TopLevelCommand("sim", "sim:sim", "Simulate consortia under faults and Byzantine validators."),
+        TopLevelCommand("chaos", "chaos:chaos", "Run real nodes on failing machines, and check that nothing is lost."),
     ),
     "Run a node": (
         TopLevelCommand("start", "node.start:start", "Run this home's node."),

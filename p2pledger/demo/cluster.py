@@ -80,6 +80,12 @@ class Member:
         return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:])
 
 
+def node_environ(extra: Mapping[str, str]) -> dict[str, str]:
+    """Return the environment for a node: this process's own without any p2pledger settings, plus `extra`."""
+    own = {key: value for key, value in os.environ.items() if not key.startswith(ENV_PREFIX) or key == NATIVE}
+    return {**own, **extra}
+
+
 class ProcessFailed(P2PLedgerError):
     """A process exited unexpectedly, or with an unexpected status."""
 
@@ -215,14 +221,13 @@ class Cluster:
             member.process = self._spawn(member, environ or {}, arguments)
 
     def _spawn(self, member: Member, environ: Mapping[str, str], arguments: Sequence[str]) -> subprocess.Popen[bytes]:
-        own = {key: value for key, value in os.environ.items() if not key.startswith(ENV_PREFIX) or key == NATIVE}
         with member.log.open("ab") as log:
             return subprocess.Popen(  # noqa: S603 -- this very interpreter, with arguments of our own
                 [sys.executable, "-m", "p2pledger", "start", "--home", str(member.home), *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                env={**own, **environ},
+                env=node_environ(environ),
                 start_new_session=True,  # keep Ctrl-C away from the nodes; the parent process stops them
             )
 

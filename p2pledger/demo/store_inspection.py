@@ -14,15 +14,17 @@ from p2pledger.chain.transaction import parse
 from p2pledger.consensus.journal import BlockRecord, JournalRecord, LockRecord, ViewRecord, VoteRecord
 from p2pledger.consensus.messages import Commit
 from p2pledger.engine.epochs import load_epoch_configs
-from p2pledger.engine.executor import Executor
+from p2pledger.engine.executor import Executor, genesis_flush
+from p2pledger.node.application import rules_of
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import open_ledger
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import BlockHash, Height, View
 from p2pledger.primitives.merkle import root_of_hashes
-from p2pledger.rules import KNOWN
+from p2pledger.state.view import StateView
 from p2pledger.storage.home_lock import exclusive_lock
 from p2pledger.storage.ledger import BLOCKS, JOURNAL, LmdbLedgerStore
+from p2pledger.storage.memory import MemoryStateStore
 from p2pledger.storage.state_store import LmdbStateStore
 
 
@@ -104,6 +106,17 @@ class StoppedNodeStores:
                 return Height(height)
         return Height(0)
 
+    def states(self) -> Iterator[tuple[Height, StateView]]:
+        """Execute the whole chain again in memory, and yield the state after each block."""
+        founding, rules, store = self.home.founding, rules_of(self.home), MemoryStateStore()
+        store.flush(genesis_flush(rules, founding))
+        executor = Executor(load_epoch_configs(founding, self._ledger), rules, self._ledger, store)
+        try:
+            for header in executor.replay(self.tip):
+                yield header.height, executor.state
+        finally:
+            executor.close()
+
     def state_digest(self) -> bytes:
         """Return the SHA-256 of all keys and values in the latest state. Nodes at the same height must agree on it."""
         digest = sha256()
@@ -124,7 +137,7 @@ def open_stopped_node(home: Path) -> Iterator[StoppedNodeStores]:
         stack.callback(ledger.close)
         state = LmdbStateStore(loaded.state, founding.chain, map_size)
         stack.callback(state.close)
-        executor = Executor(load_epoch_configs(founding, ledger), KNOWN, ledger, state)
+        executor = Executor(load_epoch_configs(founding, ledger), rules_of(loaded), ledger, state)
         stack.callback(executor.close)
         executor.recover(state.height())
         remains = StoppedNodeStores(loaded, ledger, state, executor)

@@ -17,7 +17,7 @@ from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.execution import epoch_configs, keys
 from p2pledger.execution.contract import Application, Call, Contracts, LedgerHistory, Outcome, Pruning
 from p2pledger.execution.evidence import ValidatorEvidence
-from p2pledger.execution.governance import Governance
+from p2pledger.execution.governance import Governance, Periods
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape, decode
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
@@ -44,6 +44,9 @@ class PlainApplication(Application):
     ASCII letter or digit. Members, and the users for whom a member has sent `OpenAccount`, may send transactions.
     """
 
+    periods = Periods()
+    """How long the stages of a proposal last. It must be the same on all nodes."""
+
     def __init__(self, name: str, contracts: Contracts) -> None:
         """Create the application. Raise InvalidInput if the name or an operation's tag is not allowed.
 
@@ -52,7 +55,7 @@ class PlainApplication(Application):
         self.name = check_application_name(name)
         _check_tags(contracts)
         self._own = dict(contracts)
-        self._ledgers: Contracts = {**Governance(self).contracts, OpenAccount: self._open_account}
+        self._ledgers: Contracts = {**Governance(self, self.periods).contracts, OpenAccount: self._open_account}
         self._kinds = (*self._own, *self._ledgers, ValidatorEvidence)
 
     def initial_writes(self, founding: VerifiedGenesis) -> Writes:

@@ -43,7 +43,8 @@ def rules_of(home: "Home") -> Rulebook:
             f"under [node] in {home.layout.config}"
         )
     try:
-        application = load_application(reference, home.layout.root)
+        found = load_object(reference, home.layout.root)
+        application = _application_of(found, reference)
     except InvalidInput as error:
         raise ConfigError(f"node.application: {error}") from error
     if name_of(application) != wanted:
@@ -51,7 +52,8 @@ def rules_of(home: "Home") -> Rulebook:
             f"this chain runs the application {wanted!r}, but node.application = {reference!r} is "
             f"{name_of(application)!r}. Install the application that the genesis names"
         )
-    return dict.fromkeys(range(1, PROTOCOL_VERSION + 1), application)
+    # A workload may bring another application for each protocol version.
+    return getattr(found, "rulebook", None) or dict.fromkeys(range(1, PROTOCOL_VERSION + 1), application)
 
 
 def name_of(application: Application) -> str:
@@ -61,7 +63,10 @@ def name_of(application: Application) -> str:
 
 def load_application(reference: str, folder: Path = Path()) -> Application:
     """Load an application, or the application of a workload. Raise InvalidInput. See `load_object`."""
-    found = load_object(reference, folder)
+    return _application_of(load_object(reference, folder), reference)
+
+
+def _application_of(found: object, reference: str) -> Application:
     found = getattr(found, "application", found)
     if not all(callable(getattr(found, method, None)) for method in _REQUIRED):
         raise InvalidInput(f"{reference!r} is a {type(found).__name__}, not an Application or a Workload")

@@ -18,11 +18,11 @@ from datetime import datetime
 from pathlib import Path
 from types import TracebackType
 
+from p2pledger.chaos.namespaces import Namespaces, address
 from p2pledger.node.config import Address
 from p2pledger.node.genesis.ceremony import create_consortium, default_members, render_config
 
 N = 4
-BRIDGE = "p2pl-br"
 PATIENCE_S = 60.0
 """Only a test that fails waits for so long."""
 _GET = (
@@ -39,18 +39,12 @@ def sh(*command: str, check: bool = True) -> subprocess.CompletedProcess[str]:
     return done
 
 
-def address(index: int) -> str:
-    """Where member `index` lives."""
-    return f"10.74.20.{index + 1}"
-
-
-class Consortium:
+class Consortium(Namespaces):
     """The homes, the namespaces and whatever runs in them; leaving the context ends and removes all of it."""
 
-    def __init__(self, folder: Path, spare: int = 0) -> None:
-        """`spare`: so many more namespaces, for members that come later."""
+    def __init__(self, folder: Path) -> None:
+        super().__init__(N)
         self.folder = folder
-        self._places = range(N + spare)
         self._running: dict[int, subprocess.Popen[bytes]] = {}
 
     def __enter__(self) -> "Consortium":
@@ -66,12 +60,7 @@ class Consortium:
             peers = {other.name: Address(address(i), 7420) for i, other in enumerate(made) if i != index}
             own = Address(address(index), 7420), Address("127.0.0.1", 7421), Address("127.0.0.1", 7422)
             (member.home / "config.toml").write_text(render_config(own, peers))
-        self._remove()
-        sh("ip", "link", "add", BRIDGE, "type", "bridge")
-        sh("ip", "addr", "add", "10.74.20.254/24", "dev", BRIDGE)
-        sh("ip", "link", "set", BRIDGE, "up")
-        for index in self._places:
-            self._add_namespace(index)
+        super().__enter__()
         return self
 
     def __exit__(
@@ -79,28 +68,7 @@ class Consortium:
     ) -> None:
         for index in list(self._running):
             self.kill(index)
-        self._remove()
-
-    def _add_namespace(self, index: int) -> None:
-        name, outside = f"p2pl-{index}", f"p2pl-v{index}"
-        sh("ip", "netns", "add", name)
-        sh("ip", "link", "add", outside, "type", "veth", "peer", "name", "eth0", "netns", name)
-        sh("ip", "link", "set", outside, "master", BRIDGE, "up")
-        self.inside(index, "ip", "addr", "add", f"{address(index)}/24", "dev", "eth0")
-        self.inside(index, "ip", "link", "set", "eth0", "up")
-        self.inside(index, "ip", "link", "set", "lo", "up")
-        self.inside(index, "nft", "add table inet cut; add chain inet cut in { type filter hook input priority 0; }")
-
-    def _remove(self) -> None:
-        """Also what an earlier, interrupted run left; only names of ours."""
-        for index in self._places:
-            sh("ip", "netns", "del", f"p2pl-{index}", check=False)
-            sh("ip", "link", "del", f"p2pl-v{index}", check=False)
-        sh("ip", "link", "del", BRIDGE, check=False)
-
-    def inside(self, index: int, *command: str) -> subprocess.CompletedProcess[str]:
-        """Run a command in a member's namespace; it must succeed."""
-        return sh("ip", "netns", "exec", f"p2pl-{index}", *command)
+        super().__exit__(kind, error, trace)
 
     # Nodes
 
@@ -172,15 +140,3 @@ class Consortium:
     def until_height(self, wanted: int, *indexes: int) -> None:
         """Until all of these nodes have committed `wanted`."""
         self.until(f"height {wanted} at {indexes}", lambda: all(self.height(i) >= wanted for i in indexes))
-
-    # Networks
-
-    def deafen(self, index: int, *others: int) -> None:
-        """From now on `index` hears nothing from `others`; what it says still reaches them."""
-        for other in others:
-            self.inside(index, "nft", f"add rule inet cut in ip saddr {address(other)} drop")
-
-    def heal(self, *indexes: int) -> None:
-        """These, or all, hear everybody again."""
-        for index in indexes or self._places:
-            self.inside(index, "nft", "flush chain inet cut in")

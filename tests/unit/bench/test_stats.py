@@ -7,7 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bench.stats import Zipf, arrivals, cdf, longest_gap, median, per_second, quantile, ratio
+from bench.stats import arrivals, cdf, longest_gap, median, per_second, quantile, ratio
+from p2pledger.demo.population import Zipf
 from p2pledger.primitives.errors import InvalidInput
 
 FLOATS = st.lists(st.floats(0, 1e6), min_size=1, max_size=200)

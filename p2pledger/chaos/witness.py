@@ -1,49 +1,53 @@
-"""Clients that write down what was acknowledged to them, and what must be true of it in the end."""
+"""The clients of a chaos run, which keep sending transactions and record every receipt that is proven to them."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 import trio
 
-from bench.population import PlannedTransaction, Population
+from p2pledger.chaos.checks import differences
+from p2pledger.chaos.waiting import ChaosFailure, until
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.verify import VerifiedLog
-from p2pledger.demo.cluster import Cluster
+from p2pledger.demo.population import PlannedTransaction, Population
+from p2pledger.demo.workload_population import WorkloadPopulation
 from p2pledger.primitives.errors import Code, Unavailable
-from tests.node.health import all_remains, until
 
 WIDTH = 8
 """Transactions in flight."""
 STOCK = 200
-"""Consents there to be revoked."""
+"""Consents that are granted in advance, so that they can be revoked."""
 
 
 @dataclass
 class Witness:
-    """Sends what the people of a population sign, the identical bytes again and again until a receipt is proven."""
+    """A client that sends a population's transactions, each one repeatedly until its receipt is proven."""
 
     ledgers: Sequence[LedgerClient]
-    """Of each member, by session: members may ask for everybody's receipts."""
-    population: Population
+    """Each founder's client. Members may ask for the receipts of any sender."""
+    population: Population | WorkloadPopulation
     acknowledged: dict[bytes, Receipt] = field(default_factory=dict)
-    """By transaction."""
+    """The proven receipts, by transaction id."""
     accesses: set[bytes] = field(default_factory=set)
-    """Acknowledged transactions that belong into a patient's log."""
+    """Acknowledged transactions that must appear in a patient's log."""
     repeated: int = 0
-    """How often nobody proved a receipt in time."""
+    """How often a transaction was sent again because no node proved its receipt in time."""
     is_over: bool = False
 
     async def enter(self) -> None:
-        """Put everybody onto the chain."""
+        """Register the population on the chain."""
         entering = [*self.population.registrations(), *self.population.stock("health", STOCK, 0.0)]
+        if not entering:
+            return
         outcomes = await self.ledgers[0].send_all([planned.data for planned in entering], prove=True)
         for planned, outcome in zip(entering, outcomes, strict=True):
-            assert isinstance(outcome, Receipt) and outcome.code == Code.OK, f"{planned.kind}: {outcome}"
+            if not isinstance(outcome, Receipt) or outcome.code != Code.OK:
+                raise ChaosFailure(f"registering the population failed at a transaction ({planned.kind}): {outcome}")
             self._note(planned, outcome)
 
     async def work(self) -> None:
-        """Until told that it is over; then what is on its way is still waited for."""
+        """Send transactions until `is_over` is set, and then wait for those in flight."""
         orders = self.population.plan("health", 10**9, 0.0)
         async with trio.open_nursery() as nursery:
             for _ in range(WIDTH):
@@ -60,29 +64,35 @@ class Witness:
                     self.repeated += 1
 
     def _note(self, planned: PlannedTransaction, receipt: Receipt) -> None:
+        if receipt.code == Code.E_INTERNAL:
+            raise ChaosFailure(
+                f"a contract raised an exception at height {receipt.executed.receipt.height}; the nodes' logs name it"
+            )
         self.acknowledged[receipt.executed.receipt.transaction] = receipt
         if planned.kind == "access" and receipt.code == Code.OK:
             self.accesses.add(receipt.executed.receipt.transaction)
 
     @property
     def height(self) -> int:
-        """Up to which something was acknowledged."""
+        """The highest block with an acknowledged transaction."""
         return max(receipt.executed.receipt.height for receipt in self.acknowledged.values())
 
-    async def logs_are_complete(self) -> int:
-        """Each patient reads the log and believes its proof; the number of lines of all."""
+    async def check_access_logs(self, population: Population) -> int:
+        """Check that the patients' proven access logs list exactly the acknowledged accesses. Return their number."""
         lines = Counter[bytes]()
-        for patient in self.population.patients:
+        for patient in population.patients:
             log = await self._log(
                 self.ledgers[patient.session].as_account(patient.persona.signing), patient.persona.did
             )
             lines.update(line.transaction for line in log.lines)
-        assert not (wrong := differences(lines, self.accesses)), f"access logs: {wrong}"
-        assert lines.keys() == self.accesses, f"access logs: {len(lines.keys() - self.accesses)} lines of nobody"
+        if wrong := differences(lines, self.accesses):
+            raise ChaosFailure(f"the access logs are wrong; {wrong}")
+        if unknown := lines.keys() - self.accesses:
+            raise ChaosFailure(f"the access logs have {len(unknown)} entries that no client requested")
         return lines.total()
 
     async def _log(self, patient: LedgerClient, pid: bytes) -> VerifiedLog:
-        """Proven for everything that was acknowledged."""
+        """Return a patient's access log once its proof covers every acknowledged transaction."""
         found: list[VerifiedLog] = []
 
         async def is_proven() -> bool:
@@ -91,21 +101,3 @@ class Witness:
 
         await until(is_proven, "a checkpoint after the last receipt")
         return found[0]
-
-
-def differences(found: Mapping[bytes, int], acknowledged: Iterable[bytes]) -> str:
-    """What was acknowledged and is not there, and what is there more than once; empty if all is well."""
-    lost = [one.hex() for one in acknowledged if one not in found]
-    twice = [one.hex() for one, count in found.items() if count > 1]
-    return "; ".join(f"{word}: {', '.join(which)}" for word, which in (("lost", lost), ("twice", twice)) if which)
-
-
-def ledgers_are_complete(cluster: Cluster, acknowledged: Iterable[bytes]) -> None:
-    """In the stores of each stopped node, every acknowledged transaction stands once, and none twice."""
-    known = list(acknowledged)
-    with all_remains(cluster) as remains:
-        for name, each in remains.items():
-            found = Counter[bytes](
-                done.receipt.transaction for height in range(1, each.tip + 1) for done in each.receipts(height)
-            )
-            assert not (wrong := differences(found, known)), f"ledger of {name!r}: {wrong}"

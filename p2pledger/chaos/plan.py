@@ -1,7 +1,7 @@
-"""What happens to whom, drawn from a seed: every kind of fault comes once before one comes again.
+"""Draw a chaos run's faults from a seed. Every kind of fault occurs once before any kind is repeated.
 
-Now and then two of them come together, to different members. A seed repeats the faults and their order. Real processes
-never meet them at the same instant twice.
+Sometimes two faults hit different members at the same time. A seed fixes the faults and their order, but real processes
+are never in exactly the same state when a fault hits them.
 """
 
 from collections.abc import Iterator
@@ -13,8 +13,8 @@ Kind = Literal["slow", "lossy", "deaf", "killed", "frozen", "full disk", "wrong 
 KINDS: tuple[Kind, ...] = get_args(Kind)
 WORDS: dict[Kind, str] = {
     "slow": "packets leave {} ms late",
-    "lossy": "{} of 100 packets are lost",
-    "deaf": "nothing heard from the next {}",
+    "lossy": "{}% of packets are lost",
+    "deaf": "hears nothing from the next {} members",
     "killed": "killed",
     "frozen": "stopped and continued",
     "full disk": "full disk",
@@ -23,36 +23,36 @@ WORDS: dict[Kind, str] = {
 }
 
 ALONE: frozenset[Kind] = frozenset({"full disk", "wrong clock"})
-"""They hit one member only; anything else may also hit more than a consortium tolerates, and then it must wait."""
+"""The faults that hit only one member. Others may hit more than the consortium tolerates, which stalls the chain."""
 STRENGTH: dict[Kind, tuple[int, int]] = {
     "slow": (10, 300),  # milliseconds that each packet is held back
-    "lossy": (2, 25),  # packets of a hundred that never arrive
+    "lossy": (2, 25),  # per cent of packets
     "deaf": (1, 3),  # members that it does not hear
     "wrong clock": (-7_200, 7_200),  # seconds
 }
 TOGETHER = 0.7
-"""Of those that can come with the next one, which hits others."""
+"""The probability that two consecutive faults with different victims are injected together."""
 LASTS_S = 2.0, 8.0
 CALM_S = 0.5, 4.0
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """Something that happens to some members, and ends."""
+    """A temporary fault that hits some members."""
 
     kind: Kind
     victims: tuple[int, ...]
     strength: int
     lasts_s: float
     calm_s: float
-    """Before the next one."""
+    """The pause before the next fault."""
 
     def __str__(self) -> str:
         return WORDS[self.kind].format(self.strength)
 
 
 def faults(seed: int, members: int) -> Iterator[Fault]:
-    """Without end; the same for the same seed."""
+    """Yield an endless sequence of faults, which depends only on the arguments."""
     random = Random(seed)
     while True:
         for kind in random.sample(KINDS, len(KINDS)):
@@ -60,7 +60,7 @@ def faults(seed: int, members: int) -> Iterator[Fault]:
 
 
 def moments(seed: int, members: int) -> Iterator[tuple[Fault, ...]]:
-    """The same faults, some of them two at a time."""
+    """Yield the same faults as `faults`, grouped into those that are injected together."""
     random, rest = Random(seed), faults(seed, members)
     first = next(rest)
     for second in rest:

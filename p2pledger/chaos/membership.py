@@ -1,4 +1,4 @@
-"""Members come, leave, are suspended and come back, while machines and networks fail."""
+"""Change the validator set during a chaos run: members join, leave, are removed and return with a new key."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -9,11 +9,13 @@ from random import Random
 
 import trio
 
-from bench.population import Sender
 from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.chain.transaction import sign
+from p2pledger.chaos.machines import LATER, Machines
+from p2pledger.chaos.waiting import READY_S, ChaosFailure, until
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.members import Membership, membership
+from p2pledger.demo.population import Sender
 from p2pledger.execution.governance import CastVote, ProposalMade, Propose
 from p2pledger.execution.proposals import SeatsChange
 from p2pledger.node.genesis.files import card_from_json
@@ -24,23 +26,21 @@ from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import Code, Unavailable
 from p2pledger.primitives.ids import Millis
 from p2pledger.wallet.consents import events_of
-from tests.chaos.machines import LATER, READY_S, Machines
-from tests.node.health import until
 
 HOUR_MS = 3_600_000
 
 
 @dataclass
 class Voter:
-    """Who speaks for a member."""
+    """A member's account, with which it proposes and votes."""
 
     name: str
     organisation: bytes
     sender: Sender
     ledger: LedgerClient
 
-    async def says(self, operation: Record) -> Receipt:
-        """The identical bytes, again and again until a receipt is proven."""
+    async def send(self, operation: Record) -> Receipt:
+        """Sign an operation, and send the same bytes until there is a proven receipt."""
         until_ms = Millis(time.time_ns() // 1_000_000 + HOUR_MS)
         data = sign(self.ledger.founding.chain, self.sender.key, self.sender.next_nonce(), until_ms, [operation])
         while True:
@@ -51,31 +51,31 @@ class Voter:
 
 
 CHANGE_S = READY_S + 4 * limits.CEREMONY_PHASE_MS / 1000
-"""A change waits for new shares of the joint key, and each phase of that for whoever was killed amid it."""
+"""The time limit for one change. It waits for new key shares, and each phase of that may wait for a killed node."""
 
 
 @dataclass
-class Seats:
-    """Changes who has one, one change after the other."""
+class MembershipChanges:
+    """The changes to the validator set, which are made one after another."""
 
     machines: Machines
     voters: Sequence[Voter]
-    """Of all members, the later one, too."""
+    """All members, including the one that joins later."""
     changed: list[str] = field(default_factory=list)
-    """What has come about."""
+    """A description of each completed change."""
     _seen: int = 0
 
-    async def come_and_go(self, random: Random, is_over: Callable[[], bool]) -> None:
-        """First the later member comes. Then somebody leaves or is suspended, and comes back with another key."""
+    async def run(self, random: Random, is_over: Callable[[], bool]) -> None:
+        """Admit the new member. Then, until the run is over, remove a random member and admit it with a new key."""
         await self._admit(next(one for one in self.voters if one.name == LATER))
-        have_left: set[str] = set()  # a member changes its own seats once a day
+        have_left: set[str] = set()  # A member may change its own validators only once a day.
         while not is_over():
             who = random.choice(self.voters)
             leaves = random.random() < 0.5 and who.name not in have_left
             if leaves:
                 have_left.add(who.name)
             await self._take_seat(who, leaves)
-            async with self.machines.hands_on[who.name]:
+            async with self.machines.locks[who.name]:
                 home = Home.load(self.machines.homes[who.name], {})
                 await self.machines.restart(who.name, {}, partial(renew_consensus_key, home))
             await self._admit(who)
@@ -86,33 +86,32 @@ class Seats:
         await self._until(who, has_seat=True)
 
     async def _take_seat(self, who: Voter, leaves: bool) -> None:
-        """On its own wish, or on the others'."""
+        """Remove a member's validator, at its own request if `leaves`, or else by the others' vote."""
         change = SeatsChange(tuple(seat.id for seat in (await self._found()).seats_of(who.organisation)), ())
         if leaves:
-            assert (await who.says(Propose(change))).code == Code.OK
+            await _propose(who, change)
         else:
             await self._agree(who, change)
         await self._until(who, has_seat=False)
 
     async def _agree(self, about: Voter, change: SeatsChange) -> None:
-        """All others do."""
+        """Have all other members propose and vote for a change."""
         found = await self._found()
         first, *others = [one for one in self.voters if one is not about and found.seats_of(one.organisation)]
-        receipt = await first.says(Propose(change))
-        assert receipt.code == Code.OK, f"{about.name}: {Code(receipt.code).name}"
+        receipt = await _propose(first, change)
         (number,) = [event.number for event in events_of(receipt.executed) if isinstance(event, ProposalMade)]
         for voter in others:
-            await voter.says(CastVote(number, True))  # too late where enough have agreed
+            await voter.send(CastVote(number, True))  # This is refused if enough have agreed already.
 
     async def _until(self, who: Voter, has_seat: bool) -> None:
         async def holds() -> bool:
             return bool((await self._found()).seats_of(who.organisation)) == has_seat
 
-        await until(holds, f"{who.name} {'with' if has_seat else 'without'} a seat", CHANGE_S)
-        self.changed.append(f"{who.name} has {'a' if has_seat else 'no'} seat")
+        await until(holds, f"{who.name} to {'join' if has_seat else 'leave'} the validators", CHANGE_S)
+        self.changed.append(f"{who.name} {'joined' if has_seat else 'left'}")
 
     async def _found(self) -> Membership:
-        """Never older than before: a node that is behind proves what was true once."""
+        """Fetch the validator set, ignoring nodes that are behind and so prove an older one than we have seen."""
         while True:
             with suppress(Unavailable):
                 found = await membership(self.voters[0].ledger)
@@ -120,3 +119,10 @@ class Seats:
                     self._seen = found.height
                     return found
             await trio.sleep(0.1)
+
+
+async def _propose(voter: Voter, change: SeatsChange) -> Receipt:
+    receipt = await voter.send(Propose(change))
+    if receipt.code != Code.OK:
+        raise ChaosFailure(f"the proposal of {voter.name} was refused with {Code(receipt.code).name}")
+    return receipt

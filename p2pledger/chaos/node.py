@@ -1,0 +1,28 @@
+"""Start a node of a chaos run: `python -m p2pledger.chaos.node --home DIR`.
+
+It differs from `p2pledger start` in one rule: a new validator joins after a notice of one second instead of a day. It
+therefore cannot follow any other chain than that of its run.
+"""
+
+import runpy
+import sys
+from typing import cast
+
+from p2pledger.execution.contract import Application
+from p2pledger.execution.governance import Periods
+from p2pledger.execution.plain import PlainApplication
+from p2pledger.rules import KNOWN, three, two
+
+PERIODS = Periods(notice_ms=1_000)
+
+
+def shorten_notice() -> None:
+    """Use the short notice in this process. Call this before an application is loaded."""
+    cast("dict[int, Application]", KNOWN).update({2: two.rules_with(PERIODS), 3: three.rules_with(PERIODS)})
+    PlainApplication.periods = PERIODS
+
+
+if __name__ == "__main__":
+    shorten_notice()
+    sys.argv.insert(1, "start")
+    runpy.run_module("p2pledger", run_name="__main__")
