@@ -21,13 +21,13 @@ APT_INSTALL = bash tests/system/apt-install
 SINCE ?= main
 COVER ?= tests
 EXTENDED := simulate-all mutants model-short model test-pages gateway-faults gateway-peers renewals observers first-step \
-	bench-guard bench-cometbft consent-reference fuzz chaos soak mutation coverage docs
+	bench-guard bench-cometbft test-remote consent-reference fuzz chaos soak mutation coverage docs
 
 # Tests start thousands of processes: each would compile the whole package anew.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages requirements clean
+.PHONY: remote test-remote help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 20
@@ -255,6 +255,16 @@ $(VENV)/.bench: $(VENV)/.runtime $(VENV)/.native requirements/bench.txt
 bench: $(VENV)/.bench  ## every goal in one run, 20 to 30 minutes on a quiet machine (SCENARIO=health: another one)
 	$(PY) -m bench run $(SCENARIO) $(BENCH_ARGS)
 
+$(VENV)/.remote: $(VENV)/.bench requirements/remote.txt
+	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/remote.txt
+	@touch $@
+
+remote: $(VENV)/.remote  ## install what the benchmark needs for SSH hosts and Kubernetes manifests
+
+test-remote: $(VENV)/.remote $(VENV)/.dev  ## the benchmark across real SSH servers in network namespaces, and its Kubernetes manifests; needs root
+	$(APT_INSTALL) iproute2 iptables nftables faketime
+	$(PYTEST) --group remote
+
 bench-pairs: $(VENV)/.bench  ## beside CometBFT (needs Go) and release 0.1.0, five times in turn, 20 minutes
 	$(PY) -m bench run pairs $(BENCH_ARGS)
 
@@ -264,7 +274,7 @@ packages: $(VENV)/.dev  ## dist/: wheel, source, and where dpkg-deb is there a D
 	! command -v dpkg-deb >/dev/null || packages/debian/build $(PY)
 
 requirements:  ## pin requirements/*.in with hashes and without host names (needs uv)
-	for f in runtime gateway pages package dev bench fuzz model peers native docs; do uv pip compile --universal --python-version 3.11 --generate-hashes --no-emit-index-url --no-header requirements/$$f.in -o requirements/$$f.txt; done
+	for f in runtime gateway pages package dev bench remote fuzz model peers native docs; do uv pip compile --universal --python-version 3.11 --generate-hashes --no-emit-index-url --no-header requirements/$$f.in -o requirements/$$f.txt; done
 
 clean:  ## remove what the targets made
 	rm -rf $(VENV) .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis build dist native/target native/Cargo.lock

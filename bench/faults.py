@@ -58,18 +58,18 @@ class FaultSchedule:
         validators = self._validators
         match fault.do:
             case "crash":
-                validators.crash(seats)
+                await validators.crash(seats)
             case "restart":
                 nursery.start_soon(validators.start_some, list(seats))
             case "pause":
                 for seat in seats:
-                    validators.pause(seat)
+                    await validators.pause(seat)
             case "slow":
                 for seat in seats:
                     nursery.start_soon(validators.slow, seat)
             case "resume":
                 for seat in seats:
-                    validators.resume(seat)
+                    await validators.resume(seat)
             case "cut":
                 for seat in seats:
                     await validators.cut(seat)
@@ -84,9 +84,9 @@ class FaultSchedule:
         """Restart all validators and restore all links, ready for the next point."""
         validators = self._validators
         for seat in range(validators.n):
-            validators.resume(seat)
+            await validators.resume(seat)
         if any(fault.do == "cut" for fault in self._faults):
             await validators.heal()
-        gone = [seat for seat, name in enumerate(validators.names) if name not in validators.cluster.running]
+        gone = await validators.stopped()
         if gone:
             await validators.start_some(gone)

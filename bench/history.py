@@ -35,12 +35,12 @@ from p2pledger.engine.proposals import Selection, build
 from p2pledger.engine.retention import LOOK_MS, Retention, RetentionEnforcer
 from p2pledger.engine.timers import Timers
 from p2pledger.gossip import PooledBatch
+from p2pledger.node.application import rules_of
 from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance.archiver import archive_at_once
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, P2PLedgerError, Unavailable
 from p2pledger.primitives.ids import View
-from p2pledger.rules import KNOWN
 from p2pledger.storage.ledger import LmdbLedgerStore
 from p2pledger.storage.sign_floor import SignFloor
 from p2pledger.storage.state_store import LmdbStateStore
@@ -92,8 +92,9 @@ class History:
             first = self._homes[0]
             self._state = LmdbStateStore(first.state, founding.chain, first.config.node.map_gib << 30)
             stack.callback(self._state.close)
-            self._state.flush(genesis_flush(KNOWN, founding))
-            self._executor = Executor(EpochConfigs(founding), KNOWN, self._ledgers[0], self._state)
+            rules = rules_of(first)
+            self._state.flush(genesis_flush(rules, founding))
+            self._executor = Executor(EpochConfigs(founding), rules, self._ledgers[0], self._state)
             stack.callback(self._executor.close)
             self._stack = stack.pop_all()
         return self
@@ -143,6 +144,8 @@ class History:
             self._sync()
         effects = executor.apply(header, [(pooled.batch, pooled.transactions) for pooled in chosen.batches])
         refused = [done.receipt for done in effects.receipts if done.receipt.code != Code.OK]
+        if self._founding.application:  # A user's workload may send operations that its contracts refuse.
+            refused = [receipt for receipt in refused if receipt.code == Code.E_INTERNAL]
         if refused or len(effects.receipts) != len(transactions):
             codes = sorted({receipt.code for receipt in refused})
             raise Unavailable(f"block {header.height}: {len(refused)} of {len(transactions)} refused, codes {codes}")

@@ -21,6 +21,8 @@ SAMPLE_S = 0.5
 START_IN_S = 0.5
 Due = tuple[int, PlannedTransaction, float]
 """A transaction with its number in the point and its due time."""
+Shares = Sequence[tuple[ClientPlan, Sequence[Due]]]
+"""The plan and the transactions of each load process."""
 
 
 @dataclass
@@ -64,18 +66,24 @@ class _Process:
             self.done = int(line["done"])  # type: ignore[call-overload]
 
 
+async def _soon() -> float:
+    return time.monotonic() + START_IN_S
+
+
 async def run_load(
     folder: Path,
-    shares: Sequence[tuple[ClientPlan, Sequence[Due]]],
+    shares: Shares,
     *,
     cores: tuple[int, ...] = (),
     progress: Callable[[int], None] = lambda done: None,
     meanwhile: Sequence[Callable[[float], Awaitable[None]]] = (),
+    choose_start: Callable[[], Awaitable[float]] = _soon,
 ) -> LoadResult:
     """Run each plan in its own process.
 
-    The tasks in `meanwhile` are called with the start time and cancelled when the load ends. Raise Unavailable if a
-    process fails. No process outlives this call.
+    Once all are connected, `choose_start` gives the start time on the monotonic clock. The tasks in `meanwhile` are
+    called with that time, and cancelled when the load ends. Raise Unavailable if a process fails. No process outlives
+    this call.
     """
     folder.mkdir(parents=True, exist_ok=True)
     failure: Exception | None = None
@@ -87,7 +95,7 @@ async def run_load(
                         listening.start_soon(one.listen)
                     for one in processes:
                         await one.ready.wait()
-                    start = time.monotonic() + START_IN_S
+                    start = await choose_start()
                     for one in processes:
                         assert one.process.stdin is not None
                         await one.process.stdin.send_all(f"{start}\n".encode())
@@ -106,9 +114,7 @@ async def run_load(
 
 
 @asynccontextmanager
-async def _started(
-    folder: Path, shares: Sequence[tuple[ClientPlan, Sequence[Due]]], cores: tuple[int, ...]
-) -> AsyncIterator[list[_Process]]:
+async def _started(folder: Path, shares: Shares, cores: tuple[int, ...]) -> AsyncIterator[list[_Process]]:
     processes: list[_Process] = []
     try:
         for plan, items in shares:

@@ -3,7 +3,7 @@
 import math
 import shutil
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -37,11 +37,17 @@ class Results(msgspec.Struct, frozen=True):
 
 
 async def run_scenario(
-    scenario: Scenario, out: Path, show: ProgressDisplay, external: tuple[str, ...] = (), minutes: float = math.inf
+    scenario: Scenario,
+    out: Path,
+    show: ProgressDisplay,
+    external: tuple[str, ...] = (),
+    minutes: float = math.inf,
+    runner: Callable[..., StageRunner] = StageRunner,
 ) -> Results:
     """Run a scenario and write its results into the new folder `out`, even after a failure or Ctrl-C.
 
-    No stage starts after `minutes`. The results list the stages that were skipped.
+    No stage starts after `minutes`. The results list the stages that were skipped. `runner` creates the runner of
+    each stage, and so decides where its validators are.
     """
     ends = time.monotonic() + 60 * minutes
     out.mkdir(parents=True)
@@ -66,7 +72,7 @@ async def run_scenario(
                     missing.append(f"stage {stage.name} n={n}: the limit of {minutes:g} minutes was reached")
                     continue
                 folder, raw = place / f"{stage.name}-n{n}", out / "raw" / (str(turn) if turn else "")
-                run = StageRunner(stage, n, folder, raw, scenario.seed, scenario.floor_seconds, show)
+                run = runner(stage, n, folder, raw, scenario.seed, scenario.floor_seconds, show)
                 async with recording_failure(f"stage {stage.name} n={n}", failed, show):
                     await run.run(points)
                 shutil.rmtree(folder, ignore_errors=True)

@@ -10,14 +10,16 @@ import tomllib
 from collections.abc import Mapping
 from dataclasses import fields
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, get_args
 
 import msgspec
 from msgspec import Meta
 
+from p2pledger.node.application import absolute
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.limits import VALIDATORS_MAX
 from p2pledger.sim.wan import Wan
+from p2pledger.sim.workload import load_workload
 
 SCENARIOS = Path(__file__).parent / "scenarios"
 
@@ -90,9 +92,12 @@ class Stage(_Table, frozen=True, kw_only=True):
 
     name: Slug
     n: Sizes = (4,)
-    workload: Workload = "minimal"
+    workload: str = "minimal"
+    """`minimal`, `health`, or your own `Workload` as `module:NAME` or `file.py:NAME`, whose application the validators
+    then run. A relative path starts at the scenario file.
+    """
     points: Annotated[tuple[Point, ...], Meta(min_length=1)]
-    clients: Annotated[int, Meta(ge=1, le=16)] = 2
+    clients: Annotated[int, Meta(ge=1, le=VALIDATORS_MAX)] = 2
     """The number of load processes."""
     senders: Annotated[int, Meta(ge=1, le=32)] = 16
     """The number of sending organisations, including founders. An account can have 1,023 transactions in flight."""
@@ -112,6 +117,15 @@ class Stage(_Table, frozen=True, kw_only=True):
     validator_cores: tuple[int, ...] = ()
     """The cores that the validators and the floor measurement may use. Empty means all."""
     client_cores: tuple[int, ...] = ()
+
+    @property
+    def has_own_workload(self) -> bool:
+        return self.workload not in get_args(Workload)
+
+    @property
+    def workload_name(self) -> str:
+        """The workload without the folder of its file, as results show it."""
+        return self.workload.rpartition("/")[2]
 
 
 class Scenario(_Table, frozen=True):
@@ -157,7 +171,7 @@ def parse(text: str, source: str) -> Scenario:
         data = json.loads(text) if source.endswith(".json") else tomllib.loads(text)
     except ValueError as error:
         raise InvalidInput(f"{source}: {error}") from error
-    return _convert(data, source)
+    return _convert(data, source, Path(source).parent)
 
 
 def overridden(scenario: Scenario, top: Mapping[str, object], each_stage: Mapping[str, object]) -> Scenario:
@@ -167,7 +181,7 @@ def overridden(scenario: Scenario, top: Mapping[str, object], each_stage: Mappin
     return _convert(data | dict(top) | {"stages": stages}, f"scenario {scenario.name} with the given options")
 
 
-def _convert(data: Any, source: str) -> Scenario:
+def _convert(data: Any, source: str, folder: Path = Path()) -> Scenario:
     try:
         scenario = msgspec.convert(data, Scenario)
     except (msgspec.ValidationError, InvalidInput) as error:
@@ -178,9 +192,32 @@ def _convert(data: Any, source: str) -> Scenario:
             if key not in known:
                 raise InvalidInput(f"{source}: wan has no key {key!r}; use {', '.join(known)}")
     stages = tuple(msgspec.structs.replace(stage, wan=stage.wan or scenario.wan) for stage in scenario.stages)
+    stages = tuple(_with_workload(stage, folder, f"{source}: stage {stage.name}") for stage in stages)
     scenario = msgspec.structs.replace(scenario, stages=stages)
     _check(scenario, source)
     return scenario
+
+
+def _with_workload(stage: Stage, folder: Path, where: str) -> Stage:
+    """Check a stage's own workload, if it has one, and make the path of its file absolute."""
+    if not stage.has_own_workload:
+        return stage
+    if ":" not in stage.workload:
+        raise InvalidInput(
+            f"{where}: unknown workload {stage.workload!r}; use minimal, health, or your own as module:NAME or "
+            "file.py:NAME"
+        )
+    if stage.zipf or any(point.workload or point.payload_bytes for point in stage.points):
+        raise InvalidInput(
+            f"{where}: {stage.workload} decides what is sent, so zipf and a point's workload and payload_bytes would "
+            "have no effect; remove them"
+        )
+    try:
+        reference = absolute(stage.workload, folder)
+        load_workload(reference)
+    except InvalidInput as error:
+        raise InvalidInput(f"{where}: {error}") from error
+    return msgspec.structs.replace(stage, workload=reference)
 
 
 def _check(scenario: Scenario, source: str) -> None:

@@ -7,23 +7,23 @@ import time
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from itertools import chain
 from pathlib import Path
+from typing import Protocol
 
 import msgspec
 import trio
 
-from bench.environment import has_native_code
 from bench.faults import FaultSchedule
-from bench.floor import Floor, mean_floor
-from bench.floor import measure as measure_floor
+from bench.floor import mean_floor
 from bench.history import write_history
-from bench.load import SAMPLE_S, Due, run_load
+from bench.load import SAMPLE_S, Due, LoadResult, Shares
 from bench.load_plan import NEVER, ClientPlan, Row, SessionPlan
-from bench.population import PlannedTransaction, Population
+from bench.population import PlannedTransaction, population_of
 from bench.progress import ProgressDisplay
-from bench.scenario import Point, Stage, Workload
+from bench.scenario import Point, Stage
 from bench.stats import arrivals, median
 from bench.summary import CatchUp, PointResult, Window, client_figures, setup_fields, validator_figures, window_of
 from bench.validators import SETTLE_S, Counters, Sample, Validators
+from p2pledger.client.links import Node as NodeAddress
 from p2pledger.primitives.errors import Unavailable
 
 STOCK_IN_FLIGHT = 2_000
@@ -33,11 +33,33 @@ RAW_COLUMNS = tuple("lane" if name == "session" else name for name in Row._field
 """The columns of the raw files. Users' scripts know the session by its released name, `lane`."""
 
 
+class LoadTarget(Protocol):
+    """The nodes to which a stage's load is sent, and the place where its load processes run."""
+
+    @property
+    def home(self) -> Path:
+        """A member's home directory, from which the genesis is read."""
+
+    def addresses(self) -> list[NodeAddress]:
+        """Return the client ports."""
+
+    async def run_load(self, shares: Shares, progress: Callable[[int], None]) -> LoadResult:
+        """Run the load processes."""
+
+
 class StageRunner:
     """One run of a stage with n validators. Results are saved point by point, so that a later failure loses none."""
 
     def __init__(
-        self, stage: Stage, n: int, folder: Path, raw: Path, seed: int, floor_s: float, show: ProgressDisplay
+        self,
+        stage: Stage,
+        n: int,
+        folder: Path,
+        raw: Path,
+        seed: int,
+        floor_s: float,
+        show: ProgressDisplay,
+        make_validators: Callable[[Path, Stage, int, int], Validators] = Validators,
     ) -> None:
         self.stage = stage
         self.n = n
@@ -46,6 +68,7 @@ class StageRunner:
         self._seed = seed
         self._floor_s = floor_s
         self._show = show
+        self._make_validators = make_validators
         self._done: dict[str, float] = {}
         """Throughput of the points so far."""
         self._executed = 0
@@ -56,23 +79,25 @@ class StageRunner:
         stage, n = self.stage, self.n
         self._show.step(f"{stage.name}: {n} validator{'s' if n > 1 else ''}")
         self._folder.mkdir(parents=True)
-        with Validators(self._folder / "consortium", stage, n, self._seed) as self._validators:
-            await self._found()
-            await self._validators.start()
-            idle = await self._quiet_counters()
-            self._rss_idle = int(median([one.rss_bytes for one in idle if one is not None]))
-            for number, point in enumerate(stage.points):
-                keep.append(await self._point(number, point))
-            await self._validators.stop()
+        with self._make_validators(self._folder / "consortium", stage, n, self._seed) as self._validators:
+            self._target: LoadTarget = self._validators
+            try:
+                await self._found()
+                await self._validators.start()
+                idle = await self._quiet_counters()
+                self._rss_idle = int(median([one.rss_bytes for one in idle if one is not None]))
+                for number, point in enumerate(stage.points):
+                    keep.append(await self._point(number, point))
+                await self._validators.stop()
+            finally:
+                with trio.CancelScope(shield=True):
+                    await self._validators.collect(self._raw / f"{stage.name}-n{n}-logs")
 
     async def _found(self) -> None:
         """Write the people and the prefill transactions to the chain, before the validators start."""
         stage, cluster = self.stage, self._validators.cluster
         now_ms = time.time_ns() // 1_000_000
-        sessions = max(stage.senders, self.n)
-        self._population = Population(
-            cluster.founding, self._validators.wallets(), sessions, stage.patients, self._seed, now_ms
-        )
+        self._population = population_of(stage, cluster.founding, self._validators.wallets(), self._seed, now_ms)
         planned = chain(self._population.registrations(), self._population.plan("minimal", stage.prefill, 0.0))
         began = time.monotonic()
         with self._show.bar(f"registering people, prefilling {stage.prefill:,} tx", stage.prefill) as progress:
@@ -85,41 +110,24 @@ class StageRunner:
 
     async def _point(self, number: int, point: Point) -> PointResult:
         stage, validators = self.stage, self._validators
-        workload = point.workload or stage.workload
-        rng = random.Random(self._seed * 1_000 + number)
-        rate = self._rate(point)
+        rate, planned, dues = await self._prepare(number, point)
         seconds = point.warm_up_s + point.duration_s
-        dues = None if rate is None else arrivals(rate, seconds, point.arrivals, rng)
-        count = int(point.pool_tps * seconds) if dues is None else len(dues)
-        await self._send_all(self._population.stock(workload, count, stage.zipf), "granting consents to revoke")
-        planned = self._sign(point, workload, count)
         away = await self._take_one_away() if point.catch_up else None
-        before_floor = await self._floor()
+        before_floor = await validators.floor(self._floor_s)
         before = await self._quiet_counters()
         line = FaultSchedule(validators, point.faults, point.warm_up_s)
         samples: list[Sample] = []
         window = Window(point.warm_up_s, seconds)
-        relay_before = validators.relay_cpu_s()
-        name = f"{stage.name}-n{self.n}-{point.name}"
-        with self._show.bar(f"{point.name}: {point.loop} loop, {seconds:g} s", count) as progress:
-            loaded = await run_load(
-                self._folder / "clients",
-                self._shares(point, planned, dues),
-                cores=stage.client_cores,
-                progress=progress,
-                meanwhile=[_sampling(validators, window, samples), line.run],
-            )
-        relay_cpu_s = validators.relay_cpu_s() - relay_before
+        relay_before = await validators.relay_cpu_s()
+        with self._show.bar(f"{point.name}: {point.loop} loop, {seconds:g} s", len(planned)) as progress:
+            meanwhile = [_sampling(validators, window, samples), line.run]
+            loaded = await validators.run_load(self._shares(point, planned, dues), progress, meanwhile)
+        relay_cpu_s = await validators.relay_cpu_s() - relay_before
         after = await self._quiet_counters()
-        after_floor = await self._floor()
+        after_floor = await validators.floor(self._floor_s)
         catch_up = None if away is None else await self._catch_up(away)
         await line.repair()
-        sent = {row.number for row in loaded.rows if row.sent_s != NEVER}
-        self._population.release_nonces(one for number, one in enumerate(planned) if number not in sent)
-        self._keep_raw(name, loaded.rows, samples, loaded.start)
-        window, ran_dry = window_of(point, loaded.reports, loaded.rows)
-        operations = {place: one.operations for place, one in enumerate(planned)}
-        figures = client_figures(loaded.rows, window, point.loop == "open", operations)
+        self._keep_raw(f"{stage.name}-n{self.n}-{point.name}", loaded.rows, samples, loaded.start)
         done = [planned[row.number].signatures for row in loaded.rows if row.is_done]
         result = PointResult(
             wanted_rate=rate,
@@ -133,20 +141,48 @@ class StageRunner:
             ),
             floor_before=before_floor,
             floor_after=after_floor,
-            client_cpu_cores=sum(report.cpu_s for report in loaded.reports) / loaded.elapsed_s,
-            client_lateness_p99_s=max(report.lateness_p99_s for report in loaded.reports),
-            ran_dry=ran_dry,
             relay_cpu_s=relay_cpu_s,
-            executed_before=self._executed,
             distance=validators.distance,
             rss_idle_bytes=self._rss_idle,
             catch_up=catch_up,
-            lacks_native_code=not has_native_code(),
-            **setup_fields(stage, self.n, point, planned),  # type: ignore[arg-type]
-            **figures,  # type: ignore[arg-type]
+            lacks_native_code=not validators.has_native_code,
+            **self._load_fields(point, planned, loaded),  # type: ignore[arg-type]
         )
-        self._done[point.name] = result.throughput
-        self._executed += len(done)
+        return self._finished(result, planned, loaded)
+
+    async def _prepare(
+        self, number: int, point: Point
+    ) -> tuple[float | None, list[PlannedTransaction], Sequence[float] | None]:
+        """Sign a point's transactions. Return them, and for an open loop its rate and their due times."""
+        workload, zipf = point.workload or self.stage.workload, self.stage.zipf
+        rng = random.Random(self._seed * 1_000 + number)
+        rate, seconds = self._rate(point), point.warm_up_s + point.duration_s
+        dues = None if rate is None else arrivals(rate, seconds, point.arrivals, rng)
+        count = int(point.pool_tps * seconds) if dues is None else len(dues)
+        await self._send_all(self._population.stock(workload, count, zipf), "granting consents to revoke")
+        return rate, self._sign(point, workload, count), dues
+
+    def _load_fields(
+        self, point: Point, planned: Sequence[PlannedTransaction], loaded: LoadResult
+    ) -> dict[str, object]:
+        """Return the fields of a PointResult that need nothing from the validators."""
+        window, ran_dry = window_of(point, loaded.reports, loaded.rows)
+        operations = {place: one.operations for place, one in enumerate(planned)}
+        return {
+            "client_cpu_cores": sum(report.cpu_s for report in loaded.reports) / loaded.elapsed_s,
+            "client_lateness_p99_s": max(report.lateness_p99_s for report in loaded.reports),
+            "ran_dry": ran_dry,
+            "executed_before": self._executed,
+            **setup_fields(self.stage, self.n, point, planned),
+            **client_figures(loaded.rows, window, point.loop == "open", operations),
+        }
+
+    def _finished(self, result: PointResult, planned: Sequence[PlannedTransaction], loaded: LoadResult) -> PointResult:
+        """Note what later points need to know about this one, and report it."""
+        sent = {row.number for row in loaded.rows if row.sent_s != NEVER}
+        self._population.release_nonces(one for number, one in enumerate(planned) if number not in sent)
+        self._done[result.point] = result.throughput
+        self._executed += sum(row.is_done for row in loaded.rows)
         self._show.step(f"  {result.name}: {result.throughput:,.0f} tx/s, {result.succ} done, {result.fail} failed")
         return result
 
@@ -160,7 +196,7 @@ class StageRunner:
             raise Unavailable(f"point {point.name} is relative to {closed}, which completed no transactions")
         return point.load * base
 
-    def _sign(self, point: Point, workload: Workload, count: int) -> list[PlannedTransaction]:
+    def _sign(self, point: Point, workload: str, count: int) -> list[PlannedTransaction]:
         plan = self._population.plan(workload, count, self.stage.zipf, point.operations, point.payload_bytes)
         return self._collected(plan, count, f"{point.name}: signing")
 
@@ -187,11 +223,10 @@ class StageRunner:
         ]
 
     def _client_plan(self, index: int, clients: int, point: Point, until_s: float, in_flight: int) -> ClientPlan:
-        cluster = self._validators.cluster
-        addresses = [(node.host, node.port, bytes(node.key)) for node in cluster.addresses()]
+        addresses = [(node.host, node.port, bytes(node.key)) for node in self._target.addresses()]
         sessions = []
         for number, organisation in enumerate(self._population.organisations):
-            first = number % self.n
+            first = number % len(addresses)
             if number % clients == index:
                 sessions.append(
                     SessionPlan(number, organisation.sender.key.seed, tuple(addresses[first:] + addresses[:first]))
@@ -205,7 +240,7 @@ class StageRunner:
             proofs=point.proofs,
             out=str(self._folder / "clients" / f"client-{index}.jsonl"),
             seed=self._seed + index,
-            home=str(cluster.member(cluster.names[0]).home),
+            home=str(self._target.home),
             sessions=tuple(sessions),
         )
 
@@ -222,14 +257,11 @@ class StageRunner:
             mine = [(number, one, 0.0) for number, one in enumerate(planned) if one.session % clients == index]
             shares.append((self._client_plan(index, clients, point, 600.0, STOCK_IN_FLIGHT), mine))
         with self._show.bar(what, len(planned)) as progress:
-            loaded = await run_load(self._folder / "clients", shares, cores=self.stage.client_cores, progress=progress)
+            loaded = await self._target.run_load(shares, progress)
         done = sum(row.is_done for row in loaded.rows)
         if done < 0.99 * len(planned):
             raise Unavailable(f"{what}: only {done} of {len(planned)} transactions succeeded")
         self._executed += done
-
-    async def _floor(self) -> Floor:
-        return await measure_floor(self.n, self._floor_s, self.stage.validator_cores, self._folder)
 
     async def _quiet_counters(self) -> list[Counters | None]:
         """Return the counters once all running validators have the same height and have flushed their state, or time
@@ -258,7 +290,7 @@ class StageRunner:
         validators = self._validators
         others = [one for one in await validators.all_counters() if one is not None]
         wanted = max(one.height for one in others)
-        await validators.cluster.start(validators.names[seat])
+        await validators.launch([seat])
         first: Counters | None = None
         began = time.monotonic()
         while time.monotonic() - began < CATCH_UP_S_MAX:
@@ -291,8 +323,8 @@ def _sampling(
     async def run(start: float) -> None:
         await trio.sleep(max(0.0, start + window.start_s - time.monotonic()))
         while time.monotonic() < start + window.end_s:
-            samples.append(validators.sample())
+            samples.append(await validators.sample())
             await trio.sleep(SAMPLE_S)
-        samples.append(validators.sample())
+        samples.append(await validators.sample())
 
     return run

@@ -247,7 +247,7 @@ def setup_fields(stage: Stage, n: int, point: Point, planned: Sequence[PlannedTr
         "stage": stage.name,
         "n": n,
         "point": point.name,
-        "workload": point.workload or stage.workload,
+        "workload": point.workload or stage.workload_name,
         "operations": point.operations,
         "loop": point.loop,
         "load": point.load,

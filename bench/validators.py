@@ -3,7 +3,7 @@
 import os
 import signal
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,10 +12,16 @@ from types import TracebackType
 import msgspec
 import trio
 
+from bench.environment import has_native_code
+from bench.floor import Floor
+from bench.floor import measure as measure_floor
+from bench.load import LoadResult, Shares, run_load
+from bench.population import application_setting
 from bench.procfs import Usage, confine, map_bytes, usage
 from bench.relay import RelayCommand, RelayPlan
 from bench.running_relay import RunningRelay, full_mesh
 from bench.scenario import Stage
+from p2pledger.client.links import Node as NodeAddress
 from p2pledger.demo.cluster import Cluster, Member
 from p2pledger.node.config import ENV_PREFIX, Address
 from p2pledger.node.genesis.ceremony import render_config
@@ -74,11 +80,12 @@ class Validators:
 
     def __init__(self, folder: Path, stage: Stage, n: int, seed: int) -> None:
         parameters = {"heartbeat_ms": 1_000, **stage.parameters}
-        self.cluster = Cluster.create(folder, n, params=parameters, name="Bench consortium")
+        application = application_setting(stage)
+        self.cluster = Cluster.create(folder, n, params=parameters, name="Bench consortium", application=application)
         self.stage = stage
         self.names = self.cluster.names
-        settings = {"verify.threads": verify_threads(stage, n), **stage.settings}
-        self._environ = {f"{ENV_PREFIX}{_variable(name)}": str(value) for name, value in settings.items()}
+        self._environ = environ_of({"verify.threads": verify_threads(stage, n), **stage.settings})
+        self._folder = folder
         self._seed = seed
         self._relay: RunningRelay | None = None
         self.distance = distance_of(stage)
@@ -118,13 +125,21 @@ class Validators:
 
     async def start_some(self, seats: Sequence[int]) -> None:
         """Start these validators and wait until they are ready."""
+        await self.launch(seats)
+        await self.cluster.wait_ready(*(self.names[seat] for seat in seats), timeout_s=READY_S_MAX)
+
+    async def launch(self, seats: Sequence[int]) -> None:
+        """Start these validators without waiting for them."""
         names = [self.names[seat] for seat in seats]
         await self.cluster.start(*names, environ=self._environ)
         for name in names:
             process = self.cluster.member(name).process
             assert process is not None
             confine(process.pid, self.stage.validator_cores)
-        await self.cluster.wait_ready(*names, timeout_s=READY_S_MAX)
+
+    async def stopped(self) -> list[int]:
+        """Return the validators that are not running."""
+        return [seat for seat, name in enumerate(self.names) if name not in self.cluster.running]
 
     async def stop(self) -> None:
         """Stop all validators cleanly. Raise ProcessFailed unless each exits with status 0."""
@@ -132,7 +147,7 @@ class Validators:
         if self._relay is not None:
             await self._relay.aclose()
 
-    def crash(self, seats: Sequence[int]) -> None:
+    async def crash(self, seats: Sequence[int]) -> None:
         """Kill these validators with SIGKILL."""
         self.cluster.kill(*(self.names[seat] for seat in seats))
 
@@ -140,13 +155,13 @@ class Validators:
         """Stop these validators with SIGTERM, and wait for them to exit."""
         await self.cluster.stop(*(self.names[seat] for seat in seats), timeout_s=60)
 
-    def pause(self, seat: int) -> None:
+    async def pause(self, seat: int) -> None:
         """Suspend a validator with SIGSTOP. It stops responding, but its connections stay open."""
         process = self.cluster.member(self.names[seat]).process
         if process is not None and process.poll() is None:
             process.send_signal(signal.SIGSTOP)
 
-    def resume(self, seat: int) -> None:
+    async def resume(self, seat: int) -> None:
         """End the effect of `pause` or `slow`."""
         scope = self._slow.pop(seat, None)
         if scope is not None:
@@ -158,7 +173,7 @@ class Validators:
         with trio.CancelScope() as scope:
             self._slow[seat] = scope
             while True:
-                self.pause(seat)
+                await self.pause(seat)
                 await trio.sleep(0.05)
                 _continue(self.cluster.member(self.names[seat]))
                 await trio.sleep(0.05)
@@ -178,7 +193,9 @@ class Validators:
         for source, member in enumerate(members):
             others = [(target, other.name) for target, other in enumerate(members) if target != source]
             peers = {name: Address("127.0.0.1", relay.ports[source, target]) for target, name in others}
-            member.layout.config.write_text(render_config(addresses[source], peers))
+            member.layout.config.write_text(
+                render_config(addresses[source], peers, application=self.cluster.application)
+            )
 
     async def _tell_relay(self, command: RelayCommand) -> None:
         if self._relay is None:
@@ -193,32 +210,52 @@ class Validators:
         """Restore all links."""
         await self._tell_relay(RelayCommand(heal=True))
 
-    def relay_cpu_s(self) -> float:
+    async def relay_cpu_s(self) -> float:
         """Return the relay's CPU time, or 0 if there is no relay."""
         return 0.0 if self._relay is None else self._relay.cpu_s()
 
+    # Load
+
+    @property
+    def home(self) -> Path:
+        """A member's home directory, from which the load processes read the genesis."""
+        return self.cluster.member(self.names[0]).home
+
+    def addresses(self) -> list[NodeAddress]:
+        """Return the address of each validator's client port."""
+        return self.cluster.addresses()
+
+    async def run_load(
+        self,
+        shares: Shares,
+        progress: Callable[[int], None],
+        meanwhile: Sequence[Callable[[float], Awaitable[None]]] = (),
+    ) -> LoadResult:
+        """Run the load processes (see `load.run_load`)."""
+        folder = self._folder.parent / "clients"
+        return await run_load(folder, shares, cores=self.stage.client_cores, progress=progress, meanwhile=meanwhile)
+
+    async def floor(self, seconds: float) -> Floor:
+        """Measure the raw speed of the validators' machine."""
+        return await measure_floor(self.n, seconds, self.stage.validator_cores, self._folder.parent)
+
+    @property
+    def has_native_code(self) -> bool:
+        """Whether the validators use the Rust extension."""
+        return has_native_code()
+
+    async def collect(self, folder: Path) -> None:
+        """Save what the validators leave on other machines. Local validators leave nothing there."""
+
     # Monitoring
 
-    def sample(self) -> Sample:
+    async def sample(self) -> Sample:
         """Return each validator's current CPU time and memory."""
-        return Sample(time.monotonic(), tuple(self._usage(name) for name in self.names))
-
-    def _usage(self, name: str) -> Usage | None:
-        process = self.cluster.member(name).process
-        return usage(process.pid) if process is not None and process.poll() is None else None
+        return Sample(time.monotonic(), tuple(map(usage_of, self.cluster.members.values())))
 
     async def counters(self, seat: int) -> Counters | None:
         """Return one validator's counters, or None if it does not respond."""
-        name = self.names[seat]
-        own = self._usage(name)
-        try:
-            text = await self.cluster.ops(name, "/metrics")
-        except Unavailable:
-            return None
-        process = self.cluster.member(name).process
-        if own is None or process is None:
-            return None
-        return msgspec.structs.replace(parse_counters(text, own), map_bytes=map_bytes(process.pid))
+        return await counters_of(self.cluster, self.names[seat])
 
     async def all_counters(self) -> list[Counters | None]:
         """Wait for the counters to refresh, then return those of all validators."""
@@ -234,6 +271,25 @@ class Validators:
                     return seat
             await trio.sleep(0.1)
         raise Unavailable("no validator reports being the primary")
+
+
+def usage_of(member: Member) -> Usage | None:
+    """Return the resources that a member's node has used, or None if it is not running."""
+    return usage(member.process.pid) if member.process is not None and member.is_running else None
+
+
+async def counters_of(cluster: Cluster, name: str) -> Counters | None:
+    """Return the counters of a node on this machine, or None if it does not respond."""
+    member = cluster.member(name)
+    own = usage_of(member)
+    try:
+        text = await cluster.ops(name, "/metrics")
+    except Unavailable:
+        return None
+    if own is None or member.process is None:
+        return None
+    mapped = await trio.to_thread.run_sync(map_bytes, member.process.pid)
+    return msgspec.structs.replace(parse_counters(text, own), map_bytes=mapped)
 
 
 def parse_counters(text: str, own: Usage) -> Counters:
@@ -275,6 +331,11 @@ def distance_of(stage: Stage) -> str:
     ):
         return "queue"
     return "relay" if stage.wan is not None or stage.relays else ""
+
+
+def environ_of(settings: Mapping[str, str | int]) -> dict[str, str]:
+    """Return the environment variables that give a node these settings."""
+    return {f"{ENV_PREFIX}{_variable(name)}": str(value) for name, value in settings.items()}
 
 
 def _variable(setting: str) -> str:

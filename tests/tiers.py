@@ -26,6 +26,7 @@ GROUPS = {
     "hospital": 0,
     "observers": 0,
     "peers": 0,
+    "remote": 0,
     "renewals": 0,
 }
 """The groups of the extended tier, each with its number of slices.

@@ -11,7 +11,7 @@ pytestmark = pytest.mark.system
 
 def test_nothing_is_lost_while_members_change_and_machines_fail() -> None:
     """One validator is killed and another hears badly; every acknowledged transaction is in all five ledgers."""
-    command = [sys.executable, "-m", "tests.chaos", "--seed", "274", "--minutes", "0.05"]
+    command = [sys.executable, "-m", "p2pledger", "chaos", "--seed", "274", "--minutes", "0.05"]
     done = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "Hill Clinic has a seat" in done.stdout
+    assert "Hill Clinic joined" in done.stdout
