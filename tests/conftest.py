@@ -2,10 +2,17 @@
 
 from collections.abc import Iterator
 
+import hypothesis
 import pytest
 
 from tests.attack import Without
 from tests.tiers import COLLECTED, GROUPS, SLICES, TIERS, places
+
+# A busy machine must not fail a test. Where CI is set, Hypothesis also draws the same examples in every run.
+hypothesis.settings.register_profile(
+    "untimed", hypothesis.settings.default, deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+)
+hypothesis.settings.load_profile("untimed")
 
 
 @pytest.fixture

@@ -9,6 +9,7 @@ import trio
 
 from p2pledger.client.links import Links, Node
 from p2pledger.network.accounts import ACCOUNTS_MAX, STRANGERS_ACCOUNTS_MAX
+from p2pledger.network.api import NODE as DIALECT
 from p2pledger.network.api import (
     AccountReply,
     Challenge,
@@ -21,7 +22,6 @@ from p2pledger.network.api import (
     SubmitMany,
 )
 from p2pledger.network.authentication import account_of, make_hello
-from p2pledger.network.clients import NODE as DIALECT
 from p2pledger.network.clients import ClientServer, Decided, Session
 from p2pledger.network.connection import AccountMultiplexer
 from p2pledger.network.feed_api import Subscribe

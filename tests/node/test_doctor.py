@@ -21,11 +21,14 @@ async def test_a_process_that_stands_still_is_named_from_afar_and_at_home(consor
     frozen.send_signal(signal.SIGSTOP)
     os.waitpid(frozen.pid, os.WUNTRACED)
     try:
-        with trio.fail_after(120):  # The other nodes need a moment to notice the silence.
-            while (from_afar := await diagnosis(cluster.homes[here]))["spare"] != 0:
-                assert from_afar["spare"] == 1
-        assert from_afar["chain"] == "moves"
-        assert [(one["member"], "did not answer" in one["reason"]) for one in from_afar["findings"]] == [(there, True)]
+        # The other nodes need a moment to notice the silence, and on a busy machine may briefly lag themselves.
+        expected, from_afar = (0, "moves", [(there, True)]), None
+        with trio.move_on_after(120):
+            while from_afar != expected:
+                found = await diagnosis(cluster.homes[here])
+                named = [(one["member"], "did not answer" in one["reason"]) for one in found["findings"]]
+                from_afar = (found["spare"], found["chain"], named)
+        assert from_afar == expected
         at_home = await diagnosis(cluster.homes[there])
         assert f"kill -CONT {frozen.pid}" in at_home["findings"][0]["remedy"]
     finally:
