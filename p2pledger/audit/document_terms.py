@@ -18,7 +18,7 @@ def basis(language: Language, kind: BasisKind, consent_id: bytes | None) -> str:
     """Describe the basis of an access, such as a consent, the default policy or an emergency."""
     if consent_id is None:
         return language.say(f"terms.bases.{kind}")
-    return f"{language.say('terms.bases.consent')} {consent_id.hex()}"
+    return f"{language.say('terms.bases.paper' if kind == 'paper' else 'terms.bases.consent')} {consent_id.hex()}"
 
 
 def disclosed(language: Language, line: LogLine, parts: tuple[str, ...]) -> str:

@@ -12,6 +12,9 @@ from p2pledger.health.access.contracts import AccessDecided
 from p2pledger.health.access.emergency import EmergencyAnchored
 from p2pledger.health.consent.contracts import ConsentGranted, ConsentRevoked
 from p2pledger.health.consent.proxies import DeceasedMarked, ProxyGranted, ProxyRevoked
+from p2pledger.health.enrolment.claims import ClaimOffered, PatientClaimed
+from p2pledger.health.enrolment.merges import PatientsMerged, PatientsSeparated
+from p2pledger.health.enrolment.paper import PaperRecorded
 from p2pledger.health.identity.directory import KeyRotated
 from p2pledger.health.identity.guardians import GuardiansChanged, PatientFrozen, PatientUnfrozen
 from p2pledger.health.identity.recovery import RecoveryFinalized, RecoveryStarted, RecoveryVetoed
@@ -26,9 +29,9 @@ Topic = Literal["access", "consent", "break-glass", "recovery", "release", "eras
 """What a feed subscriber can ask for.
 
 - `access`: every access decision, including emergency accesses.
-- `consent`: consents, and also proxies and deaths, because they change who may read.
+- `consent`: consents, and also proxies, deaths and merges, because they change who may read.
 - `break-glass`: emergency accesses, their reviews and rate alerts.
-- `recovery`: every change of a person's key, and everything that guardians do.
+- `recovery`: every change of a person's key, claim codes and claims, and everything that guardians do.
 - `release`: a validator reports that it has released key shares for an allowed access.
 - `erasure`: erasure requests, the custodian's decisions, and the holders' certificates.
 - `integrity`: somebody received a record that does not match its commitment.
@@ -41,6 +44,9 @@ _TOPICS: Mapping[type, frozenset[Topic]] = {
     ProxyGranted: frozenset({"consent"}),
     ProxyRevoked: frozenset({"consent"}),
     DeceasedMarked: frozenset({"consent"}),
+    PaperRecorded: frozenset({"consent"}),
+    PatientsMerged: frozenset({"consent"}),
+    PatientsSeparated: frozenset({"consent"}),
     BreakGlassUsed: frozenset({"break-glass"}),
     EmergencyAnchored: frozenset({"break-glass"}),
     BreakGlassReviewed: frozenset({"break-glass"}),
@@ -51,6 +57,8 @@ _TOPICS: Mapping[type, frozenset[Topic]] = {
     ErasureCertified: frozenset({"erasure"}),
     IntegrityAlerted: frozenset({"integrity"}),
     KeyRotated: frozenset({"recovery"}),
+    ClaimOffered: frozenset({"recovery"}),
+    PatientClaimed: frozenset({"recovery"}),
     KeyRevoked: frozenset({"recovery"}),
     IdentityRekeyed: frozenset({"recovery"}),
     GuardiansChanged: frozenset({"recovery"}),

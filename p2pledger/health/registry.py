@@ -20,6 +20,9 @@ from p2pledger.health.access import break_glass, emergency
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.consent import proxies
+from p2pledger.health.enrolment import claims, merges, paper
+from p2pledger.health.enrolment import contracts as enrolment_contracts
+from p2pledger.health.enrolment import policy as paper_policy
 from p2pledger.health.identity import (
     credentials,
     directory,
@@ -77,6 +80,15 @@ Operation: TypeAlias = (
     | guardian_state.Freeze
     | guardian_state.Unfreeze
     | pruning.Prune
+    | enrolment_contracts.PatientEnrol
+    | enrolment_contracts.PatientConvert
+    | paper.PaperConsent
+    | paper.PaperWithdraw
+    | claims.ClaimOffer
+    | claims.PatientClaim
+    | merges.PatientMerge
+    | merges.PatientSeparate
+    | paper_policy.PaperConsentVote
     | erasure.EraseRequest
     | erasure.EraseDecision
     | erasure.EraseCertificate
@@ -143,6 +155,13 @@ Event: TypeAlias = (
     | guardians.PatientFrozen
     | guardians.PatientUnfrozen
     | pruning.PruningApproved
+    | enrolment_contracts.PatientsEnrolled
+    | paper.PaperRecorded
+    | claims.ClaimOffered
+    | claims.PatientClaimed
+    | merges.PatientsMerged
+    | merges.PatientsSeparated
+    | paper_policy.PaperConsentVoted
     | erasure.ErasureRequested
     | erasure.ErasureDecided
     | erasure.ErasureCertified

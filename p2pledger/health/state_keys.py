@@ -12,6 +12,10 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x14   | did (16) ‖ role, padded to 16     | Credential                                        |
 | 0x15   | –                                 | HealthParameters                                  |
 | 0x16   | did or organisation (16) ‖ number (4, BE) | KeyPeriod: one key of its history          |
+| 0x17   | pid (16)                          | PatientStatus: enrolment, claim and merges        |
+| 0x18   | pid (16) ‖ number (8, BE)         | HistoryEntry, from 1                              |
+| 0x19   | a claim code's key (32)           | IssuedCode                                        |
+| 0x1A   | –                                 | PaperPolicy: how far paper consents reach         |
 | 0x20   | batch (16)                        | RecordedBatch                                     |
 | 0x22   | pid (16) ‖ batch (16) ‖ index (8, BE) ‖ account key (32) | Alert: a report of an altered record |
 | 0x23   | batch (16) ‖ index (8, BE)        | Version: only if there are several                |
@@ -78,6 +82,10 @@ IDENTITY = b"\x13"
 CREDENTIAL = b"\x14"
 RULES = b"\x15"
 KEY_PERIOD = b"\x16"
+PATIENT_STATUS = b"\x17"
+PATIENT_HISTORY = b"\x18"
+CLAIM_CODE = b"\x19"
+PAPER_POLICY = b"\x1a"
 BATCH = b"\x20"
 INTEGRITY_ALERT = b"\x22"
 VERSION = b"\x23"
@@ -166,6 +174,20 @@ def key_periods(identifier: bytes) -> bytes:
 
 def key_period(identifier: bytes, number: int) -> bytes:
     return key_periods(identifier) + number.to_bytes(4, "big")
+
+
+def patient_status(pid: bytes) -> bytes:
+    return PATIENT_STATUS + pid
+
+
+def patient_history(pid: bytes, number: int) -> bytes:
+    """Return the state key of one entry, counted from 1, in the history of a patient's enrolment."""
+    return PATIENT_HISTORY + pid + number.to_bytes(8, "big")
+
+
+def claim_code(code_key: bytes) -> bytes:
+    """Return the state key of an issued claim code, given the public key that is derived from the code."""
+    return CLAIM_CODE + code_key
 
 
 def batch(identifier: bytes) -> bytes:

@@ -60,6 +60,7 @@ class Domain(Enum):
     CEREMONY_SEED = b"p2pl/ceremony-seed/1"
     JOINT_KEY = b"p2pl/joint-key/1"
     ERASE_ORDER = b"p2pl/erase-order/1"
+    CLAIM_CODE = b"p2pl/claim-code/1"
     GUARDIAN = b"p2pl/guardian/1"
     GUARDIAN_APPROVAL = b"p2pl/guardian-approval/1"
     OFFLINE_OPENING = b"p2pl/offline-opening/1"

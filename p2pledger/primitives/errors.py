@@ -182,6 +182,10 @@ class Code(IntEnum):
         55,
         "The patient is recorded as deceased. If that is a mistake, two organisations can reverse it together.",
     )
+    E_OBJECTION = (
+        56,
+        "The patient has objected to this, on paper or under a merged identity. Ask the patient for a new consent.",
+    )
     E_OFFLINE_UNANCHORED = (
         58,
         "An offline emergency access has not been recorded on the chain yet. Run `access emergency anchor`.",

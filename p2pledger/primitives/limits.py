@@ -115,6 +115,12 @@ PROXIES_PER_PATIENT_MAX = 32
 """The most proxies that a patient can ever have: parents, attorneys and legal guardians, including former ones. Each
 proxy is looked up by its own key.
 """
+ENROL_PATIENTS_MAX = 1_000
+"""The most patients in one enrolment operation. At 53 bytes each, they nearly fill a transaction."""
+MERGED_PATIENTS_MAX = 16
+"""The most identities of one person that can be merged. An access request is checked against the consents of all."""
+CLAIM_CODE_MS_MAX = 90 * 24 * 3600 * 1000
+"""The longest life of a claim code: enough for a letter and a long stay in hospital, but not for a forgotten drawer."""
 BREAK_GLASS_RECORDS_MAX = 256
 """The most records in one emergency access. This is enough for emergency care, but not for a bulk export."""
 BREAK_GLASS_REVIEW_MS_DEFAULT = 72 * 3600 * 1000

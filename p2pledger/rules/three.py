@@ -3,9 +3,14 @@
 This version is still open: its operations may change until a release closes it.
 """
 
-from p2pledger.execution.contract import Contracts
+from collections.abc import Sequence
+
+from p2pledger.execution.contract import Call, Contracts
 from p2pledger.execution.governance import Governance, Periods
+from p2pledger.health.enrolment import claims, decisions, merges, paper, policy
+from p2pledger.health.enrolment import contracts as enrolment_contracts
 from p2pledger.health.identity.electorate import Organisations
+from p2pledger.primitives.codec import Record
 from p2pledger.rules import two
 from p2pledger.state.view import StateView, Writes
 
@@ -17,9 +22,25 @@ class ThirdApplication(two.GovernedApplication):
         """Return the writes for an upgrade from protocol version 2. Those of the upgrade to 2 are not repeated."""
         return {}
 
+    def opens_account(self, operations: Sequence[Record], call: Call, state: StateView) -> bool:
+        """Return whether a sender without an account may open one with this transaction.
+
+        Besides the senders that protocol version 2 allows, a patient with a valid claim code may.
+        """
+        first = operations[0] if operations else None
+        if isinstance(first, claims.PatientClaim):
+            return len(operations) == 1 and bool(claims.claim(first, call, state).writes)
+        return super().opens_account(operations, call, state)
+
 
 CONTRACTS: Contracts = {
     **two.CONTRACTS,
+    **enrolment_contracts.CONTRACTS,
+    **paper.CONTRACTS,
+    **policy.CONTRACTS,
+    **claims.CONTRACTS,
+    **merges.CONTRACTS,
+    **decisions.CONTRACTS,
 }
 
 

@@ -39,7 +39,7 @@ class AccessDecided(Record, frozen=True, tag=30):
     """A `Code`. OK means allowed; any other code is the reason for the denial."""
     basis: BasisKind
     consent_id: Bytes16 | None
-    """The consent that decided the request, if `basis` is "consent"."""
+    """The consent that decided the request, if `basis` is "consent" or "paper"."""
     purpose: Purpose
     sequence: U64
     """The number of this decision's entry in the patient's access log."""

@@ -265,6 +265,11 @@ def grant(operation: ConsentGrant, call: Call, state: StateView) -> Outcome:
     """Execute `ConsentGrant`; see that class for the refusal codes."""
     until_ms = proxies.require_capacity(operation.pid, operation.capacity, call, state)
     guardian_state.require_not_frozen(operation.pid, call.time_ms, state)
+    return store(operation, call, state, until_ms)
+
+
+def store(operation: ConsentGrant, call: Call, state: StateView, until_ms: int | None = None) -> Outcome:
+    """Check a consent's terms and store it. The caller has checked that the sender may consent until `until_ms`."""
     _check_terms(operation)
     if until_ms is not None and operation.valid_to_ms > until_ms:  # It must not outlast the proxy's powers.
         raise Refused(Code.E_CAPACITY)
@@ -315,6 +320,11 @@ def revoke(operation: ConsentRevoke, call: Call, state: StateView) -> Outcome:
     if pid is None:
         raise Refused(Code.E_NOT_FOUND)
     proxies.require_any_capacity(pid, call, state)
+    return end(pid, operation, call, state)
+
+
+def end(pid: bytes, operation: ConsentRevoke, call: Call, state: StateView) -> Outcome:
+    """Mark one of a patient's consents as revoked. The caller has checked that the sender may do so."""
     consent = load(pid, operation.consent_id, state)
     assert consent is not None, "the consent index refers to a missing consent"
     if consent.revoked is not None:

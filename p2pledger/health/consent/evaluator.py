@@ -344,3 +344,17 @@ def _denial(consent: Consent, request: AccessRequest, actor: Bytes32 | None, tim
     terms = consent.terms
     is_about_this = terms.base == "permit" and consent.is_in_force(time_ms) and _serves(terms.purposes, request.purpose)
     return min(_denying(terms, request, actor), default=None) if is_about_this else None
+
+
+def denies(consent: Consent, request: AccessRequest, actor: Bytes32 | None, time_ms: int) -> bool:
+    """Return whether a consent in force explicitly denies any part of the request, by its base or by an exception."""
+    terms = consent.terms
+    if terms.base == "permit":
+        return _denial(consent, request, actor, time_ms) is not None
+    return (
+        consent.is_in_force(time_ms)
+        and _means(terms.actor_commits, actor)
+        and _serves(terms.purposes, request.purpose)
+        and _overlaps(PolicyException(), terms, request)
+        and judge(consent, request, actor, time_ms) != Code.OK
+    )

@@ -22,9 +22,9 @@ from p2pledger.health.access import contracts as access
 from p2pledger.health.access import quotas
 from p2pledger.health.access.contracts import Access
 from p2pledger.health.consent import contracts as consent_contracts
-from p2pledger.health.consent import record_versions
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.evaluator import Decision
+from p2pledger.health.enrolment import decisions
 from p2pledger.health.identity import directory
 from p2pledger.health.key_release import deposits
 from p2pledger.health.key_release.scope_check import check_declared
@@ -160,7 +160,7 @@ def judge_access(state: StateView, access_id: bytes, now: ReleaseClock) -> Code:
         return Code.E_EXPIRED
     before = _without_own_use(decided, state)
     for time_ms in sorted({now.block_ms, now.earliest_ms}):
-        decision = record_versions.evaluate(decided.request, decided.author, time_ms, before, decided.cosigners)
+        decision = decisions.evaluate(decided.request, decided.author, time_ms, before, decided.cosigners)
         if decision.code != Code.OK:
             return decision.code
     return Code.OK
@@ -182,7 +182,7 @@ def foresee(state: StateView, request: AccessRequest, reader: AccountKey, now: R
         return Decision(Code.E_QUOTA, "none")
     named = replace(request, records=versions.by_first(request.records, state))
     first, *later = [
-        record_versions.evaluate(named, reader, time_ms, state) for time_ms in sorted({now.block_ms, now.earliest_ms})
+        decisions.evaluate(named, reader, time_ms, state) for time_ms in sorted({now.block_ms, now.earliest_ms})
     ]
     return next((decision for decision in later if decision.code != Code.OK), first)
 

@@ -1,0 +1,233 @@
+"""Decide an access request for a patient who has paper consents or merged identities (docs/consents.md).
+
+The contract, the validators' key release and the gateway's precheck all call `decide`. It adds three rules to those of
+`consent/evaluator.py`, and gives the evaluator's result for a patient to whom none of them applies.
+
+- A paper consent opens records only to the custodian's own staff, unless the consortium has voted otherwise. For other
+  readers it can only narrow what would be allowed without it.
+- A paper objection overrides the default policy and all earlier consents, but never breaking the glass.
+- An objection under a merged identity holds for this one too, until the patient grants a consent with their own key
+  after both the objection and the merge. Permissions never cross from one identity to another.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from p2pledger.execution.contract import Call, Contracts, Outcome
+from p2pledger.health import parameters
+from p2pledger.health.access import contracts as access_contracts
+from p2pledger.health.consent import contracts as consent_contracts
+from p2pledger.health.consent import evaluator, proxies, record_versions
+from p2pledger.health.consent.contracts import AccessRequest, Consent, PolicyException
+from p2pledger.health.consent.evaluator import Decision, EvaluationContext, Reader
+from p2pledger.health.enrolment import claims
+from p2pledger.health.enrolment.policy import policy_of
+from p2pledger.health.enrolment.status import require_patient, status_of
+from p2pledger.health.records import versions
+from p2pledger.primitives.errors import Code
+from p2pledger.primitives.ids import AccountKey, Height
+from p2pledger.state.view import StateView
+
+
+@dataclass(frozen=True, slots=True)
+class PatientConsents:
+    """Everything on the chain about one patient that decides an access request."""
+
+    pid: bytes
+    consents: Sequence[Consent]
+    """All of this identity's consents, including ended ones."""
+    paper: frozenset[bytes] = frozenset()
+    """The ids of those that the hospital recorded."""
+    paper_only_for: bytes | None = None
+    """The custodian, if paper consents open records only to its staff. None if they open them to anybody."""
+    merged: Sequence[tuple[Height, "PatientConsents"]] = ()
+    """The consents of each merged identity, with the height of the merge."""
+
+    def is_paper(self, consent: Consent) -> bool:
+        """Return whether the hospital recorded this consent."""
+        return consent.terms.consent_id in self.paper
+
+    @property
+    def candidates(self) -> list[Consent]:
+        """The consents that can permit an access, or take the place of the default policy.
+
+        A plain paper objection is not among them: it denies what it describes while it is in force, and nothing else.
+        Nor is a paper consent that was recorded in error.
+        """
+        return [one for one in self.consents if not (self.is_paper(one) and _permits_nothing(one))]
+
+    @property
+    def signed(self) -> list[Consent]:
+        """The consents that the patient or a proxy signed with their own key."""
+        return [one for one in self.consents if not self.is_paper(one)]
+
+
+def _permits_nothing(paper: Consent) -> bool:
+    return paper.revoke_reason == "error" or (paper.terms.base == "deny" and not paper.terms.exceptions)
+
+
+@dataclass(frozen=True, slots=True)
+class _Question:
+    """A request, with its reader and the circumstances."""
+
+    request: AccessRequest
+    reader: Reader
+    setting: EvaluationContext
+
+    def about(self, pid: bytes) -> "_Question":
+        """Return the same question about a merged identity."""
+        return _Question(replace(self.request, pid=pid, basis=None), self.reader, self.setting)
+
+    def decided_by(self, consents: Sequence[Consent]) -> Decision:
+        """Return the evaluator's decision if the patient had only these consents."""
+        meant = [record_versions.meaning(one, self.request.labels) for one in consents]
+        return evaluator.decide(self.request, self.reader, meant, self.setting)
+
+    def is_denied_by(self, consent: Consent) -> bool:
+        """Return whether a consent explicitly denies any part of the request."""
+        actor = evaluator.presented_actor(self.request.actor_opening, self.reader)
+        meant = record_versions.meaning(consent, self.request.labels)
+        return evaluator.denies(meant, self.request, actor, self.setting.time_ms)
+
+
+def decide(request: AccessRequest, reader: Reader, held: PatientConsents, setting: EvaluationContext) -> Decision:
+    """Decide a staff member's request. The module docstring has the rules."""
+    question = _Question(request, reader, setting)
+    if request.purpose == "BTG":
+        return _break_glass(question, held)
+    decision = _decide_alone(question, held, held.candidates)
+    if decision.code != Code.OK:
+        return decision
+    objections = list(_objections(question, held))
+    if objections:
+        return _decide_over(objections, question, held)
+    if decision.basis == "policy":  # The default policy applies only where no identity's consents have replaced it.
+        for _, other in held.merged:
+            theirs = _decide_alone(question.about(other.pid), other, other.candidates)
+            if theirs.code != Code.OK:
+                return replace(theirs, code=Code.E_OBJECTION)
+    return decision
+
+
+def _decide_alone(question: _Question, held: PatientConsents, consents: Sequence[Consent]) -> Decision:
+    """Decide by these consents of one identity, without regard to paper objections and merges."""
+    decision = question.decided_by(consents)
+    if decision.consent_id not in held.paper:
+        return decision
+    if decision.code == Code.OK and held.paper_only_for not in (None, question.reader.organisation):
+        return question.decided_by([one for one in consents if not held.is_paper(one)])
+    return replace(decision, basis="paper")
+
+
+@dataclass(frozen=True, slots=True)
+class _Objection:
+    """An objection that covers a request."""
+
+    denial: Decision
+    since: Height
+    """The height since which it has held for the patient in question."""
+    is_merged: bool
+
+
+def _objections(question: _Question, held: PatientConsents) -> Iterator[_Objection]:
+    """Yield the patient's paper objections, and all objections of merged identities, that cover the request."""
+    for consent in held.consents:
+        if held.is_paper(consent) and question.is_denied_by(consent):
+            yield _Objection(_denial(consent, held), consent.granted, is_merged=False)
+    for height, other in held.merged:
+        for consent in other.consents:
+            if question.is_denied_by(_without_handles(consent, question.request)):
+                yield _Objection(_denial(consent, other), max(height, consent.granted), is_merged=True)
+
+
+def _denial(objection: Consent, held: PatientConsents) -> Decision:
+    return Decision(Code.E_OBJECTION, "paper" if held.is_paper(objection) else "consent", objection.terms.consent_id)
+
+
+def _without_handles(consent: Consent, request: AccessRequest) -> Consent:
+    """Widen a merged identity's denials so that they do not depend on its handles.
+
+    Handles differ between identities, so the chain cannot tell whether two of them name the same thing. A denial of
+    some labels is taken to deny every sensitive record, and a denial of some records to deny all records of its months.
+    """
+    terms = consent.terms
+    if terms.base == "permit":  # Under a denying base the exceptions permit, and those with handles simply never match.
+        widened = (
+            PolicyException(one.actor_commits, one.purposes, labels=one.labels and request.labels, months=one.months)
+            for one in terms.exceptions
+        )
+        terms = replace(terms, exceptions=tuple(widened))
+    unlimited = replace(terms, compartments=None, classes=None, records=(), authors=(), encounters=())
+    return replace(consent, terms=unlimited)
+
+
+def _decide_over(objections: Sequence[_Objection], question: _Question, held: PatientConsents) -> Decision:
+    """Deny a request that objections cover, unless a consent that is newer than all of them permits it."""
+    newest = max(objections, key=lambda objection: objection.since)
+    eligible = held.signed if any(one.is_merged for one in objections) else held.candidates
+    later = _decide_alone(question, held, [one for one in eligible if one.granted > newest.since])
+    return later if later.code == Code.OK and later.consent_id is not None else newest.denial
+
+
+def _break_glass(question: _Question, held: PatientConsents) -> Decision:
+    """Decide an emergency request, which only consents signed with a key can forbid."""
+    decision, time_ms = question.decided_by(held.signed), question.setting.time_ms
+    if decision.code != Code.OK:
+        return decision
+    decided_at = max((one.granted for one in held.signed if one.is_in_force(time_ms)), default=0)
+    for height, other in held.merged:
+        bans = [one.granted for one in other.signed if one.is_in_force(time_ms) and one.terms.btg != "policy"]
+        if bans and decided_at <= max(height, *bans):
+            theirs = question.about(other.pid).decided_by(other.signed)
+            if theirs.code != Code.OK:
+                return theirs
+    return decision
+
+
+# Deciding from the state
+
+
+def consents_of(pid: bytes, state: StateView) -> PatientConsents:
+    """Return what decides about a patient in this state. Raises Refused(E_NOT_FOUND)."""
+    only_for = None if policy_of(state).opens else require_patient(pid, state).organisation
+
+    def load(member: bytes, merged: Sequence[tuple[Height, PatientConsents]] = ()) -> PatientConsents:
+        paper = frozenset(status_of(member, state).paper)
+        return PatientConsents(member, consent_contracts.load_all(member, state), paper, only_for, merged)
+
+    return load(pid, [(merge.height, load(merge.pid)) for merge in status_of(pid, state).merged])
+
+
+def evaluate(
+    request: AccessRequest, author: AccountKey, time_ms: int, state: StateView, cosigners: Sequence[AccountKey] = ()
+) -> Decision:
+    """Decide any access request against this state at this block time.
+
+    The result is right for every protocol version, because no patient has a status before version 3.
+    """
+    status = status_of(request.pid, state)
+    plain = record_versions.evaluate(request, author, time_ms, state, cosigners)
+    if plain.basis == "proxy" and claims.is_frozen_owner(request.pid, author, time_ms, state):
+        return Decision(Code.E_FROZEN, "none")
+    if not (status.paper or status.merged) or plain.basis in ("owner", "proxy"):
+        return plain
+    reader = access_contracts.reader_of(request, author, time_ms, state, cosigners)
+    if isinstance(reader, Code):
+        return plain
+    setting = EvaluationContext(parameters.of(state).default_policy, time_ms, proxies.is_deceased(request.pid, state))
+    return decide(request, reader, consents_of(request.pid, state), setting)
+
+
+def request_access(operation: AccessRequest, call: Call, state: StateView) -> Outcome:
+    """Execute `AccessRequest` as protocol version 2 does, but with paper consents and merges."""
+    access_contracts.require_decidable(operation, call, state)
+    named = replace(operation, records=versions.by_first(operation.records, state)) if operation.records else operation
+    decision = evaluate(named, call.author, call.time_ms, state, call.cosigners)
+    return access_contracts.decision_outcome(named, decision, call, state)
+
+
+CONTRACTS: Contracts = {
+    AccessRequest: request_access,
+}
