@@ -33,7 +33,7 @@ SECTIONS = {
         TopLevelCommand(
             "genesis", "governance.genesis:genesis", "Found a consortium: assemble, sign and install its genesis."
         ),
-        TopLevelCommand("member", "governance.member:member", "List, admit, remove and suspend members."),
+        TopLevelCommand("member", "governance.member:member", "Admit, remove and suspend members; back up your own."),
         TopLevelCommand(
             "proposal",
             "governance.proposals:proposal_group",

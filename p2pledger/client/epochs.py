@@ -78,9 +78,19 @@ class Epochs:
         """Return whether the newest known protocol version supports this operation."""
         return rules.have(self.charters.newest.rules, operation)
 
-    def passages_to(self, anchor: Anchor) -> tuple[EpochChangeProof, ...]:
-        """Return the epoch change proofs needed to verify the certified headers in `anchor` from the genesis alone."""
+    def reaches(self, anchor: Anchor) -> bool:
+        """Return whether the known epochs suffice to verify the certified headers in `anchor`."""
         last = anchor.headers[-1]
+        return last.epoch <= len(self._passages) or last.validators_hash == self.charters.founding.validators.hash
+
+    def passages_to(self, anchor: Anchor) -> tuple[EpochChangeProof, ...]:
+        """Return the epoch change proofs needed to verify the certified headers in `anchor` from the genesis alone.
+
+        Raises Unavailable if some are not known, rather than letting the caller write a proof that nobody can verify.
+        """
+        last = anchor.headers[-1]
+        if not self.reaches(anchor):
+            raise Unavailable(f"the changes of members up to epoch {last.epoch} could not be fetched; try another node")
         if last.validators_hash == self.charters.founding.validators.hash:
             return ()
         return tuple(self._passages[: last.epoch])

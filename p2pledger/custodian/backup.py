@@ -1,11 +1,12 @@
 """Encrypted backups of a vault. Each backup set has its own key, so destroying the key erases every copy of it.
 
     vault-backups/<set>          in the home: the set's description and its key
+    vault-backups/copies         the folders that hold copies of these keys, one on each line
     <folder>/<set>.p2pb          in the backup location: a tar file inside one XChaCha20-Poly1305 stream
 
 Erasing a record destroys every set that contains it. A new set without the record is written and read back first, and
-then the old keys and files are deleted. A backup of the home must therefore exclude `vault-backups`, or be protected
-like a key.
+then the old keys and files are deleted. A backup of the home must therefore exclude `vault-backups`. To survive the
+loss of the home, the keys are instead copied to folders that the home knows, where an erasure destroys them too.
 
 Each erasure costs a full backup, because incremental backups would need a chain of keys with removable links. All calls
 block, so run them in a thread.
@@ -48,6 +49,7 @@ from p2pledger.storage.files import (
 from p2pledger.vault.objects import OBJECT_BYTES_MAX, ObjectStore, is_content
 
 _MAGIC = b"p2pl/backup/1\n"
+_COPIES = "copies"
 _HEADER_BYTES = 24
 _CHUNK_BYTES = 64 * 1024
 _CHUNK_OVERHEAD = 17
@@ -131,6 +133,38 @@ class Backups:
         create_private(self._key(one.set_id), encode(one))
         return one
 
+    def copy_keys_to(self, folder: Path) -> None:
+        """Keep copies of the keys in this folder from now on. Raises ConfigError or StoreError."""
+        make_private_folder(folder)
+        folders = dict.fromkeys([*self._key_folders(), folder.absolute()])
+        put_private(self._root / _COPIES, b"".join(os.fsencode(one) + b"\n" for one in folders))
+        sync_folder(self._root)
+        self._copy_keys(folder)
+
+    def update_key_copies(self) -> None:
+        """Copy new keys to every folder that keeps copies. Raises StoreError if one is out of reach."""
+        for folder in self._reachable_key_folders():
+            self._copy_keys(folder)
+
+    def _copy_keys(self, folder: Path) -> None:
+        for one in self.sets():
+            if not (folder / one.set_id.hex()).exists():
+                create_private(folder / one.set_id.hex(), encode(one))
+
+    def _key_folders(self) -> list[Path]:
+        listed = self._root / _COPIES
+        lines = listed.read_bytes().splitlines() if listed.exists() else []
+        return [Path(os.fsdecode(line)) for line in lines if line.strip()]
+
+    def _reachable_key_folders(self) -> list[Path]:
+        for folder in (folders := self._key_folders()):
+            if not folder.is_dir():
+                raise StoreError(
+                    f"{folder} has copies of the backups' keys, but is out of reach. Mount it and run the command "
+                    f"again. If it was destroyed, remove its line from {self._root / _COPIES}"
+                )
+        return folders
+
     def check(self, one: BackupSet) -> int:
         """Verify a backup and return the number of files in it. Raises ProofError if it is damaged, or StoreError."""
         return sum(1 for _ in _members(one.path, one))
@@ -159,19 +193,13 @@ class Backups:
         return [one for one in self.sets() if any(is_old(batch, manifest) for batch, manifest in one.manifests)]
 
     def drop(self, one: BackupSet) -> bool:
-        """Destroy a backup: overwrite and delete its key, then delete its file.
+        """Destroy a backup: overwrite and delete its key and the key's copies, then delete its file.
 
         Return whether the file could be deleted. Other copies of the file become unreadable. Whether an overwritten
-        sector can be recovered depends on the disk.
+        sector can be recovered depends on the disk. Raises StoreError if a copy of the key is out of reach.
         """
-        path = self._key(one.set_id)
-        with suppress(FileNotFoundError):
-            with path.open("r+b") as file:
-                file.write(secrets.token_bytes(path.stat().st_size))
-                file.flush()
-                os.fsync(file.fileno())
-            path.unlink()
-        sync_folder(self._root)
+        for folder in (*self._reachable_key_folders(), self._root):  # Ours goes last, so that a crash leaves a retry.
+            _destroy(folder / one.set_id.hex())
         try:
             one.path.unlink()
             sync_folder(one.path.parent)
@@ -187,6 +215,16 @@ class Backups:
 
     def _key(self, set_id: bytes) -> Path:
         return self._root / set_id.hex()
+
+
+def _destroy(path: Path) -> None:
+    with suppress(FileNotFoundError):
+        with path.open("r+b") as file:
+            file.write(secrets.token_bytes(path.stat().st_size))
+            file.flush()
+            os.fsync(file.fileno())
+        path.unlink()
+    sync_folder(path.parent)
 
 
 class _EncryptingWriter:

@@ -408,6 +408,12 @@ def committed_batches(home: Home) -> list[bytes] | None:
 
     Return None if the home directory has no node state.
     """
+    roots = committed_roots(home)
+    return None if roots is None else list(roots)
+
+
+def committed_roots(home: Home) -> dict[bytes, bytes] | None:
+    """Return the Merkle root of each batch that `committed_batches` lists, by batch id."""
     if not home.state.is_dir():
         return None
     state = LmdbStateStore(home.state, home.founding.chain, home.map_size)
@@ -417,7 +423,8 @@ def committed_batches(home: Home) -> list[bytes] | None:
                 (key, decode(RecordedBatch, value, STATE_VALUE_BYTES_MAX))
                 for key, value in snapshot.scan(state_keys.BATCH)
             )
-            return [key[1:] for key, batch in found if batch.terms.custodian == home.card.organisation]
+            own = home.card.organisation
+            return {key[1:]: batch.terms.root for key, batch in found if batch.terms.custodian == own}
     finally:
         state.close()
 

@@ -352,6 +352,8 @@ def erase_in_backups(order: EraseOrder, store: ObjectStore, backups: Backups, no
     if affected and not _is_newest_clean(affected, backups):
         fresh = backups.make(store, Path(affected[-1].folder), now_ms)
         yield f"new backup {fresh.set_id.hex()}"
+    if affected:
+        backups.update_key_copies()
     for one in affected:
         was_there = backups.drop(one)
         yield f"old backup {one.set_id.hex()}{'' if was_there else ', its file was not there: unreadable now'}"

@@ -31,6 +31,8 @@ class Retention(Value, frozen=True):
     """The maximum age of a block. It is measured in block time, so a wrong local clock cannot drop anything."""
     bytes_max: int | None = None
     """The maximum disk space for batches and receipts."""
+    grace_ms: int = 0
+    """How far the oldest block may exceed `age_ms` before a step begins. It gathers blocks into fewer archives."""
 
 
 class RetentionEnforcer:
@@ -84,7 +86,10 @@ class RetentionEnforcer:
                 return limit
         if retention.age_ms is None:
             return self._gone
-        return self._older_than(self._executor.last.time_ms - retention.age_ms, limit)
+        cutoff_ms = self._executor.last.time_ms - retention.age_ms
+        if self._older_than(cutoff_ms - retention.grace_ms, min(limit, Height(self._gone + 1))) == self._gone:
+            return self._gone
+        return self._older_than(cutoff_ms, limit)
 
     def _limit(self) -> Height:
         """Return the highest height that may be dropped. Clients, block sync and state sync need the newest blocks."""

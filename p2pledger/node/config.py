@@ -204,8 +204,8 @@ class RetentionSection(_Section, frozen=True):
     """How long this node keeps old blocks' transactions and receipts. Headers and the state are always kept."""
 
     days: Annotated[int, Meta(ge=0, le=36_500)] = 0
-    """Archive blocks that are older than this many days. 0 means no age limit. Set it to stop the stores from growing
-    without bound.
+    """Archive blocks that are older than this many days, up to six hours late. 0 means no age limit. Set it to stop the
+    stores from growing without bound.
     """
     mib_max: Annotated[int, Meta(ge=0, le=2**31 - 1)] = 0
     """Archive the oldest blocks while transactions and receipts take more than this many MiB. 0 means no size limit."""

@@ -266,6 +266,7 @@ class Environment:
                 f"{self.path} accepts no more writes until the node restarts, because one failed: {self._failure}"
             )
         try:
+            self._env.reader_check()  # The snapshot of a killed backup would keep LMDB from ever reusing a page.
             with self._env.begin(write=True) as txn:
                 yield txn
         except lmdb.Error as error:
@@ -337,9 +338,10 @@ def copied(path: Path, target: Path, pace: Callable[[int], None], identity: str 
     target.mkdir(mode=0o700, parents=True)
     fresh = target / "data.mdb"
     reading, writing = os.pipe()
+    size = address_space(path, MAP_SIZE)  # By default LMDB maps only what is in use now, and fails if the store grows.
     try:
         with (
-            lmdb.open(str(path), readonly=True, max_readers=READERS_MAX, readahead=False) as environment,
+            lmdb.open(str(path), size, readonly=True, max_readers=READERS_MAX, readahead=False) as environment,
             ThreadPoolExecutor(1) as aside,
             os.fdopen(reading, "rb") as source,
             fresh.open("xb") as file,

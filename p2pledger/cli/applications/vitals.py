@@ -227,6 +227,8 @@ def prove(connection: Connection, record: Path, taken: str, target: Path) -> Non
     wanted = min(covering, key=lambda one: min(abs(time - time_ms) for time, _, _ in one.stream.readings))
     folder, epochs = _folder(connection), connection.epochs()
     evidence = decode(ReceiptEvidence, folder.proof(wanted.number), PROOF_BYTES_MAX)
+    if not epochs.reaches(evidence.anchor):  # The home's cache lacks the changes of members since the genesis.
+        connection.ask(connection.organisation().account, lambda ledger: ledger.update_epochs())
     write_new(target, write(connection.founding(), epochs.passages_to(evidence.anchor), folder, wanted), 0o600)
     say(f"anybody can check the proof with: p2pledger vitals verify {target.name}")
 

@@ -10,6 +10,7 @@ from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.governance.proposals import fetch_membership, propose
+from p2pledger.cli.node.member_backup import backup, drill, restore
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
@@ -40,9 +41,9 @@ _WITH = click.option(
 _TO = click.option("--to", "target", type=FILE, help="Write the draft to this file. [default: stdout]")
 
 
-@click.group(cls=CommandGroup)
+@click.group(cls=CommandGroup, commands=[backup, drill, restore])
 def member() -> None:
-    """List, admit, remove and suspend members.
+    """List, admit, remove and suspend members; back up and restore your own.
 
     'admit', 'remove', 'leave' and 'replace' change the validator set through a proposal; see 'proposal list'.
     'suspend', 'resume' and 'rekey' act on an organisation's accounts and people instead, and leave its validators in

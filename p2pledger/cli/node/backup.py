@@ -20,8 +20,8 @@ from p2pledger.cli.common.output import CommandContext, say, with_session
 def backup(session: CommandContext, folder: Path, mib_per_s: int) -> None:
     """Back up this home and its stores while the node runs, and verify the copy.
 
-    The backup contains the home's keys, so protect it as you protect them. It does not contain the vault; use 'vault
-    backup create' for that.
+    The backup contains the home's keys, so protect it as you protect them. It does not contain the vault; 'member
+    backup' backs up both.
 
     \b
     Example:
@@ -39,6 +39,7 @@ def backup(session: CommandContext, folder: Path, mib_per_s: int) -> None:
     shown = {"folder": made.folder, "bytes": made.bytes, "height": proven.height, "keys of the state": proven.keys}
     session.show({**shown, "seconds": round(made.seconds, 1)})
     say(
-        "backup verified. It contains neither the threshold key shares nor the vault. Before you start a node from "
-        "it, read the manual on restoring a backup, so that the node does not sign conflicting votes"
+        "backup verified. It contains neither the threshold key shares, nor the vault, nor the keys of the vault's "
+        "backups (vault-backups/); 'p2pledger member backup' also covers the vault. Before you start a node from it, "
+        "read the manual on restoring a backup, so that the node does not sign conflicting votes"
     )

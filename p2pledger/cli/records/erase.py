@@ -274,8 +274,9 @@ def _erasure_context(connection: Connection) -> "ErasureContext":
 def backups_of(connection: Connection) -> "Backups":
     """Open the store, in the home directory, of the keys that encrypt the vault's backup sets."""
     from p2pledger.custodian.backup import Backups
+    from p2pledger.node.home.layout import Layout
 
-    return Backups(connection.session.home / "vault-backups")
+    return Backups(Layout(connection.session.home).vault_backups)
 
 
 def _erasure_files(connection: Connection) -> "ErasureFiles":

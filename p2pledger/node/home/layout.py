@@ -143,6 +143,11 @@ class Layout:
         return self.root / "vault"
 
     @property
+    def vault_backups(self) -> Path:
+        """The keys of the vault's backup sets (`custodian/backup.py`)."""
+        return self.root / "vault-backups"
+
+    @property
     def vault_copies(self) -> Path:
         """The replicas that we keep for other custodians, with a subfolder for each custodian."""
         return self.root / "vault-copies"

@@ -23,6 +23,8 @@ from p2pledger.primitives.ids import Height
 from p2pledger.storage.archives import NewArchive
 
 DAY_MS = 24 * 3600 * 1000
+GRACE_MS = DAY_MS // 4
+"""Blocks are archived up to six hours late, so that a quiet chain gets four archives a day and not one per block."""
 
 log = structlog.get_logger()
 
@@ -30,7 +32,7 @@ log = structlog.get_logger()
 def retention_of(config: Config) -> Retention:
     """Return the retention policy in the settings."""
     kept = config.retention
-    return Retention(kept.days * DAY_MS or None, kept.mib_max << 20 or None)
+    return Retention(kept.days * DAY_MS or None, kept.mib_max << 20 or None, GRACE_MS)
 
 
 class ArchiveStep:

@@ -213,6 +213,16 @@ def test_backups_with_the_record_end(case: Case, tmp_path: Path) -> None:
     assert refused.value.code is Code.E_NOT_FOUND
 
 
+def test_copies_of_the_backups_keys_are_replaced_too(case: Case, tmp_path: Path) -> None:
+    backups, copies = case.house.backups, tmp_path / "key copies"
+    backups.make(case.house.vault.store, tmp_path / "tapes", NOW_MS - 1)
+    backups.copy_keys_to(copies)
+    (old,) = Backups(copies).sets()
+    case.run(case.decide(*GONE))
+    assert Backups(copies).sets() == backups.sets() != [old]
+    assert len(backups.sets()) == 1
+
+
 def replaced(case: Case, tmp_path: Path) -> Case:
     """The house with the restored vault in place of its own."""
     (case.root / "vault").rename(tmp_path / "aside")

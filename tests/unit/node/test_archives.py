@@ -22,7 +22,7 @@ from p2pledger.primitives.ids import Height, Nonce
 from p2pledger.rules import KNOWN
 from p2pledger.storage.archives import archives_in
 from tests.unit.cli.town import run
-from tests.unit.node.lone import Lone, lone_node
+from tests.unit.node.lone import Lone, home_of_one, lone_node
 from tests.unit.node.pruned import PEOPLE, home_that_lived
 
 pytestmark = pytest.mark.slow
@@ -38,6 +38,19 @@ def lives(home: Home, now_ms: int, retention: Retention = NOTHING, person: int =
         node.perform(node.engine.start())
         node.register(person)
         return counts(node)
+
+
+def test_a_day_of_old_blocks_makes_a_few_archives(tmp_path: Path) -> None:
+    home, hour_ms = home_of_one(tmp_path / "homes"), 3_600_000
+    with lone_node(home) as node:
+        node.engine.flushing.letting_go.retention = Retention(age_ms=48 * hour_ms, grace_ms=6 * hour_ms)
+        node.perform(node.engine.start())
+        for hour in range(73):
+            node.register(hour + 1)
+            node.wait_ms(hour_ms)
+        oldest = node.ledger.block(Height(node.ledger.gone() + 1)).header
+        assert 47 * hour_ms < node.engine.executor.last.time_ms - oldest.time_ms <= 54 * hour_ms
+    assert 3 <= len(archives_in(home.archives)) <= 4
 
 
 def counts(node: Lone) -> tuple[int, ...]:

@@ -1,0 +1,235 @@
+"""Back up and restore a whole member: its node, its vault, its archives and its gateways.
+
+    <folder>/<time>/home/        a verified copy of the home (`node/home/backup.py`), one for each backup
+    <folder>/<time>/gateways/    the gateways' folders
+    <folder>/vault/              encrypted vault sets (`backup.py`)
+    <folder>/archives/           archived blocks. They never change, so all backups share them
+    <folder>/keys/               the vault sets' keys, unless the operator keeps them elsewhere
+
+The home is copied before the vault, so the vault set has every record batch that the copied chain knows. An erasure
+replaces vault sets and their keys, but no copy of the home. A restore therefore takes the newest vault set, whichever
+copy of the home it uses.
+"""
+
+import re
+import shutil
+import sqlite3
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+from p2pledger.custodian.backup import Backups, BackupSet
+from p2pledger.custodian.daemon import own_store
+from p2pledger.node.home.backup import copy_home
+from p2pledger.node.home.home import Home
+from p2pledger.node.maintenance.resync import Progress
+from p2pledger.primitives.errors import InvalidInput, StoreError
+from p2pledger.storage.environment import sync
+from p2pledger.storage.files import make_folder
+from p2pledger.storage.home_lock import exclusive_lock
+from p2pledger.vault.objects import DirectoryStore
+
+_TIME = "%Y-%m-%dT%H%M%SZ"
+_NAME = re.compile(r"\d{4}-\d\d-\d\dT\d{6}Z")
+_NOT_FROM_GATEWAYS = ("exports", "*.db-journal", "*.db-wal", "*.db-shm")
+"""Bulk exports hold records, which an erasure could not reach in a backup. SQLite's side files are temporary."""
+
+
+@dataclass(frozen=True, slots=True)
+class BackupFolder:
+    """The place where one member keeps its backups."""
+
+    root: Path
+    keys: Path
+    """Where the keys of the vault sets are."""
+
+    def backups(self) -> list[Path]:
+        """Return the complete backups, oldest first."""
+        return sorted(path for path in self.root.glob("*") if _NAME.fullmatch(path.name))
+
+    def chosen(self, name: str | None) -> Path:
+        """Return the backup with this name, or the newest. Raises InvalidInput."""
+        found = self.backups()
+        if not found:
+            raise InvalidInput(f"{self.root} has no backup; name the folder that 'member backup --to' was given")
+        if name is not None and self.root / name not in found:
+            raise InvalidInput(
+                f"there is no backup {name!r}; the newest are {', '.join(one.name for one in found[-5:])}"
+            )
+        return found[-1] if name is None else self.root / name
+
+    def vault_sets(self) -> list[BackupSet]:
+        """Return the vault sets that have both their file and their key here, oldest first."""
+        keys = Backups(self.keys).sets() if self.keys.is_dir() else []
+        return [one for one in keys if (self.root / "vault" / one.path.name).exists()]
+
+
+@dataclass(frozen=True, slots=True)
+class MemberBackup:
+    """A backup that was written and verified."""
+
+    folder: Path
+    height: int
+    batches: int
+
+
+def back_up(
+    home: Home,
+    target: BackupFolder,
+    gateways: Sequence[Path],
+    now_ms: int,
+    pace: Callable[[int], None],
+    progress: Progress,
+) -> MemberBackup:
+    """Add a backup to a folder while the member runs. It appears only when all of its parts are complete.
+
+    Raises InvalidInput, ConfigError or StoreError.
+    """
+    _check_target(home, target, gateways)
+    folder = target.root / datetime.fromtimestamp(now_ms / 1000, UTC).strftime(_TIME)
+    make_folder(target.root)
+    with exclusive_lock(target.root / "lock", "another backup is being written"), _completed(folder) as partial:
+        copy = copy_home(home, partial / "home", pace, progress)
+        for gateway in gateways:
+            _copy_folder(gateway, partial / "gateways" / gateway.name, _NOT_FROM_GATEWAYS)
+        if home.archives is not None and home.archives.is_dir():
+            _copy_new_archives(home.archives, target.root / "archives")
+        progress("copying the vault", 0, 1)
+        backups = Backups(home.layout.vault_backups)
+        vault_set = backups.make(own_store(home), target.root / "vault", now_ms)
+        backups.copy_keys_to(target.keys)
+    return MemberBackup(folder, copy.proven.height, len(vault_set.manifests))
+
+
+def keep_newest(home: Home, target: BackupFolder, count: int) -> None:
+    """Delete all but the newest `count` backups and vault sets in a folder. Raises StoreError."""
+    for folder in target.backups()[:-count]:
+        shutil.rmtree(folder.rename(folder.with_suffix(".partial")))
+    backups = Backups(home.layout.vault_backups)
+    for one in [one for one in backups.sets() if one.path.parent == target.root / "vault"][:-count]:
+        backups.drop(one)
+
+
+def restore(source: BackupFolder, name: str | None, root: Path, progress: Progress) -> None:
+    """Restore a backup into the new or empty folder `root`, with every part inside it whatever the settings say.
+
+    Nothing else is written to, so a drill cannot touch the member's real stores or bucket. Raises InvalidInput,
+    ProofError or StoreError, and then leaves `root` empty.
+    """
+    backup, sets = source.chosen(name), source.vault_sets()
+    if not sets:
+        raise InvalidInput(
+            f"{source.keys} has no key for any vault set in {source.root / 'vault'}. If the keys were kept elsewhere, "
+            "name their folder with --keys"
+        )
+    if root.exists() and any(root.iterdir()):
+        raise InvalidInput(f"{root} is not empty; restore into a new folder, so that nothing is overwritten")
+    with _emptied_on_failure(root):
+        progress("copying the home", 0, 1)
+        _copy_folder(backup / "home", root)
+        if (backup / "gateways").is_dir():
+            _copy_folder(backup / "gateways", root / "gateways")
+        progress("restoring the vault", 0, 1)
+        _copy_folder(source.keys, root / "vault-backups")
+        backups = Backups(root / "vault-backups")
+        for one in sets:
+            backups.moved(one, source.root / "vault")
+        backups.restore(backups.set_of(sets[-1].set_id), DirectoryStore(root / "vault"))
+
+
+def put_into_service(source: BackupFolder, root: Path) -> list[str]:
+    """Add the archives to a restored home, and return what its operator must still move. Raises StoreError."""
+    home, steps = Home.load(root, {}), []
+    Backups(home.layout.vault_backups).copy_keys_to(source.keys)  # An erasure must go on reaching these backups.
+    if home.archives is not None and (source.root / "archives").is_dir():
+        _copy_new_archives(source.root / "archives", home.archives)
+    if home.data != root / "data":
+        steps.append(f"Move {root / 'data'} to {home.data}, where the setting node.data expects it.")
+    if home.config.vault.store:
+        steps.append(
+            f"Your records are in {home.config.vault.store}, which was not touched. If it has lost them, run "
+            f"'p2pledger vault backup restore {source.vault_sets()[-1].set_id.hex()}'."
+        )
+        shutil.rmtree(root / "vault")  # An erasure would not look for records here.
+    if (root / "gateways").is_dir():
+        steps.append(f"Move the folders in {root / 'gateways'} to the gateways' machines.")
+    return steps
+
+
+def _check_target(home: Home, target: BackupFolder, gateways: Sequence[Path]) -> None:
+    for gateway in gateways:
+        if not (gateway / "gateway.toml").is_file():
+            raise InvalidInput(f"{gateway} is not a gateway's folder: it has no gateway.toml")
+    if len({gateway.name for gateway in gateways}) < len(gateways):
+        raise InvalidInput("two gateways' folders have the same name; rename one, or back up only one of them")
+    for folder in (home.layout.root, *gateways):
+        if any(place.resolve().is_relative_to(folder.resolve()) for place in (target.root, target.keys)):
+            raise InvalidInput(f"a backup inside {folder} would be lost with it; choose a folder on another disk")
+    for backup in target.backups()[-1:]:
+        if (backup / "home" / "card.json").read_bytes() != home.layout.card.read_bytes():
+            raise InvalidInput(f"{target.root} has the backups of another node; give each node its own folder")
+
+
+@contextmanager
+def _completed(folder: Path) -> Iterator[Path]:
+    """Yield a temporary folder, which becomes `folder` if the block succeeds."""
+    if folder.exists():
+        raise InvalidInput(f"{folder} was written less than a second ago; try again")
+    for left in folder.parent.glob("????-??-??T??????Z.partial"):  # from a backup that was killed
+        shutil.rmtree(left)
+    partial = folder.with_suffix(".partial")
+    with _emptied_on_failure(partial):
+        yield partial
+        partial.rename(folder)
+        sync(folder.parent)
+
+
+@contextmanager
+def _emptied_on_failure(folder: Path) -> Iterator[None]:
+    make_folder(folder)
+    try:
+        yield
+    except BaseException as error:
+        for path in folder.glob("*"):
+            shutil.rmtree(path) if path.is_dir() else path.unlink()
+        if isinstance(error, OSError | sqlite3.Error):
+            raise StoreError(f"{folder} cannot be written: {error}") from error
+        raise
+
+
+def _copy_folder(source: Path, target: Path, ignored: Sequence[str] = ()) -> None:
+    """Copy a folder durably. Its owner may be adding and removing files, and writing to its databases."""
+    make_folder(target)
+    for path in source.iterdir():
+        if any(path.match(pattern) for pattern in ignored):
+            continue
+        if path.is_dir():
+            _copy_folder(path, target / path.name, ignored)
+        elif path.is_file():
+            with suppress(FileNotFoundError):
+                _copy_file(path, target / path.name)
+    sync(target)
+
+
+def _copy_file(source: Path, target: Path) -> None:
+    if source.suffix == ".db":
+        with closing(sqlite3.connect(source)) as live, closing(sqlite3.connect(target)) as copy:
+            live.backup(copy)
+        shutil.copymode(source, target)
+    else:
+        shutil.copy2(source, target)
+    sync(target)
+
+
+def _copy_new_archives(source: Path, target: Path) -> None:
+    make_folder(target)
+    try:
+        for path in source.glob("blocks-*.archive"):
+            if not (target / path.name).exists():
+                _copy_file(path, target / "copying")
+                (target / "copying").rename(target / path.name)
+        sync(target)
+    except OSError as error:
+        raise StoreError(f"the archives cannot be copied to {target}: {error}") from error
