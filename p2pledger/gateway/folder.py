@@ -9,11 +9,10 @@ from typing import Any
 from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys, create_secret
 from p2pledger.gateway.config import FILE, checked
 from p2pledger.node.config import CONFIG_BYTES_MAX, read_toml
-from p2pledger.node.home.home import load_seed, read_bounded, write_new
+from p2pledger.node.home.home import load_seed, read_bounded, replace_file, write_new
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.primitives.text import text_of
-from p2pledger.storage.files import put_private, sync_folder
 
 GENESIS, STAFF, LABELS = "genesis", "staff.secret", "labels"
 _TEXT = """\
@@ -71,8 +70,7 @@ def authorise(config: Path, account: AccountKey) -> None:
     """Add a gateway's key under `[vault.gateways]` in a node's settings file. Raises ConfigError or StoreError."""
     data = read_bounded(config, CONFIG_BYTES_MAX) if config.exists() else b""
     path = ["vault", "gateways", f"fhir-{account[:4].hex()}"]
-    put_private(config, _with_setting(text_of(data, str(config), CONFIG_BYTES_MAX), path, account.hex()).encode())
-    sync_folder(config.parent)
+    replace_file(config, _with_setting(text_of(data, str(config), CONFIG_BYTES_MAX), path, account.hex()).encode())
 
 
 def _value_of(text: str) -> Any:

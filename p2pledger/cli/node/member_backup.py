@@ -61,9 +61,7 @@ def backup(
         keep_newest(home, target, keep)
     session.show({"backup": made.folder.name, "height": made.height, "batches": made.batches, "keys": target.keys})
     if not (made.folder / "home" / "keys" / "box.key").exists():
-        say(
-            "The organisation's keys are not in this home, so the backup lacks them. No record opens without them."
-        )
+        say("The organisation's keys are not in this home, so the backup lacks them. No record opens without them.")
     say(
         f"Backup verified. If you copy it to tape, leave out {target.keys}: an erasure must be able to destroy "
         f"every copy of those keys. To rehearse a restore, run 'p2pledger member drill {folder}'."

@@ -45,7 +45,7 @@ from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 from p2pledger.primitives.ids import NodeId, Signature, ValidatorId
 from p2pledger.primitives.text import text_of
 from p2pledger.storage.environment import address_space
-from p2pledger.storage.files import create_new, make_folder, read_private
+from p2pledger.storage.files import create_new, make_folder, put_private, read_private, sync_folder
 
 __all__ = [
     "KEY_NAMES",
@@ -482,6 +482,12 @@ def write_new(path: Path, data: bytes, mode: int = 0o644) -> None:
         create_new(path, data, mode)
     except StoreError as error:
         raise InvalidInput(str(error)) from error
+
+
+def replace_file(path: Path, data: bytes) -> None:
+    """Create or replace a private file atomically and durably. Raises StoreError."""
+    put_private(path, data)
+    sync_folder(path.parent)
 
 
 def write_keys(layout: Layout, keys: MemberKeys) -> None:
