@@ -25,7 +25,7 @@ SECTIONS = {
     "Run a node": (
         TopLevelCommand("start", "node.start:start", "Run this home's node."),
         TopLevelCommand("status", "node.status:status", "Show the state of a node and its consortium."),
-        TopLevelCommand("doctor", "node.doctor:doctor", "Find out why the chain has stalled, and what to do."),
+        TopLevelCommand("doctor", "node.doctor:doctor", "Find out what is wrong with the chain or the records."),
         TopLevelCommand("keys", "node.keys:keys", "Show, back up, restore and rotate a node's keys."),
         TopLevelCommand("node", "node.node:node", "Set up and maintain a node: init, reload, backup, compact."),
     ),

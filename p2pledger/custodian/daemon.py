@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import islice
 from pathlib import Path
 
 import structlog
@@ -412,8 +413,8 @@ def committed_batches(home: Home) -> list[bytes] | None:
     return None if roots is None else list(roots)
 
 
-def committed_roots(home: Home) -> dict[bytes, bytes] | None:
-    """Return the Merkle root of each batch that `committed_batches` lists, by batch id."""
+def committed_roots(home: Home, most: int | None = None) -> dict[bytes, bytes] | None:
+    """Return the Merkle root of each batch that `committed_batches` lists, or of the first `most`, by batch id."""
     if not home.state.is_dir():
         return None
     state = LmdbStateStore(home.state, home.founding.chain, home.map_size)
@@ -423,8 +424,8 @@ def committed_roots(home: Home) -> dict[bytes, bytes] | None:
                 (key, decode(RecordedBatch, value, STATE_VALUE_BYTES_MAX))
                 for key, value in snapshot.scan(state_keys.BATCH)
             )
-            own = home.card.organisation
-            return {key[1:]: batch.terms.root for key, batch in found if batch.terms.custodian == own}
+            own = ((key[1:], one.terms.root) for key, one in found if one.terms.custodian == home.card.organisation)
+            return dict(islice(own, most))
     finally:
         state.close()
 

@@ -18,7 +18,10 @@ AWAY = (
     "ask that member to check that its node is running ('p2pledger doctor' there shows why not), and check the "
     "network between you"
 )
-MISSING = "start the missing nodes with 'p2pledger start', or restore the network connections to them"
+MISSING = (
+    "start the missing nodes with 'p2pledger start', or restore the network connections to them. If they are lost for "
+    "good, the remaining members can continue on a new chain: see 'p2pledger chain recover --help'"
+)
 """The advice given when nodes are unreachable. Commands that combine several nodes' reports give the same advice."""
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -28,31 +29,46 @@ CERTIFICATES = click.option(
 
 
 @dataclass(frozen=True, slots=True)
-class _Certificates:
-    """The results of checking the certificates in --certificate."""
+class _OtherChecks:
+    """The results of the checks besides the chain's: certificates, gateways and this member's records."""
 
     rows: list[dict[str, Any]] = field(default_factory=list)
+    """One row for each certificate."""
+    summary: dict[str, str] = field(default_factory=dict)
+    """A line about this member's records, if any were opened."""
     findings: "list[DoctorFinding]" = field(default_factory=list)
     remarks: "list[DoctorFinding]" = field(default_factory=list)
 
 
 @click.command()
 @CERTIFICATES
+@click.option(
+    "--gateway",
+    "gateways",
+    multiple=True,
+    type=click.Path(file_okay=False, path_type=Path),
+    metavar="FOLDER",
+    help="Also check this gateway's settings, identity provider and upstream server. Can be repeated.",
+)
 @with_connection
-def doctor(connection: Connection, certificates: tuple[str, ...]) -> None:
-    """Find out why the chain has stalled or may soon stall, and what to do.
+def doctor(connection: Connection, certificates: tuple[str, ...], gateways: tuple[Path, ...]) -> None:
+    """Find out whether the chain advances and records can be opened, and what to do if not.
 
-    The command queries this home's node, the nodes in --node, and all other nodes that they know. It exits with status
-    0 if all is well, 1 if something is wrong, and 3 if no node answers.
+    The command queries this home's node, the nodes in --node, and all other nodes that they know. It also checks this
+    member's account, key share, vault, replicas and backups. It exits with status 0 if all is well, 1 if something is
+    wrong, and 3 if no node answers.
 
     \b
     Example:
       p2pledger doctor --home /var/lib/p2pledger
     """
     status, checked = [0], _check_certificates(connection, certificates)
+    for folder in gateways:
+        checked.findings.extend(_check_gateway(connection, folder))
 
     async def show(found: "ConsortiumDiagnosis", ledger: "LedgerClient | None") -> None:
         decisions = [] if ledger is None or not found.answers else await _visible_proposals(connection, ledger)
+        await _check_records(connection, found, ledger, checked)
         _show(connection, found, decisions, checked)
         if found.findings or checked.findings:
             status[0] = FAILURE if found.answers else UNREACHABLE
@@ -60,6 +76,40 @@ def doctor(connection: Connection, certificates: tuple[str, ...]) -> None:
     diagnose(connection, show)
     if status[0]:
         raise click.exceptions.Exit(status[0])
+
+
+async def _check_records(
+    connection: Connection, found: "ConsortiumDiagnosis", ledger: "LedgerClient | None", checked: _OtherChecks
+) -> None:
+    """Check this home's member. The health application's checks do not apply to a chain with another application."""
+    if connection.genesis_file is not None or connection.wallet_file is not None or connection.founding().application:
+        return
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.custodian.record_checks import check_records
+
+    health = await check_records(connection.home(), ledger if found.moves else None, now_ms())
+    checked.findings.extend(health.findings)
+    checked.remarks.extend(health.remarks)
+    if health.opened:
+        checked.summary["records"] = f"{health.opened} opened, and found to match the chain"
+
+
+def _check_gateway(connection: Connection, folder: Path) -> "list[DoctorFinding]":
+    import trio
+
+    from p2pledger.cli.services.gateway import load_gateway_setup, require_gateway_libraries
+    from p2pledger.client.doctor import DoctorFinding
+
+    require_gateway_libraries()
+    from p2pledger.gateway.health import check_house
+
+    setup = load_gateway_setup(connection.session, folder)
+    remedy = f"correct that service or {folder / 'gateway.toml'}, and run 'p2pledger gateway check {folder}'"
+    return [
+        DoctorFinding(setup.card.name, f"its gateway fails the check '{name}': {result}", remedy)
+        for name, result in trio.run(check_house, setup).items()
+        if result != "ok"
+    ]
 
 
 async def _visible_proposals(connection: Connection, ledger: "LedgerClient") -> list[dict[str, Any]]:
@@ -79,8 +129,8 @@ async def _visible_proposals(connection: Connection, ledger: "LedgerClient") -> 
     return []
 
 
-def _check_certificates(connection: Connection, places: Sequence[str]) -> _Certificates:
-    checked = _Certificates()
+def _check_certificates(connection: Connection, places: Sequence[str]) -> _OtherChecks:
+    checked = _OtherChecks()
     if not places:
         return checked
 
@@ -105,13 +155,14 @@ def examine(connection: Connection, certificates: Sequence[str] = ()) -> dict[st
 
     async def keep(found: "ConsortiumDiagnosis", ledger: "LedgerClient | None") -> None:
         decisions = [] if ledger is None or not found.answers else await _visible_proposals(connection, ledger)
+        await _check_records(connection, found, ledger, checked)
         report.update(_report(found, decisions, checked))
 
     diagnose(connection, keep)
     return report
 
 
-def _report(found: "ConsortiumDiagnosis", decisions: list[dict[str, Any]], checked: _Certificates) -> dict[str, Any]:
+def _report(found: "ConsortiumDiagnosis", decisions: list[dict[str, Any]], checked: _OtherChecks) -> dict[str, Any]:
     from dataclasses import asdict
 
     findings = [asdict(one) for one in (*found.findings, *checked.findings)]
@@ -119,11 +170,16 @@ def _report(found: "ConsortiumDiagnosis", decisions: list[dict[str, Any]], check
     told = {"findings": findings, "remarks": remarks, "proposals": decisions}
     if checked.rows:
         told["certificates"] = checked.rows
-    return {"chain": chain_status_phrase(found), "spare": found.spare, "members": list(member_rows(found)), **told}
+    return {
+        "chain": chain_status_phrase(found),
+        "spare": found.spare,
+        "members": list(member_rows(found)),
+        **told,
+    } | checked.summary
 
 
 def _show(
-    connection: Connection, found: "ConsortiumDiagnosis", decisions: list[dict[str, Any]], checked: _Certificates
+    connection: Connection, found: "ConsortiumDiagnosis", decisions: list[dict[str, Any]], checked: _OtherChecks
 ) -> None:
     session, members = connection.session, list(member_rows(found))
     chain = chain_status_phrase(found)
@@ -131,7 +187,9 @@ def _show(
         session.show(_report(found, decisions, checked))
     else:
         is_last = found.moves and not found.spare and found.sees_members
-        session.show({"chain": chain + ("; if one more member stops, the chain stalls" if is_last else "")})
+        session.show(
+            {"chain": chain + ("; if one more member stops, the chain stalls" if is_last else ""), **checked.summary}
+        )
         click.echo()
         session.show_all(members, _COLUMNS)
         if checked.rows:

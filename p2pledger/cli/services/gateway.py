@@ -31,6 +31,11 @@ def gateway() -> None:
 
     The gateway sits in front of a hospital's own FHIR server or its vault. To see one at work, run 'gateway try'.
     """
+    require_gateway_libraries()
+
+
+def require_gateway_libraries() -> None:
+    """Raise ConfigError, with the command that installs them, if the gateway's libraries are missing."""
     missing = [name for name in _LIBRARIES if find_spec(name) is None]
     if missing:
         raise ConfigError(f"the gateway needs {', '.join(missing)}: pip install 'p2pledger[gateway]'")

@@ -31,6 +31,15 @@ def test_all_is_well_with_status_0(town):
     assert not done.stderr
 
 
+def test_a_suspended_member_is_told_so(tmp_path, monkeypatch):
+    with stage.town_in(tmp_path, monkeypatch) as town:
+        draft = tmp_path / "draft"
+        run("member", "suspend", NAMES[0], "--with", NAMES[2], "--to", draft, *town.as_organisation(NAMES[1]))
+        run("tx", "sign", draft, "--to", tmp_path / "signed", *town.as_organisation(NAMES[2]))
+        run("tx", "submit", tmp_path / "signed", *town.as_organisation(NAMES[1]))
+        assert "member resume" in run("doctor", "--home", town.home(), expect=1).stdout
+
+
 def test_a_node_can_be_looked_at_where_the_organisations_keys_lie_elsewhere(town):
     """As a stranger."""
     for name in ("account", "box"):

@@ -28,8 +28,12 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def original(tmp_path_factory):
-    """A member with one chart in its vault and on its chain."""
-    home = home_of_one(tmp_path_factory.mktemp("member") / "homes")
+    return member_with_chart(tmp_path_factory.mktemp("member") / "homes")
+
+
+def member_with_chart(folder):
+    """Return the home of a stopped member with one chart in its vault and on its chain."""
+    home = home_of_one(folder)
     keys, organisation = home.office(), home.card.organisation
     wallet = OrganisationWallet.of_seeds(organisation, keys.account.seed, keys.box.seed)
     patient = Wallet(bytes(32)).at(organisation)

@@ -1,0 +1,180 @@
+"""Find out whether a doctor could open one of this member's records now (`p2pledger doctor`).
+
+`client/doctor.py` diagnoses the chain. These checks cover what a read needs besides: a member that is not suspended,
+its key share, its vault service, the stored records and their replicas. They also report missing or old backups.
+"""
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+
+import trio
+
+from p2pledger.client.doctor import DoctorFinding
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.threshold_keys import newest
+from p2pledger.custodian.backup import Backups
+from p2pledger.custodian.daemon import committed_roots, own_store, replicas_of
+from p2pledger.health import state_keys
+from p2pledger.health.identity.directory import Organisation
+from p2pledger.node.home.home import Home, load_seed
+from p2pledger.primitives.codec import decode
+from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
+from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
+from p2pledger.records.vault import Vault
+from p2pledger.storage.home_lock import holder_of
+from p2pledger.storage.share_files import ShareFiles
+
+SAMPLE = 8
+"""The number of record batches that are tried. `vault audit` is the thorough check."""
+BACKUP_DAYS_MAX = 7
+_DAY_MS = 24 * 3600 * 1000
+_ANSWER_S = 10.0
+
+
+@dataclass(slots=True)
+class RecordHealth:
+    """What keeps a member's records from being opened, and what may do so later."""
+
+    member: str
+    findings: list[DoctorFinding] = field(default_factory=list)
+    remarks: list[DoctorFinding] = field(default_factory=list)
+    opened: int = 0
+    """The number of records that were decrypted and found to match the chain."""
+
+    def fail(self, reason: str, remedy: str) -> None:
+        """Report a problem that makes `doctor` fail."""
+        self.findings.append(DoctorFinding(self.member, reason, remedy))
+
+    def note(self, reason: str, remedy: str) -> None:
+        """Report something that does not stop a read."""
+        self.remarks.append(DoctorFinding(self.member, reason, remedy))
+
+
+async def check_records(home: Home, ledger: LedgerClient | None, now_ms: int) -> RecordHealth:
+    """Run the checks for a home. Those that need the chain are left out if `ledger` is None."""
+    health = RecordHealth(home.card.name)
+    if home.organisation_keys is None:
+        return health
+    if ledger is not None:
+        await _check_on_chain(health, home, ledger)
+    try:
+        roots = await trio.to_thread.run_sync(partial(committed_roots, home, SAMPLE)) or {}
+        if roots or home.config.vault.gateways:
+            await _check_service(health, home)
+            _check_backups(health, home, now_ms)
+        if roots:
+            await _check_vault(health, home, roots)
+    except (P2PLedgerError, OSError) as error:
+        health.fail(f"its vault cannot be checked: {error}", "check the disk, and the settings under [vault]")
+    return health
+
+
+async def _check_on_chain(health: RecordHealth, home: Home, ledger: LedgerClient) -> None:
+    reason = "the nodes did not answer in time"
+    with trio.move_on_after(_ANSWER_S):
+        try:
+            if await _is_in_good_standing(health, home, ledger):
+                await _check_share(health, home, ledger)
+            return
+        except Rejected as error:
+            if error.code is Code.E_ROLE:
+                health.fail("the chain does not accept its account key", _NOT_ACCEPTED)
+                return
+            reason = str(error)
+        except P2PLedgerError as error:
+            reason = str(error)
+    health.note(f"its account and key share were not checked: {reason}", "run 'p2pledger doctor' again later")
+
+
+_NOT_ACCEPTED = (
+    "if the member is new, wait until the others have admitted it. If it was suspended, they can run 'p2pledger member "
+    "resume'. If its key was replaced, copy the current account key into this home"
+)
+
+
+async def _is_in_good_standing(health: RecordHealth, home: Home, ledger: LedgerClient) -> bool:
+    data = await ledger.current(state_keys.organisation(home.card.organisation))
+    if data is None:
+        return False
+    found = decode(Organisation, data, STATE_VALUE_BYTES_MAX)
+    if not found.is_active:
+        remedy = "once the cause is cleared, the other members can run 'p2pledger member resume'"
+        health.fail("it is suspended, so neither it nor its staff can request or record anything", remedy)
+    elif found.account != SigningKey(load_seed(home.layout.account_present)).public:
+        health.fail("this home has an outdated account key", f"copy the current key to {home.layout.account_now}")
+    return not health.findings
+
+
+async def _check_share(health: RecordHealth, home: Home, ledger: LedgerClient) -> None:
+    _, _, active = await newest(ledger)
+    if active is None or all(one.node != home.node for one in ledger.epochs.charters.newest.validators.members):
+        return
+    key = active.key
+    names = map(str, ShareFiles(home.layout.shares, home.founding.chain, home.node).names())
+    shares = [tuple(map(int, name.split("-")[1:3])) for name in names if name.startswith("share-")]
+    # A newer share replaces the proven one before the next checkpoint shows it.
+    if not any(epoch == key.key_epoch and sharing >= key.share_epoch for epoch, sharing in shares):
+        health.fail(
+            f"its node has no share of the threshold key; readers need {key.threshold} of the {key.holders} shares",
+            "run 'p2pledger chain threshold-key refresh' while all validators are running. If too few shares are left "
+            "for that, create a new key with 'chain threshold-key create --new-key', and run 'record reseal --all'",
+        )
+
+
+async def _check_service(health: RecordHealth, home: Home) -> None:
+    lock = home.layout.vault_lock
+    locks = list(lock.parent.glob(f"{lock.stem}*{lock.suffix}"))
+    if any(holder_of(one) is not None for one in locks):
+        return
+    listen = home.config.vault_listen
+    with trio.move_on_after(_ANSWER_S), suppress(OSError):  # A lock that is held in another container does not show.
+        if locks and listen.port:
+            await (await trio.open_tcp_stream(listen.host, listen.port)).aclose()
+            return
+    reason, remedy = "its vault service is not running, so no reader gets a record", "run 'p2pledger vault serve'"
+    if locks:
+        health.fail(
+            reason, f"{remedy}. If the service has moved to another machine, delete {', '.join(map(str, locks))}"
+        )
+    else:
+        health.note("no vault service has run in this home", f"unless it runs on another machine, {remedy}")
+
+
+def _check_backups(health: RecordHealth, home: Home, now_ms: int) -> None:
+    sets = Backups(home.layout.vault_backups).sets() if home.layout.vault_backups.is_dir() else []
+    days = (now_ms - sets[-1].created_ms) // _DAY_MS if sets else None
+    if days is None or days > BACKUP_DAYS_MAX:
+        reason = "its vault has no backup" if days is None else f"its vault's newest backup is {days} days old"
+        health.note(reason, "run 'p2pledger member backup --to FOLDER' every day")
+
+
+async def _check_vault(health: RecordHealth, home: Home, roots: Mapping[bytes, bytes]) -> None:
+    vault = Vault(own_store(home), home.office().box)
+    try:
+        objects = await trio.to_thread.run_sync(lambda: list(_opened_objects(vault, roots)))
+    except Rejected as error:
+        remedy = "run 'p2pledger vault audit', then 'vault repair --restore' or 'vault backup restore'"
+        health.fail(f"a record that the chain lists cannot be opened: {error.detail}", remedy)
+        return
+    health.opened = len(objects)
+    with trio.move_on_after(_ANSWER_S) as waited:
+        for one in await replicas_of(home, vault).audit(objects, len(objects)):
+            if one.failure:
+                remedy = "ask that member to check its vault service, and check its address in 'vault.replicas'"
+                health.fail(f"its replica at {one.holder} does not answer: {one.failure}", remedy)
+            elif one.missing:
+                health.fail(f"its replica at {one.holder} has lost records", "run 'p2pledger vault repair'")
+    if waited.cancelled_caught:
+        health.fail("one of its replicas does not answer in time", "run 'p2pledger vault audit' to see which")
+
+
+def _opened_objects(vault: Vault, roots: Mapping[bytes, bytes]) -> Iterator[bytes]:
+    """Decrypt the first record of each batch, and yield the name of its object. Raises Rejected."""
+    for batch, root in roots.items():
+        manifest = vault.manifest(batch)
+        for entry in manifest.entries[:1]:
+            vault.open_record(manifest.ref(entry.index), root)
+            yield entry.object

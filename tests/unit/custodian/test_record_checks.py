@@ -1,0 +1,48 @@
+"""`doctor` finds what keeps a member's records from being opened."""
+
+import shutil
+
+import pytest
+
+from p2pledger.custodian.backup import Backups
+from p2pledger.custodian.daemon import own_store
+from p2pledger.custodian.record_checks import check_records
+from p2pledger.node.home.home import Home
+from p2pledger.storage.home_lock import exclusive_lock
+from tests.unit.custodian.test_member_backup import member_with_chart
+
+pytestmark = pytest.mark.slow
+DAY_MS = 24 * 3600 * 1000
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory):
+    return member_with_chart(tmp_path_factory.mktemp("member") / "homes")
+
+
+@pytest.fixture
+def home(original, tmp_path):
+    return Home.load(shutil.copytree(original.layout.root, tmp_path / "home"), {}, {"vault.listen": "127.0.0.1:0"})
+
+
+def reasons(findings):
+    return [one.reason.split(":")[0].split(",")[0] for one in findings]
+
+
+async def test_a_stopped_vault_service_is_a_failure_and_an_old_backup_a_note(home, tmp_path):
+    health = await check_records(home, None, 0)
+    assert reasons(health.remarks) == ["no vault service has run in this home", "its vault has no backup"]
+    Backups(home.layout.vault_backups).make(own_store(home), tmp_path / "backups", 0)
+    with exclusive_lock(home.layout.vault_lock):
+        health = await check_records(home, None, 7 * DAY_MS)
+    assert (health.opened, health.findings, health.remarks) == (1, [], [])
+    health = await check_records(home, None, 9 * DAY_MS)
+    assert reasons(health.findings) == ["its vault service is not running"]
+    assert reasons(health.remarks) == ["its vault's newest backup is 9 days old"]
+
+
+@pytest.mark.parametrize("lost", ["vault", "vault/objects"])
+async def test_lost_records_are_a_failure(home, lost):
+    shutil.rmtree(home.layout.root / lost)
+    health = await check_records(home, None, 0)
+    assert (health.opened, reasons(health.findings)) == (0, ["a record that the chain lists cannot be opened"])
