@@ -220,6 +220,12 @@ build/peers/.npm: $(wildcard tests/peers/package*.json tests/peers/*.mjs)
 	npm --prefix build/peers ci --no-audit --no-fund --loglevel=error
 	@touch $@
 
+build/peers/clients/.npm: $(wildcard tests/peers/clients/package*.json tests/peers/clients/*.mjs)
+	mkdir -p build/peers/clients
+	cp $^ build/peers/clients/
+	cd build/peers/clients && npm ci --omit=optional --legacy-peer-deps --no-audit --no-fund --loglevel=error
+	@touch $@
+
 gateway-figures: $(VENV)/.dev build/peers/classpath  ## what gateways add and carry, and a sample of a hospital's day; for a quiet machine
 	$(PY) -m bench.gateway --patients 6 --rounds 1
 	$(PY) -m bench.gateway.replay --reads 300
@@ -227,7 +233,7 @@ gateway-figures: $(VENV)/.dev build/peers/classpath  ## what gateways add and ca
 soak: $(VENV)/.dev  ## four nodes under load and among strangers, whose memory must stay flat, HOURS=1
 	$(PY) -m tests.soak --minutes $$(($(HOURS) * 60))
 
-gateway-peers: $(VENV)/.dev build/peers/classpath build/peers/jpa/classpath build/peers/.npm  ## the gateway among programs of others: FHIR server, clients, validator, identity provider; needs Java, Maven and npm
+gateway-peers: $(VENV)/.dev build/peers/classpath build/peers/jpa/classpath build/peers/.npm build/peers/clients/.npm  ## compare the gateway with HAPI JPA, and try other vendors' clients, validator and OAuth server; needs Java, Maven and npm
 	test -x build/peers/venv/bin/python || $(PYTHON) -m venv build/peers/venv
 	build/peers/venv/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/peers.txt
 	$(PYTEST) --group peers

@@ -1,7 +1,7 @@
 """A hospital with HAPI's FHIR server, and how our Java programs are run."""
 
 import subprocess
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from p2pledger.demo.r4_server import R4Server, sample
+from tests.peers.jpa_server import Server, direct, jpa_server, overlay_gateway, vault_gateway
 from tests.unit.gateway.place import Place, place_in
 
 BUILT = Path(__file__).parents[2] / "build" / "peers"
@@ -27,6 +28,37 @@ async def hospital(tmp_path: Path) -> AsyncIterator[tuple[Place, str]]:
         place.enrol(patient)
         place.consent(patient)
         yield place, patient
+
+
+@pytest.fixture(scope="session")
+def jpa_url() -> Iterator[str]:
+    with jpa_server(java("JpaServer", BUILT / "jpa")) as url:
+        yield url
+
+
+@pytest.fixture
+async def hapi(jpa_url: str) -> AsyncIterator[Server]:
+    async with direct(jpa_url) as server:
+        yield server
+
+
+@pytest.fixture
+async def overlay(jpa_url: str, tmp_path: Path) -> AsyncIterator[Server]:
+    async with overlay_gateway(tmp_path, jpa_url) as server:
+        yield server
+
+
+@pytest.fixture
+async def vault(tmp_path: Path) -> AsyncIterator[Server]:
+    async with vault_gateway(tmp_path) as server:
+        yield server
+
+
+@pytest.fixture(params=["overlay", "vault"])
+async def gateway(request: pytest.FixtureRequest, jpa_url: str, tmp_path: Path) -> AsyncIterator[Server]:
+    """A gateway in each mode."""
+    async with vault_gateway(tmp_path) if request.param == "vault" else overlay_gateway(tmp_path, jpa_url) as server:
+        yield server
 
 
 @asynccontextmanager

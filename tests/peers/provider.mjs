@@ -5,12 +5,21 @@ import Provider from 'oidc-provider';
 const [port, audience, jwks, ...redirect_uris] = process.argv.slice(2);
 const resource = { scope: 'user/*.rs system/*.rs', audience, accessTokenFormat: 'jwt' };
 const alone = { grant_types: ['client_credentials'], redirect_uris: [], response_types: [] };
+// The gateway's own clients, whose tokens expire quickly so that a test sees them renewed.
+const SECRET_METHODS = ['client_secret_basic', 'client_secret_post'];
 const provider = new Provider(`http://127.0.0.1:${port}`, {
   clients: [
     { client_id: 'dr-weber', client_secret: 'secret', ...alone },
     { client_id: 'payer', token_endpoint_auth_method: 'private_key_jwt', jwks: JSON.parse(jwks), ...alone },
+    ...SECRET_METHODS.map((method) => ({
+      client_id: method,
+      client_secret: 'with space, +, / and %',
+      token_endpoint_auth_method: method,
+      ...alone,
+    })),
     ...(redirect_uris.length ? [{ client_id: 'consoles', client_secret: 'a secret/+', redirect_uris }] : []),
   ],
+  ttl: { ClientCredentials: (_, __, client) => (SECRET_METHODS.includes(client.clientId) ? 4 : 600) },
   pkce: { required: () => true },
   claims: { openid: ['sub', 'amr', 'name'], profile: ['name'] },
   findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, name: `${sub} (name)` }) }),

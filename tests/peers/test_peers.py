@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import trio
 from joserfc import jwt
-from joserfc.jwk import ECKey, KeySet
+from joserfc.jwk import ECKey, KeySet, RSAKey
 
 from p2pledger.demo.gateway import free_port
 from tests.peers.conftest import BUILT, java
@@ -54,7 +54,7 @@ async def test_fhir_kit_client_reads_and_turns_pages(hospital: tuple[Place, str]
 
 
 @asynccontextmanager
-async def provided(folder: Path, key: ECKey, upstream: str | None = None) -> AsyncIterator[Place]:
+async def provided(folder: Path, key: ECKey | RSAKey, upstream: str | None = None) -> AsyncIterator[Place]:
     """A gateway for whom oidc-provider is the house's identity provider; the program `payer` has this key."""
     port = await free_port()
     issuer, jwks = f"http://127.0.0.1:{port}", json.dumps(KeySet([key]).as_dict(private=False))

@@ -2,6 +2,7 @@
 
 import json
 import math
+from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar
@@ -40,6 +41,7 @@ _CLASSES_LIMITED = (
     "Types without a consent class of their own, such as Invoice, Flag or Media, may be missing, because the consent "
     "covers only part of the chart."
 )
+_WRITTEN_MAX = 10_000
 _PART = 50
 """Records of an export that are opened together."""
 _PARTICIPANT = "http://terminology.hl7.org/CodeSystem/provenance-participant-type"
@@ -71,6 +73,14 @@ class VaultReading:
     desk: PeopleDirectory
     sessions: VaultSessions
     pace: DecisionTiming = field(default_factory=DecisionTiming)
+    _written: OrderedDict[tuple[str, str, str], str] = field(default_factory=OrderedDict)
+    """The patient of each record that was created recently, by its writer's subject, its type and its id."""
+
+    def note_created(self, enquiry: RecordQuery, resource_type: str, identifier: str, patient: str) -> None:
+        """Remember whose a new record is, so that its writer can read it by id without searching first."""
+        self._written[enquiry.caller.subject, resource_type, identifier] = patient
+        if len(self._written) > _WRITTEN_MAX:
+            self._written.popitem(last=False)
 
     async def read(self, enquiry: RecordQuery, *path: str) -> Visible:
         """A record of a chart that the caller is reading, or a version of it; raises NOT_FOUND for all others."""
@@ -105,8 +115,9 @@ class VaultReading:
         """One version of a record, the last one or all (`*`)."""
         asker = await self._asker(enquiry)
         only = enquiry.caller.patient
-        if resource_type == "Patient" or only is not None:
-            await self._readable(enquiry, asker, only or identifier)
+        patient = only or self._written.get((enquiry.caller.subject, resource_type, identifier))
+        if resource_type == "Patient" or patient is not None:
+            await self._readable(enquiry, asker, patient or identifier)
         pids = None if only is None else {pid for _, pid in await self._charts(only)}
         await self.sessions.renew(asker, enquiry.now_ms)
         for one in self.sessions.open_to(asker, enquiry.now_ms, pids):

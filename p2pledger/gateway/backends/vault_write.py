@@ -136,8 +136,8 @@ class VaultWriting:
     async def create(self, enquiry: RecordQuery, resource_type: str, data: bytes) -> Stored:
         resource = _read(dict[str, msgspec.Raw], data)
         entry = _Entry(resource, _Request("POST", resource_type))
-        ((_, identifier),) = await self._take(enquiry, [entry], data)
-        return Stored(identifier, None)
+        (((_, identifier), tag),) = (await self._take(enquiry, [entry], data)).items()
+        return Stored(identifier, tag)
 
     async def transact(self, enquiry: RecordQuery, data: bytes) -> bytes:
         """The transaction-response."""
@@ -150,8 +150,10 @@ class VaultWriting:
         entries = [{"response": {"status": "201 Created", "location": "/".join(name)}} for name in made]
         return json.dumps({"resourceType": "Bundle", "type": "transaction-response", "entry": entries}).encode()
 
-    async def _take(self, enquiry: RecordQuery, entries: Sequence[_Entry], data: bytes) -> list[tuple[str, str]]:
-        """(type, id) of each."""
+    async def _take(
+        self, enquiry: RecordQuery, entries: Sequence[_Entry], data: bytes
+    ) -> dict[tuple[str, str], str | None]:
+        """Ingest the entries. Return the type and id of each, with its ETag unless it had been stored before."""
         names = [(one.request.url, sha256(data + number.to_bytes(4))[:16].hex()) for number, one in enumerate(entries)]
         bundle = _named(entries, names)
         try:
@@ -168,10 +170,16 @@ class VaultWriting:
         for patient, referred in named.items():
             await self._require_seen(enquiry, patient, referred)
         try:
-            await self.desk.office.take_in(bundle, patients)
+            taken = await self.desk.office.take_in(bundle, patients)
         except Rejected as error:
             raise _told(error) from error
-        return names
+        finally:
+            for _, pid in patients:  # The accesses that are in use do not cover the new records.
+                self.records.sessions.outdate(pid)
+        for name, item in zip(names, items, strict=True):
+            self.records.note_created(enquiry, *name, self._owner(enquiry, "c", item))
+        tags = {(one.resource_type, one.resource_id): f'W/"{version_id(one.ref)}"' for one in taken}
+        return {name: tags.get(name) for name in names}
 
     async def _patients(self, enquiry: RecordQuery, items: Sequence[ExtractedResource]) -> list[tuple[str, bytes]]:
         """Whom the records are about: each about one patient of this house whom the token allows."""

@@ -4,9 +4,10 @@ import json
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Protocol
 
+import msgspec
 import trio
 from starlette.requests import Request
 from starlette.routing import Route
@@ -26,6 +27,7 @@ from p2pledger.gateway.routes.batch import Batches
 from p2pledger.gateway.routes.consents import ConsentHandler, waits
 from p2pledger.gateway.sent_bundles import NO_CONDITIONS, SentBundle, kind_of
 from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.primitives.json_text import read_members
 
 _TOO_LONG = Fault(413, "too-costly", "The request is too long.")
 _READ_BACK_S = 3.0
@@ -116,17 +118,23 @@ class Writing:
         else:
             raise Ended(NO_CONDITIONS)
         where = {} if stored.identifier is None else {"Location": self.writer.url((kind, stored.identifier))}
-        body = await self._preferred(request, enquiry, kind, stored.identifier)
+        body = await self._preferred(request, enquiry, kind, data, stored)
         return HttpReply(body, {**where, **_tag(stored)}, status=201 if stored.is_new else 200)
 
-    async def _preferred(self, request: Request, enquiry: RecordQuery, kind: str, identifier: str | None) -> bytes:
-        """Return the body that `Prefer: return=` asks for. A representation is an ordinary, logged read."""
+    async def _preferred(self, request: Request, enquiry: RecordQuery, kind: str, sent: bytes, stored: Stored) -> bytes:
+        """Return the body that `Prefer: return=` asks for.
+
+        A representation is an ordinary, logged read. Client libraries expect a resource without asking for one, and
+        get back what they sent: reading it would log a read, or a denial, beside every write.
+        """
         wanted = preference(request, "return")
-        if wanted == "representation" and identifier is not None and enquiry.caller.scopes.cover(kind, "r"):
+        if wanted in ("minimal", "operationoutcome") or stored.identifier is None:
+            return _STORED if wanted == "operationoutcome" else b""
+        if (wanted == "representation" or not stored.is_new) and enquiry.caller.scopes.cover(kind, "r"):
             # The record is stored, so a read that fails or is slow must not make the client send it again.
             with suppress(Ended, P2PLedgerError), trio.move_on_after(_READ_BACK_S):
-                return self.writer.resource((await self.reading.read(enquiry, kind, identifier)).items[0])
-        return _STORED if wanted == "operationoutcome" else b""
+                return self.writer.resource((await self.reading.read(enquiry, kind, stored.identifier)).items[0])
+        return _as_sent(sent, stored) if stored.is_new and wanted != "representation" else b""
 
     async def transact(self, request: Request) -> HttpReply:
         """Carry out a transaction as a whole, or a batch request by request."""
@@ -145,7 +153,9 @@ class Writing:
         enquiry, match = await self.enquire(request, kind, "u"), request.headers.get("if-match")
         data = await body_of(request, RESOURCE_BYTES_MAX)
         stored = await self.records.update(enquiry, kind, identifier, data, match)
-        return HttpReply(await self._preferred(request, enquiry, kind, identifier), _tag(stored))
+        return HttpReply(
+            await self._preferred(request, enquiry, kind, data, replace(stored, identifier=identifier)), _tag(stored)
+        )
 
     async def delete(self, request: Request) -> HttpReply:
         require(self.interface, request.path_params["type"], "delete")
@@ -173,6 +183,18 @@ def _refuse_headers(request: Request, *names: str) -> None:
     for name in names:
         if name in request.headers:
             raise unsupported(name)
+
+
+def _as_sent(data: bytes, stored: Stored) -> bytes:
+    """Return the resource that a client has written, with its new id and version."""
+    with suppress(P2PLedgerError):
+        resource = read_members(dict[str, msgspec.Raw], data, "a resource")
+        sent = read_members(dict[str, msgspec.Raw], resource.pop("meta", b"{}"), "an object")
+        meta: dict[str, object] = {name: sent[name] for name in sent if name not in ("versionId", "lastUpdated")}
+        if stored.tag is not None:
+            meta["versionId"] = stored.tag.removeprefix("W/").strip('"')
+        return msgspec.json.encode({**resource, "id": stored.identifier, **({"meta": meta} if meta else {})})
+    return b""
 
 
 def _tag(stored: Stored) -> dict[str, str]:

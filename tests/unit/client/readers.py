@@ -87,6 +87,8 @@ class Ward:
 
     folder: Path
     chain: Chain = field(default_factory=Chain)
+    sample: bool = True
+    """Whether the records are in the vault and on the chain."""
 
     def __post_init__(self) -> None:
         self.keepers = keepers_of(self.chain)
@@ -103,8 +105,9 @@ class Ward:
         self.source = bundle("Fidel_Bins")
         self.prepared: PreparedBatch = prepare_bundle(self.source, origin, Patient(PID, PATIENT_BOX.public))
         self.vault = Vault(self.folder / "vault", CUSTODIAN.box)
-        self.vault.put_batch(self.prepared.operation.batch_id, self.prepared.sealed_manifest, self.prepared.objects)
-        assert self.chain.submit(BERG, self.prepared.operation) == Code.OK
+        if self.sample:
+            self.vault.put_batch(self.prepared.operation.batch_id, self.prepared.sealed_manifest, self.prepared.objects)
+            assert self.chain.submit(BERG, self.prepared.operation) == Code.OK
         self.chart = ChartIndex.of([self.prepared.manifest])
         self.chain.tick()
 

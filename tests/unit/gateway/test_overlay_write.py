@@ -22,17 +22,17 @@ async def send(place: Place, method: str, path: str, body: dict[str, Any], **hea
 
 
 async def test_a_record_is_created_and_changed_behind(place: Place) -> None:
-    """Only over the version that was read; answers have no body, and creating asks nothing of the chain."""
+    """An update replaces only the version that was read, and creating asks nothing of the chain."""
     place.patient("ann")
     by = {"performer": [{"reference": "Practitioner/weber"}]}
     made = await send(place, "POST", "Observation", {**observation("mine"), **ANN, **by})
-    assert (made.status_code, made.content, place.log("ann")) == (201, b"", [])
+    assert (made.status_code, place.log("ann")) == (201, [])
     path = made.headers["location"].removeprefix(f"{place.url}/")
     place.consent("ann")
     read = (await place.get(path)).json()
     assert (await send(place, "PUT", path, {**read, "status": "amended"}, **{"If-Match": 'W/"7"'})).status_code == 412
     changed = await send(place, "PUT", path, {**read, "status": "amended"})
-    assert (changed.status_code, changed.content, changed.headers["etag"]) == (200, b"", 'W/"2"')
+    assert (changed.status_code, changed.json()["status"], changed.headers["etag"]) == (200, "amended", 'W/"2"')
     assert (await place.get(path)).json()["status"] == "amended"
     assert (await send(place, "PUT", path, read)).status_code == 412
 
@@ -172,3 +172,21 @@ async def test_who_may_only_write_sees_nothing_and_who_may_only_read_writes_noth
         found = await place.http.get(f"{place.url}/Observation/pulse", headers=place.token(scope=writing))
         made = await place.http.post(f"{place.url}/Observation", headers=place.token(scope=reading), content=body)
         assert (found.status_code, made.status_code) == (403, 403)
+
+
+@pytest.mark.slow
+async def test_a_write_is_answered_with_what_was_sent_and_reads_nothing(place: Place) -> None:
+    place.patient("ann")
+    meta = {"versionId": "7", "lastUpdated": "2020-01-01T00:00:00Z", "source": "urn:lab"}
+    sent, headers = (
+        observation("own", subject={"reference": "Patient/ann"}, meta=meta),
+        place.token(scope="user/*.cruds"),
+    )
+    answer = await place.http.post(f"{place.url}/Observation", headers=headers, json=sent)
+    identifier = answer.headers["location"].rpartition("/")[2]
+    assert answer.json() == sent | {"id": identifier, "meta": {"versionId": "1", "source": "urn:lab"}}
+    assert not any(asked.startswith("/Observation/") for asked in place.behind.asked)
+    minimal = await place.http.post(
+        f"{place.url}/Observation", headers=headers | {"Prefer": "return=minimal"}, json=sent
+    )
+    assert (minimal.status_code, minimal.content) == (201, b"")

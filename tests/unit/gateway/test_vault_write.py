@@ -12,7 +12,7 @@ from p2pledger.gateway.auth.scopes import Scopes
 from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.gateway.http.errors import Ended
 from p2pledger.gateway.r4 import VAULT
-from tests.unit.gateway.vaults import VaultPlace, vault_place
+from tests.unit.gateway.vaults import VaultPlace, finding, vault_place
 from tests.unit.health.world import PID
 
 pytestmark = pytest.mark.slow
@@ -96,3 +96,13 @@ def test_a_gateway_of_vaults_says_that_it_takes_transactions() -> None:
     deeds = {one["type"]: {deed["code"] for deed in one["interaction"]} for one in rest["resource"]}
     assert rest["interaction"] == [{"code": "batch"}, {"code": "transaction"}]
     assert deeds["Observation"] == {"read", "vread", "history-instance", "search-type", "create", "update"}
+
+
+@pytest.mark.slow
+async def test_a_writer_can_read_find_and_update_a_new_record_at_once(tmp_path: Path) -> None:
+    async with vault_place(tmp_path, sample=False) as place:
+        first = (await place.ask("POST", "Observation", finding("first"))).json()
+        assert (await place.ask("GET", f"Observation/{first['id']}")).json() == first
+        second = (await place.ask("POST", "Observation", finding("second"))).json()
+        assert (await place.ask("GET", "Observation?patient=ann")).json()["total"] == 2
+        assert (await place.ask("PUT", f"Observation/{second['id']}", second | {"status": "amended"})).is_success

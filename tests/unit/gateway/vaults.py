@@ -77,10 +77,10 @@ class VaultPlace:
 
 
 @asynccontextmanager
-async def vault_place(folder: Path, rules: int = 2) -> AsyncIterator[VaultPlace]:
+async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> AsyncIterator[VaultPlace]:
     """The hospital, while the block lasts. The patient lets its staff see all that is not sensitive."""
     folder.chmod(0o700)
-    house = House(Ward(folder, Chain(rules)), folder)
+    house = House(Ward(folder, Chain(rules), sample), folder)
     chain = house.ward.chain
     house.staff("dr-weber,physician,,", "archive,clerk,,", "audit,auditor,,")
     PeopleTable(Tables(folder / "office.db", CUSTODIAN)).enter({(SYSTEM, "ann"): Person(Bytes16(id16("Berg")), PID)})
@@ -123,7 +123,7 @@ async def vault_place(folder: Path, rules: int = 2) -> AsyncIterator[VaultPlace]
             changes=changes,
             writer=writer,
             cursors=Cursors(keys.cursor_key()),
-            started="",
+            started="2026-01-01T00:00:00Z",
             now_s=now_s,
             beside=[PixHandler(desk, reading, writer), ExportHandler(exports, VAULT, writer)],
         )

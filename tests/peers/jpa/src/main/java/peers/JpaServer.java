@@ -17,6 +17,7 @@ import ca.uhn.fhir.jpa.search.DatabaseBackedPagingProvider;
 import ca.uhn.fhir.jpa.subscription.channel.config.SubscriptionChannelConfig;
 import ca.uhn.fhir.rest.api.EncodingEnum;
 import ca.uhn.fhir.rest.server.RestfulServer;
+import ca.uhn.fhir.rest.server.interceptor.CorsInterceptor;
 import ca.uhn.fhir.rest.server.provider.ResourceProviderFactory;
 import ca.uhn.fhir.rest.server.util.ISearchParamRegistry;
 import jakarta.persistence.EntityManagerFactory;
@@ -37,7 +38,7 @@ import org.springframework.orm.jpa.JpaTransactionManager;
 import org.springframework.orm.jpa.LocalContainerEntityManagerFactoryBean;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
 
-/** HAPI's JPA server with default settings and an in-memory database. It prints its loopback URL once it is ready. */
+/** HAPI's JPA server with default settings, CORS and an in-memory database. It prints its loopback URL once it is ready. */
 @Configuration
 @EnableTransactionManagement
 @Import({JpaR4Config.class, HapiJpaConfig.class, JpaBatch2Config.class, Batch2JobsConfig.class,
@@ -94,6 +95,9 @@ public class JpaServer {
                 beans.getBean(ISearchParamRegistry.class), beans.getBean(IValidationSupport.class)));
         fhir.setPagingProvider(beans.getBean(DatabaseBackedPagingProvider.class));
         fhir.setDefaultResponseEncoding(EncodingEnum.JSON);
+        var cors = new CorsInterceptor();
+        cors.getConfig().addAllowedHeader("*");
+        fhir.registerInterceptor(cors);
         var server = new Server();
         var connector = new ServerConnector(server);
         connector.setHost("127.0.0.1");
