@@ -60,7 +60,10 @@ class Explainer:
         """Describe an access log entry in phrases for `who`, `what` and `why`. `name` is the reader's name,
         if known.
         """
-        return {"who": self._reader(line, name), "what": self._deed(line, release), "why": self._purpose(line.purpose)}
+        what = self._deed(line, release)
+        if line.basis == "paper":
+            what += f" {self.language.say('history.basis')}"
+        return {"who": self._reader(line, name), "what": what, "why": self._purpose(line.purpose)}
 
     def roles(self, listed: str) -> str:
         """Translate a list of roles from `roles_of`."""

@@ -23,6 +23,9 @@ from p2pledger.health.access.emergency import EmergencyAnchored
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.consent.contracts import ActorOpening, Consent, ConsentGrant, ConsentGranted, ConsentRevoked
 from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.enrolment.claims import ClaimOffered, PatientClaimed
+from p2pledger.health.enrolment.merges import PatientsMerged, PatientsSeparated
+from p2pledger.health.enrolment.paper import PaperRecorded
 from p2pledger.health.identity.directory import KeyRotated
 from p2pledger.health.identity.guardians import GuardiansChanged, PatientFrozen, PatientUnfrozen
 from p2pledger.health.identity.recovery import RecoveryFinalized, RecoveryStarted, RecoveryVetoed
@@ -77,6 +80,15 @@ def event(told: AnyEvent) -> str:
             return f"consent {told.consent_id.hex()} was given"
         case ConsentRevoked():
             return f"consent {told.consent_id.hex()} was taken back: {told.reason}"
+        case PaperRecorded():
+            return f"the hospital recorded that from a paper form; clerk {told.clerk.hex()}, form {told.document.hex()}"
+        case ClaimOffered():
+            return f"the hospital issued a claim code, valid until {moment(told.expires_ms)}"
+        case PatientClaimed():
+            return f"the record was claimed with key {told.key.hex()}"
+        case PatientsMerged() | PatientsSeparated():
+            how = "merged with" if isinstance(told, PatientsMerged) else "separated from"
+            return f"the record was {how} {', '.join(other.hex() for other in told.others)}"
         case KeyRotated() | IdentityRekeyed():
             return "a new key took the place of the old one"
         case SharesReleased():

@@ -2,15 +2,17 @@
 
 from dataclasses import dataclass
 
+from p2pledger import rules
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health import state_keys
+from p2pledger.health.enrolment.contracts import PatientEnrol
 from p2pledger.health.enrolment.decisions import PatientConsents
 from p2pledger.health.enrolment.policy import decode_policy
-from p2pledger.health.enrolment.status import HistoryEntry, PatientStatus, decode_entry, decode_status
+from p2pledger.health.enrolment.status import NO_STATUS, HistoryEntry, PatientStatus, decode_entry, decode_status
 from p2pledger.health.identity.directory import Identity
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
-from p2pledger.primitives.errors import Code, ProofError, Rejected
+from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected
 
 
 async def patient_status(ledger: LedgerClient, pid: bytes) -> PatientStatus:
@@ -49,20 +51,26 @@ class PatientHistory:
     entries: tuple[HistoryEntry, ...]
 
 
-async def proven_status(ledger: LedgerClient, pid: bytes) -> PatientStatus:
-    """Return a patient's status at the last checkpoint, verified. The patient and members may ask."""
-    try:
-        return decode_status((await ledger.state(state_keys.patient_status(pid)))[1])
-    except Rejected as error:
-        # Nodes of earlier releases do not let a patient read this key, and their chains have no statuses.
-        if error.code is Code.E_ROLE and (await ledger.proven(state_keys.NEWEST_KEY)).anchor.headers[-1].version < 3:
-            return decode_status(None)
-        raise
+async def supports_enrolment(ledger: LedgerClient) -> bool:
+    """Return whether the chain's protocol version at the last checkpoint has enrolment. Anybody may ask."""
+    public_key = state_keys.organisation(ledger.founding.genesis.cards[0].organisation)
+    return rules.have((await ledger.proven(public_key)).anchor.headers[-1].version, PatientEnrol)
+
+
+async def require_enrolment(ledger: LedgerClient, action: str) -> None:
+    """Raise InvalidInput, saying that `action` needs an upgrade, unless the chain has protocol version 3."""
+    if not await supports_enrolment(ledger):
+        raise InvalidInput(
+            f"{action} needs protocol version 3, and this chain has an earlier one. Its members can upgrade it with "
+            "'p2pledger chain upgrade propose'"
+        )
 
 
 async def patient_history(ledger: LedgerClient, pid: bytes) -> PatientHistory:
     """Return a patient's status and every entry of their history, verified. Raises ProofError if one is withheld."""
-    status = await proven_status(ledger, pid)
+    if not await supports_enrolment(ledger):
+        return PatientHistory(pid, NO_STATUS, ())
+    status = decode_status((await ledger.state(state_keys.patient_status(pid)))[1])
     entries = []
     for number in range(1, status.history + 1):
         height, data = await ledger.state(state_keys.patient_history(pid, number))
@@ -70,3 +78,24 @@ async def patient_history(ledger: LedgerClient, pid: bytes) -> PatientHistory:
             raise ProofError(f"entry {number} of the history of {pid.hex()} is missing at checkpoint {height}")
         entries.append(decode_entry(data))
     return PatientHistory(pid, status, tuple(entries))
+
+
+async def visible_status(ledger: LedgerClient, pid: bytes) -> PatientStatus | None:
+    """Return a patient's latest status without a proof, or None if this key may not see it.
+
+    A patient may not see a merged identity that has its own wallet. Nodes of earlier releases, whose chains have no
+    statuses, refuse the request from any patient.
+    """
+    try:
+        return await patient_status(ledger, pid)
+    except Rejected as error:
+        if error.code is not Code.E_ROLE:
+            raise
+        return None
+
+
+async def merged_statuses(ledger: LedgerClient, pid: bytes) -> list[tuple[bytes, PatientStatus]]:
+    """Return the id and status of each identity that is merged with this patient, and that this key may see."""
+    own = await visible_status(ledger, pid) or NO_STATUS
+    found = [(merge.pid, await visible_status(ledger, merge.pid)) for merge in own.merged]
+    return [(other, status) for other, status in found if status is not None]

@@ -101,9 +101,10 @@ async def _resolve_once(ledger: LedgerClient, did: Did) -> ResolvedDid | None:
     periods = []
     for number in range(max(1, subject.periods - KEYS_SHOWN_MAX + 1), subject.periods + 1):
         at, period = await _read(ledger, state_keys.key_period(did.id, number), KeyPeriod)
-        if at != height or period is None:
+        if at != height:
             return None
-        periods.append((number, period))
+        if period is not None:  # A patient whom a hospital enrolled has no key until they claim their record.
+            periods.append((number, period))
     return ResolvedDid(did, height, subject, periods)
 
 

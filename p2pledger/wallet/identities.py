@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from typing import TypeAlias, get_args
 
 from p2pledger.client.ledger import AccountRole, LedgerClient, Receipt
+from p2pledger.client.patients import merged_statuses, visible_status
 from p2pledger.health import state_keys
 from p2pledger.health.identity.credentials import Credential
 from p2pledger.health.identity.directory import Identity, KeyPeriod, KeyRotate
@@ -18,8 +19,9 @@ from p2pledger.health.queries import STRANGER
 from p2pledger.health.vocabulary import Role
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
-from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.errors import InvalidInput, Unavailable
+from p2pledger.wallet.claim_codes import wrap
 from p2pledger.wallet.keyring import Persona, Wallet, WalletFile
 
 OpenAs: TypeAlias = Callable[[SigningKey], AbstractAsyncContextManager[LedgerClient]]
@@ -33,6 +35,8 @@ class RegisteredIdentity:
     persona: Persona
     kind: str
     """The kind of identity, such as `patient`, `practitioner` or `auditor`."""
+    is_duplicate: bool = False
+    """Whether this is a merged identity, which the persona's key may see although it belongs to another id."""
 
 
 async def known(open_as: OpenAs, wallet: Wallet, organisations: Sequence[bytes]) -> list[RegisteredIdentity]:
@@ -43,6 +47,32 @@ async def known(open_as: OpenAs, wallet: Wallet, organisations: Sequence[bytes])
         standing = await _standing(open_as, persona)
         if standing.identity is not None:
             found.append(RegisteredIdentity(replace(persona, did=standing.identity), standing.role))
+    return found
+
+
+async def duplicates_of(ledger: LedgerClient, own: RegisteredIdentity) -> list[RegisteredIdentity]:
+    """Return the merged identities whose logs and consents a patient may see. The reply is not verified."""
+    merged = await merged_statuses(ledger, own.persona.did)
+    return [RegisteredIdentity(replace(own.persona, did=pid), own.kind, is_duplicate=True) for pid, _ in merged]
+
+
+def with_first_boxes(wallet: Wallet, organisation: bytes, secrets: Sequence[bytes]) -> Wallet:
+    """Return the wallet with the box secrets that open the records from before a claim."""
+    held = dict.fromkeys((*wallet.recovered.get(organisation, ()), *secrets))
+    return wallet.with_recovered(organisation, tuple(held)) if held else wallet
+
+
+async def _first_boxes(open_as: OpenAs, wallet: Wallet, own: RegisteredIdentity) -> list[bytes]:
+    """Recover from the chain the box secrets that a patient's claims handed over to this wallet."""
+    did = own.persona.did
+    async with open_as(own.persona.signing) as ledger:
+        statuses = [(did, await visible_status(ledger, did)), *await merged_statuses(ledger, did)]
+    found = []
+    for pid, status in statuses:
+        if status is not None and status.first_box is not None:
+            public, wrapped = status.first_box
+            tried = (wrap(wrapped, key, pid) for key in wallet.box_secrets(own.persona.organisation))
+            found += [secret for secret in tried if BoxKey(secret).public == public]
     return found
 
 
@@ -64,6 +94,8 @@ async def recognised(
     learnt = wallet
     for one in current:
         learnt = learnt.known_as(one.persona.organisation, one.persona.did)
+        if one.kind == "patient":
+            learnt = with_first_boxes(learnt, one.persona.organisation, await _first_boxes(open_as, wallet, one))
     if not wallet.former:
         return learnt, current
     rest = [organisation for organisation in organisations if organisation not in learnt.ids]
@@ -74,7 +106,7 @@ async def recognised(
     for one in left_behind:
         learnt = learnt.known_as(one.persona.organisation, one.persona.did)
     moved = frozenset(one.persona.organisation for one in current)
-    halfway = Wallet(before.secret, before.former, wallet.secret, moved, learnt.ids)
+    halfway = Wallet(before.secret, before.former, wallet.secret, moved, learnt.ids, learnt.recovered)
     return halfway, [*current, *left_behind]
 
 

@@ -122,7 +122,7 @@ class Wallet:
     ids: Mapping[bytes, bytes] = field(default_factory=dict, repr=False)
     """The owner's id by organisation, for ids that cannot be derived from the current secret."""
     recovered: Mapping[bytes, tuple[bytes, ...]] = field(default_factory=dict, repr=False)
-    """The box key secrets recovered from a lost wallet, by organisation."""
+    """The box key secrets recovered from a lost wallet, or handed over by a claim, by organisation."""
 
     def __post_init__(self) -> None:
         assert len(self.secret) == 32, "a wallet's secret has 32 bytes"

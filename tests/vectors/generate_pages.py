@@ -22,11 +22,15 @@ from nacl.bindings import (
 
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.health.consent.contracts import role_handle
+from p2pledger.health.enrolment.claims import IssuedCode
+from p2pledger.health.enrolment.merges import PatientSeparate
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import BoxKey, SigningKey, sha256, verify
 from p2pledger.primitives.ids import ChainId, Millis, Nonce
 from p2pledger.records.manifest import seal_record
+from p2pledger.wallet.claim_codes import ClaimCode, wrap
+from p2pledger.wallet.claims import claim_operation
 from p2pledger.wallet.consents import Compartment, ConsentCard, grant_consent, revoke_consent
 from p2pledger.wallet.keyring import Custodian, Patient, Persona, Wallet
 from tests.unit.threshold.stage import CONTENT_KEY, LABEL
@@ -194,6 +198,23 @@ def record() -> dict[str, str]:
     return {"object": sealed.hex(), "ref": encode(ref).hex(), "box": sha256(b"patient").hex(), "data": data.hex()}
 
 
+def claim(wallet: Wallet) -> dict[str, Any]:
+    """A code, the state values that go with it, and the claim that the wallet makes with it."""
+    pid, custodian, secret = sha256(b"enrolled")[:16], sha256(b"custodian")[:16], sha256(b"first box")
+    code, persona = ClaimCode("0123456789ABCDEFGHJKMN"), wallet.at(custodian)
+    issued = IssuedCode(pid, custodian, Millis(2**41), wrap(secret, code.wrapping_key, pid))
+    operation = claim_operation(wallet, code, issued)
+    return {
+        "code": str(code),
+        "key": code.signing.public.hex(),
+        "issued": encode(issued).hex(),
+        "first_secret": secret.hex(),
+        "first_box": BoxKey(secret).public.hex(),
+        "transaction": sign(CHAIN, persona.signing, Nonce(1), Millis(2**41), [operation], [code.signing]).hex(),
+        "separation": encode(PatientSeparate(pid, custodian)).hex(),
+    }
+
+
 def vectors(count: int = 6, seed: int = 1) -> dict[str, Any]:
     wallet, random = Wallet(sha256(b"a patient")), Random(seed)
     return {
@@ -201,6 +222,7 @@ def vectors(count: int = 6, seed: int = 1) -> dict[str, Any]:
         "secret": wallet.secret.hex(),
         "phrase": wallet.phrase,
         "record": record(),
+        "claim": claim(wallet),
         "spellings": spellings(),
         "misspelled": misspelled(),
         "signatures": signatures(random),

@@ -198,9 +198,9 @@ export class Ledger {
   }
 
   /** Sign an operation, once, and wait until it is final; its height. Throws Refused. */
-  async submit(persona: Asker, operation: Value): Promise<number> {
+  async submit(persona: Asker, operation: Value, cosigners: readonly Signer[] = []): Promise<number> {
     const nonce = await this.ask(persona, async (session) => number((await session.call('account'))[1]))
-    const { id, data } = await transaction(this.chain, persona, nonce, this.nowMs() + TRANSACTION_MS, [operation])
+    const { id, data } = await transaction(this.chain, persona, nonce, this.nowMs() + TRANSACTION_MS, [operation], cosigners)
     return this.ask(persona, async (session) => {
       await session.call('submit', data).catch(unless(Code.nonce)) // the node before may have taken it
       const [, evidence] = await session.call('receipt', persona.account, nonce, true, 30_000)

@@ -1,9 +1,10 @@
 import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { concat, equal, hex, u64, unhex } from '../src/core/bytes'
+import { claim, firstBoxSecrets, parseCode, readIssuedCode, separate } from '../src/core/claim'
 import { type Value, pack, unpack } from '../src/core/codec'
 import { isSigned } from '../src/core/crypto'
-import { personaAt } from '../src/core/keyring'
+import { personaAt, seedOf } from '../src/core/keyring'
 import { type ActorKind, grant, revoke, transaction } from '../src/core/operations'
 import { PhraseError, phraseOf, secretOf } from '../src/core/phrase'
 import { wholeLog } from '../src/core/log'
@@ -78,3 +79,17 @@ test('every number and length is read in its shortest form, and in no other', ()
         else expect(() => unpack(spelled), `${mark} ${size}`).toThrow('one spelling')
       })
 }, 60_000)
+
+test('a claim is the bytes that Python makes, and hands over the first box key', async () => {
+  const made = vectors.claim
+  const code = parseCode(` ${made.code.toLowerCase().replace('0', 'o').replace('1', 'l')} `)!
+  expect(hex(code.signer.account)).toBe(made.key)
+  for (const wrong of [made.code.replace('2', '3'), made.code.slice(1), `${made.code}0`, '']) expect(parseCode(wrong)).toBeNull()
+  const issued = readIssuedCode(unpack(unhex(made.issued)) as Value[])
+  const box = seedOf(secret, issued.custodian, 'box')
+  const operation = claim(code, issued, box) as Uint8Array[]
+  const { data } = await transaction(unhex(vectors.chain), personaAt(secret, issued.custodian), 1, 2 ** 41, [operation], [code.signer])
+  expect(hex(data)).toBe(made.transaction)
+  expect(firstBoxSecrets({ box: unhex(made.first_box), wrapped: operation[3]! }, issued.pid, [secret, box]).map(hex)).toEqual([made.first_secret])
+  expect(hex(pack(separate(issued.pid, issued.custodian)))).toBe(made.separation)
+})

@@ -14,11 +14,12 @@ from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex, Instant
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
-from p2pledger.i18n import Language
+from p2pledger.i18n import ENGLISH, Language
 from p2pledger.primitives.errors import InvalidInput, ProofError
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
+    from p2pledger.client.patients import PatientHistory
     from p2pledger.client.threshold_keys import AuditedRelease
     from p2pledger.client.verify import VerifiedLog
     from p2pledger.execution.evidence import RecordedEvidence
@@ -44,6 +45,8 @@ def log(connection: Connection, pid: bytes | None) -> None:
     The proof covers the log up to the last checkpoint; newer lines are marked as not proven. The column 'released'
     shows whether the validators report that they gave the reader the keys, and is covered by the same proof.
 
+    The logs of merged records are included, and the paper forms, claim codes and merges are listed after the table.
+
     Integrity alerts about the records follow, without proof. To get them with proof, run 'audit watch --kinds
     integrity'.
 
@@ -64,7 +67,11 @@ def log(connection: Connection, pid: bytes | None) -> None:
     found, alerts = connection.ask(asking, work)
     rows = [_row(connection, line, found.released.told(line), proven=True) for line in found.lines]
     rows += [_row(connection, line, NOT_YET, proven=False) for line in found.newer]
-    connection.session.show_all(rows, _COLUMNS)
+    histories, merged = connection.ask(asking, lambda ledger: _enrolment(ledger, patient))
+    if merged:
+        rows = _with_merged(connection, [{"record": patient, **row} for row in rows], merged)
+    connection.session.show_all(rows, ["record", *_COLUMNS] if merged else _COLUMNS)
+    _say_enrolment(histories, merged)
     whole = "this is the only decision" if len(found.lines) == 1 else f"these are all {len(found.lines)} decisions"
     say(f"verified: {whole} up to height {found.height}, proven by a block of {moment(found.proven_ms)}")
     for recovery, release in found.released.recoveries((*found.lines, *found.newer)):
@@ -73,6 +80,39 @@ def log(connection: Connection, pid: bytes | None) -> None:
         say(f"{counted(len(found.newer), 'newer line is', 'newer lines are')} not proven until the next checkpoint")
     for alert in alerts:
         say(words.alert(alert, connection.members()))
+
+
+async def _enrolment(ledger: "LedgerClient", pid: bytes) -> "tuple[list[PatientHistory], dict[bytes, VerifiedLog]]":
+    """Fetch the proven histories of a patient and of the merged identities, and the logs of the latter."""
+    from p2pledger.client.patients import merged_statuses, patient_history
+
+    others = [other for other, _ in await merged_statuses(ledger, pid)]
+    histories = [await patient_history(ledger, one) for one in (pid, *others)]
+    return histories, {other: await ledger.log(other) for other in others}
+
+
+def _with_merged(
+    connection: Connection, own: list[dict[str, Any]], merged: "dict[bytes, VerifiedLog]"
+) -> list[dict[str, Any]]:
+    """Return the patient's rows together with those of the merged identities, in order of time."""
+    from p2pledger.client.releases import NOT_YET
+
+    rows = list(own)
+    for pid, found in merged.items():
+        theirs = [_row(connection, line, found.released.told(line), proven=True) for line in found.lines]
+        theirs += [_row(connection, line, NOT_YET, proven=False) for line in found.newer]
+        rows += [{"record": pid, **row} for row in theirs]
+    return sorted(rows, key=lambda row: row["when"])
+
+
+def _say_enrolment(histories: "list[PatientHistory]", merged: "dict[bytes, VerifiedLog]") -> None:
+    from p2pledger.audit.enrolment_history import describe_history
+
+    for history in histories:
+        for entry in describe_history(history, "The custodian", ENGLISH):
+            say(f"{moment(entry.time_ms)}, record {history.pid.hex()}: {entry.who}: {entry.what}")
+    for pid, found in merged.items():
+        say(f"verified: merged record {pid.hex()} has {counted(len(found.lines), 'decision')} up to {found.height}")
 
 
 @audit.command("export")

@@ -12,6 +12,7 @@ from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.identities.guardian import guardian
 from p2pledger.cli.identities.recovery import recovery
+from p2pledger.cli.identities.wallet_claim import claim, separate
 from p2pledger.cli.identities.wallet_follow import follow
 from p2pledger.cli.identities.wallet_views import consents, log, revoke, who
 from p2pledger.client.plurals import counted
@@ -26,7 +27,7 @@ PATIENT_CARD = "p2pledger/patient-card/1"
 _KNOWN = ["organisation", "kind", "id", "account"]
 
 
-@click.group(cls=CommandGroup, commands=[who, consents, log, revoke, follow, guardian, recovery])
+@click.group(cls=CommandGroup, commands=[claim, who, consents, log, revoke, separate, follow, guardian, recovery])
 def wallet() -> None:
     """Create, use, back up and recover a person's wallet.
 
@@ -53,6 +54,7 @@ def init(session: CommandContext, file: Path, no_passphrase: bool) -> None:
     session.show({"wallet": file, "sealed": not no_passphrase})
     say(f"write its 24 words on paper now: p2pledger wallet phrase {file}")
     say(f"then: p2pledger identity register --wallet {file} --organisation NAME")
+    say(f"or, if a hospital has given you a code: p2pledger wallet claim --wallet {file}")
 
 
 @wallet.command("phrase")

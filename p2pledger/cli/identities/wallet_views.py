@@ -14,12 +14,14 @@ from p2pledger.cli.common.languages import explainer_for, language_option, show_
 from p2pledger.cli.common.output import say
 from p2pledger.client.plurals import counted, for_people
 from p2pledger.client.time_display import moment
+from p2pledger.i18n import ENGLISH, Language
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 
 if TYPE_CHECKING:
     from p2pledger.audit.sentences import Explainer
     from p2pledger.client.guardian_status import GuardianStatus
     from p2pledger.client.ledger import LedgerClient
+    from p2pledger.client.patients import PatientHistory
     from p2pledger.health.consent.contracts import Consent
     from p2pledger.health.records.erasure import Erasure
     from p2pledger.wallet.consents import ConsentCard
@@ -61,11 +63,13 @@ def consents(connection: Connection, cards: tuple[Path, ...], language: str | No
     if explainer := explainer_for(connection, language):
         _show_translated_consents(connection, explainer, opened)
         return
-    members = connection.members()
+    members, paper = connection.members(), _paper_consents(connection)
     rows = []
     for number, (one, consent) in enumerate(_numbered(connection), start=1):
         card = _checked(opened.get(consent.terms.consent_id), consent)
         says = words.consent(consent, card, members, now_ms())
+        if consent.terms.consent_id in paper:
+            says["now"] += f" ({ENGLISH.say('terms.bases.paper')})"
         rows.append({"number": number, "at": _name(connection, one), **says})
     connection.session.show_all(rows, ["number", "at", "who", "what", "why", "until", "now"])
     if rows:
@@ -77,10 +81,13 @@ def _show_translated_consents(
 ) -> None:
     from p2pledger.audit.sentences import is_partial
 
-    found, rows = _numbered(connection), []
+    found, paper, rows = _numbered(connection), _paper_consents(connection), []
     for number, (one, consent) in enumerate(found, start=1):
         card = _checked(opened.get(consent.terms.consent_id), consent)
-        rows.append({"number": number, "at": _name(connection, one), **explainer.permission(consent, card)})
+        says = explainer.permission(consent, card)
+        if consent.terms.consent_id in paper:
+            says["now"] += f" {explainer.language.say('history.recorded')}"
+        rows.append({"number": number, "at": _name(connection, one), **says})
     show_translated(connection, explainer.language, rows, ["number", "at", "who", "what", "why", "now"])
     if any(is_partial(consent.terms) for _, consent in found):
         say(explainer.language.say("wallet.details"))
@@ -99,6 +106,9 @@ def log(connection: Connection, cards: tuple[Path, ...], language: str | None) -
     of imported FHIR Consents to see their names. The column 'released' shows whether the validators report that they
     gave the reader the keys, and for how many records.
 
+    If a hospital enrolled you, the log starts at the enrolment. It includes the paper forms that the hospital recorded
+    for you, every claim code and merge, and the logs of merged records, which are marked with the start of their id.
+
     Your erasure requests and their outcomes are listed too. Integrity alerts about your records follow, without proof.
     To get them with proof, run 'audit watch --kinds integrity'.
 
@@ -109,13 +119,38 @@ def log(connection: Connection, cards: tuple[Path, ...], language: str | None) -
     names = _known_readers(connection, cards)
     if explainer := explainer_for(connection, language):
         told = [*_translated_accesses(connection, explainer, names), *_translated_erasures(connection, explainer)]
+        told += _history(connection, explainer.language)
         told.sort(key=lambda row: row["time"])
         show_translated(connection, explainer.language, told, ["when", "at", "who", "what", "why"])
         return
-    rows = sorted([*_decisions(connection, names), *_erasure_rows(connection)], key=lambda row: row["time"])
+    rows = [*_history_rows(connection), *_decisions(connection, names), *_erasure_rows(connection)]
+    rows.sort(key=lambda row: row["time"])
     connection.session.show_all(
         rows, ["when", "at", "who", "why", "answer", "because", "records", "released", "proven"]
     )
+
+
+def _history(connection: Connection, language: Language) -> Iterator[dict[str, Any]]:
+    """Yield the proven enrolment history at each custodian, as rows of the translated log table."""
+    from p2pledger.audit import words
+    from p2pledger.audit.enrolment_history import describe_history
+    from p2pledger.client.patients import patient_history
+
+    async def fetch(ledger: "LedgerClient", one: "RegisteredIdentity") -> "PatientHistory":
+        return await patient_history(ledger, one.persona.did)
+
+    for one, history in _at_each_organisation(connection, fetch, "patient"):
+        custodian = words.organisation(one.persona.organisation, connection.members())
+        for entry in describe_history(history, custodian, language):
+            when = {"time": entry.time_ms, "when": moment(entry.time_ms), "at": _name(connection, one)}
+            yield {**when, "who": entry.who, "what": entry.what, "kind": entry.kind}
+
+
+def _history_rows(connection: Connection) -> Iterator[dict[str, Any]]:
+    """Yield the enrolment history as rows of the log table."""
+    for row in _history(connection, ENGLISH):
+        about = {"why": "enrolment", "answer": row.pop("kind").upper(), "because": row.pop("what")}
+        yield {**row, **about, "records": "-", "released": "-", "proven": True}
 
 
 def _known_readers(connection: Connection, cards: tuple[Path, ...]) -> Mapping[bytes, str]:
@@ -280,6 +315,14 @@ def _warnings(found: "GuardianStatus | None") -> list[str]:
     return told
 
 
+def _paper_consents(connection: Connection) -> set[bytes]:
+    """Return the ids of the owner's consents and objections that a hospital recorded."""
+    from p2pledger.client.patients import visible_status
+
+    found = _at_each_organisation(connection, lambda ledger, one: visible_status(ledger, one.persona.did), "patient")
+    return {consent_id for _, status in found if status is not None for consent_id in status.paper}
+
+
 def _numbered(connection: Connection) -> "list[tuple[RegisteredIdentity, Consent]]":
     """Return the owner's consents at all custodians, oldest first, so that a new one never renumbers the others."""
 
@@ -295,9 +338,10 @@ def _at_each_organisation(
 ) -> "list[tuple[RegisteredIdentity, T]]":
     """Run `work` at each organisation where the owner is registered (as `kind`, if given), and return the results.
 
-    Raise Rejected(E_NOT_FOUND) if there is no such organisation.
+    For a patient, `work` also runs for each merged identity. Raise Rejected(E_NOT_FOUND) if there is no such
+    organisation.
     """
-    from p2pledger.wallet.identities import known
+    from p2pledger.wallet.identities import duplicates_of, known
 
     held, places = connection.wallet(), connection.places()
 
@@ -307,7 +351,8 @@ def _at_each_organisation(
         for one in found:
             if kind in (None, one.kind):
                 async with open_as(one.persona.signing) as ledger:
-                    answers.append((one, await work(ledger, one)))
+                    merged = await duplicates_of(ledger, one) if kind == "patient" else []
+                    answers += [(identity, await work(ledger, identity)) for identity in (one, *merged)]
         return answers
 
     answers = connection.ask_as_many(each)
@@ -340,4 +385,5 @@ def _checked(card: "ConsentCard | None", consent: "Consent") -> "ConsentCard | N
 def _name(connection: Connection, one: "RegisteredIdentity") -> str:
     from p2pledger.audit import words
 
-    return words.organisation(one.persona.organisation, connection.members())
+    name = words.organisation(one.persona.organisation, connection.members())
+    return f"{name} ({one.persona.did[:4].hex()})" if one.is_duplicate else name

@@ -39,7 +39,7 @@ from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Height
-from p2pledger.rules import KNOWN, one, two
+from p2pledger.rules import KNOWN, one, three, two
 from tests.unit.client.chain import Chain
 from tests.unit.client.moving import MovingChain
 from tests.unit.client.nodes import HonestNode
@@ -196,7 +196,7 @@ def said(result: Result) -> str:
 def town_in(folder: Path, monkeypatch: Any, rules: Application = one.RULES) -> Iterator[Town]:
     """The town, served from a thread while the block lasts; everybody's clock is the chain's."""
     members = [(NAMES[0], "hospital"), (NAMES[1], "hospital"), (NAMES[2], "insurer"), (NAMES[3], "agency")]
-    number = 2 if isinstance(rules, two.GovernedApplication) else 1
+    number = 3 if isinstance(rules, three.ThirdApplication) else 2 if isinstance(rules, two.GovernedApplication) else 1
     made = create_consortium(folder / "homes", members, name="Town", created_ms=GENESIS_MS, base_port=0, rules=number)
     homes = [Home.load(one.home, {}) for one in made]
     chain = HomesChain(homes, rules)

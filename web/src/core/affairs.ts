@@ -3,11 +3,16 @@
 import { type Bytes, demand, equal, u64 } from './bytes'
 import { pack } from './codec'
 import { sha256 } from './crypto'
+import { type Status, readStatus } from './enrolment'
 import { type Row, bytes, capped, maybe, number, row, text } from './rows'
 import { type Values } from './values'
 
 export interface Permission {
   consent: Bytes
+  pid: Bytes
+  /** Whether the hospital recorded it from a paper form. */
+  isPaper: boolean
+  hasExceptions: boolean
   /** It forbids, or permits only in exceptions: ending it may let more people in. */
   isDenial: boolean
   isForAnybody: boolean
@@ -55,14 +60,16 @@ export interface Affairs {
   deletions: readonly Deletion[]
   guardianship: Guardianship | null
   recovery: Recovery | null
+  status: Status | null
 }
 
-function readPermission([granted, , uses, revoked]: Row): Permission {
-  const [, consent, , , base, actors, purposes, compartments, months, fromMs, toMs, most, exceptions, btg, , , labels, classes, ...named] = row(granted)
+function readPermission([granted, , uses, revoked]: Row, paper: readonly Bytes[]): Permission {
+  const [, consent, pid, , base, actors, purposes, compartments, months, fromMs, toMs, most, exceptions, btg, , , labels, classes, ...named] = row(granted)
   const isNarrower = [months, classes].some((limit) => limit !== null) || [exceptions, labels ?? [], ...named.slice(0, 3)].some((list) => row(list).length > 0)
   const isPart = isNarrower || compartments !== null
   return {
     compartments: isNarrower || compartments === null ? undefined : row(compartments).map(bytes),
+    pid: bytes(pid), isPaper: paper.some((id) => equal(id, bytes(consent))), hasExceptions: row(exceptions).length > 0,
     consent: bytes(consent), isDenial: base === 'deny', isForAnybody: row(actors).length === 0,
     extent: isPart ? 'part' : labels === null ? 'all' : 'plain', purposes: row(purposes).map(text),
     fromMs: capped(fromMs), toMs: capped(toMs), isRevoked: revoked !== null, isUsedUp: most !== 0 && number(uses) >= number(most),
@@ -101,17 +108,18 @@ function readJointKey(values: Values): JointKey | null {
   return { epoch, point: bytes(row(commitments)[0]) }
 }
 
-/** Throws ProofError where the pid is not that of this key, or a permission is left out. */
-export function readAffairs(values: Values, pid: Bytes, account: Bytes): Affairs {
+/** Throws ProofError where the pid is not that of this key, or a permission is left out. A merged duplicate has no key. */
+export function readAffairs(values: Values, pid: Bytes, account: Bytes = new Uint8Array(32)): Affairs {
   demand(equal(bytes(row(values.get('identity', pid))[2]), account), 'the affairs of somebody else')
-  const permissions = values.all('consent', pid).map(readPermission)
+  const status = readStatus(values, pid)
+  const permissions = values.all('consent', pid).map((one) => readPermission(one, status?.paper ?? []))
   demand(permissions.length === (maybe(row, values.get('consentCount', pid))?.[0] ?? 0), 'a permission is left out')
   const { height, provenMs } = values
   const rules = row(values.get('rules'))
   const guarded = maybe(row, values.get('guardianship', pid))
   const pending = guarded && maybe(bytes, guarded[3])
   return {
-    pid, height, provenMs, delayMinMs: capped(rules[8]), jointKey: readJointKey(values),
+    pid, status, height, provenMs, delayMinMs: capped(rules[8]), jointKey: readJointKey(values),
     policy: rules[0] === 'all-normal' ? 'open' : rules[0] === 'basic-normal' ? 'treatment' : 'closed',
     permissions: permissions.sort((a, b) => b.fromMs - a.fromMs),
     proxies: values.all('proxy', pid).filter(([, , , ended]) => ended === null).map(readProxy).filter((one) => one.toMs > provenMs),

@@ -18,7 +18,7 @@ export class NoPasskey extends Error {}
 /** The codes of p2pledger/primitives/errors.py that the pages tell apart. */
 export const Code = {
   nonce: 5, late: 6, duplicate: 20, notFound: 22, role: 21, notOwner: 24, unknownActor: 25, suspended: 27,
-  noConsent: 40, revoked: 41, expired: 42, scope: 46, label: 47, frozen: 63, timelock: 97, state: 23,
+  noConsent: 40, revoked: 41, expired: 42, scope: 46, label: 47, objection: 56, frozen: 63, timelock: 97, state: 23,
 } as const
 
 /** A rule of the ledger says no. */

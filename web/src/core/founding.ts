@@ -16,6 +16,8 @@ export interface Charter { seats: readonly Seat[]; hash: Bytes; after: { height:
 
 export interface Header {
   hash: Bytes
+  /** The protocol version. */
+  version: number
   chain: Bytes
   epoch: number
   height: number
@@ -32,7 +34,7 @@ export interface Header {
 export class UnknownValidators extends ProofError {}
 
 const readHeader = (fields: Row): Header => ({
-  hash: tagged('p2pl/block/1', pack(fields)), chain: bytes(fields[1]), epoch: number(fields[2]), height: number(fields[3]),
+  hash: tagged('p2pl/block/1', pack(fields)), version: number(fields[0]), chain: bytes(fields[1]), epoch: number(fields[2]), height: number(fields[3]),
   parent: bytes(fields[4]), timeMs: number(fields[5]), validators: bytes(fields[6]), isEmpty: row(fields[9]).length === 0,
   executed: number(fields[12]), effectsRoots: row(fields[13]), stateRoots: row(fields[14]).map(row),
 })

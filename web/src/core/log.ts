@@ -6,6 +6,7 @@ import { tagged } from './crypto'
 import { type Row, bytes, maybe, number, row, text } from './rows'
 
 export interface Line {
+  pid: Bytes
   number: number
   timeMs: number
   access: Bytes
@@ -61,7 +62,7 @@ export function checkLog(pid: Bytes, head: Row | null, log: LogParts): Line[] {
   const reports = chained(pid, log.releases, 'p2pl/release-line/1', (head ?? EMPTY).slice(2))
   const released = new Set(reports.map((report) => hex(bytes(report[5]))))
   return chained(pid, log.lines, 'p2pl/log-line/1', head ?? EMPTY).map((line) => ({
-    number: number(line[1]), timeMs: number(line[4]), access: bytes(line[6]), person: maybe(bytes, line[8]),
+    pid, number: number(line[1]), timeMs: number(line[4]), access: bytes(line[6]), person: maybe(bytes, line[8]),
     organisation: bytes(line[9]), purpose: text(line[10]), decision: number(line[11]), basis: text(line[12]),
     consent: maybe(bytes, line[13]), records: number(line[16]), reason: maybe(bytes, line[18]),
     isReleased: released.has(hex(bytes(line[6]))),

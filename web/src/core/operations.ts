@@ -78,9 +78,9 @@ export function bodyOf(chain: Bytes, sender: Signer, nonce: number, expiresMs: n
 }
 
 /** The wire bytes of a transaction, and the id by which its receipt names it. */
-export async function transaction(chain: Bytes, sender: Signer, nonce: number, expiresMs: number, operations: readonly Value[]): Promise<{ id: Bytes; data: Bytes }> {
-  const { id, body, inner } = bodyOf(chain, sender, nonce, expiresMs, operations, [])
-  return { id, data: pack([[await sender.sign(body)], body, inner]) }
+export async function transaction(chain: Bytes, sender: Signer, nonce: number, expiresMs: number, operations: readonly Value[], cosigners: readonly Signer[] = []): Promise<{ id: Bytes; data: Bytes }> {
+  const { id, body, inner } = bodyOf(chain, sender, nonce, expiresMs, operations, cosigners.map((one) => one.account))
+  return { id, data: pack([await Promise.all([sender, ...cosigners].map((one) => one.sign(body))), body, inner]) }
 }
 
 /** A registration for the organisation to sign, as `p2pledger portal admit` reads it (p2pledger/portal/registration_requests.py). */

@@ -7,7 +7,8 @@ import { type Row, bytes, maybe, number, row } from './rows'
 import { checkValue } from './verify'
 
 const PREFIXES = {
-  organisation: 0x10, keyOwner: 0x12, identity: 0x13, rules: 0x15, batch: 0x20, consent: 0x30, consentCount: 0x32, proxy: 0x33,
+  organisation: 0x10, keyOwner: 0x12, identity: 0x13, rules: 0x15, patientStatus: 0x17, patientHistory: 0x18, claimCode: 0x19,
+  batch: 0x20, consent: 0x30, consentCount: 0x32, proxy: 0x33,
   access: 0x40, brokenGlass: 0x41, logHead: 0x50, jointKey: 0x74, newestKey: 0x75, guardianship: 0x80, recovery: 0x81, erasure: 0x88,
 }
 export type Kind = keyof typeof PREFIXES
@@ -16,6 +17,8 @@ export const keyOf = (kind: Kind, ...parts: Bytes[]): Bytes => concat(Uint8Array
 
 export class Values {
   readonly height: number
+  /** The protocol version at that height. */
+  readonly version: number
   /** No transaction has changed them up to this block time. */
   readonly provenMs: number
   readonly isCut: boolean
@@ -27,6 +30,7 @@ export class Values {
     this.isCut = isCut === true
     const headers = founding.headers(row(anchor))
     demand(headers[0]!.height === height, 'a proof that does not begin at its checkpoint')
+    this.version = headers[0]!.version
     const root = headers.flatMap((header) => header.stateRoots).find((one) => one[0] === height)
     demand(root !== undefined, `no state root of height ${height}`)
     const busy = headers.findIndex((header, at) => at > 0 && !header.isEmpty)

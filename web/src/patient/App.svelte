@@ -11,6 +11,7 @@
   import Title from '../parts/Title.svelte'
   import Trouble from '../parts/Trouble.svelte'
   import { type Way, words } from '../words'
+  import Claim from './Claim.svelte'
   import Device from './Device.svelte'
   import Help from './Help.svelte'
   import Home from './Home.svelte'
@@ -47,7 +48,7 @@
   }
 
   function next(wallet?: Wallet) {
-    location.hash = place = ''
+    location.hash = place = wallet && way === 'code' ? 'claim' : ''
     finding = find(wallet)
   }
 </script>
@@ -70,6 +71,8 @@
         <Device {next} />
       {:else if found.step === 'lost'}
         <Lost {ledger} begun={found.recovering} {next} />
+      {:else if place === 'claim'}
+        <Claim {ledger} {next} />
       {:else if found.step === 'houses'}
         <Houses houses={found.houses} wallet={found.wallet} {next} />
       {:else}
@@ -78,9 +81,10 @@
         <p class="actions"><button class="solid" onclick={() => next()}>{words.start.next}</button></p>
       {/if}
       <nav class="limits">
-        {#if place === 'help' || place === 'device'}
+        {#if place === 'help' || place === 'device' || place === 'claim'}
           <a href="#start">{words.back}</a>
         {:else}
+          {#if found.step !== 'lost'}<a href="#claim">{words.start.ways.code}</a>{/if}
           <a href="#help">{words.help.title}</a> <a href="#device">{words.nav.device}</a>
         {/if}
       </nav>

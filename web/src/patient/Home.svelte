@@ -5,6 +5,7 @@
   import Trouble from '../parts/Trouble.svelte'
   import { shown, words } from '../words'
   import Allow from './Allow.svelte'
+  import Claim from './Claim.svelte'
   import Device from './Device.svelte'
   import Earlier from './Earlier.svelte'
   import Emergency from './Emergency.svelte'
@@ -54,5 +55,5 @@
       </div>
     {/if}
   </div>
-  {#if place === 'help'}<Help ledger={patient.ledger} />{:else if place === 'device'}<Device {patient} {next} />{:else}<Screen {patient} />{/if}
+  {#if place === 'help'}<Help ledger={patient.ledger} />{:else if place === 'claim'}<Claim ledger={patient.ledger} {next} />{:else if place === 'device'}<Device {patient} {next} />{:else}<Screen {patient} />{/if}
 </main>

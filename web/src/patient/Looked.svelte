@@ -5,8 +5,9 @@
   import Reason from '../parts/Reason.svelte'
   import Title from '../parts/Title.svelte'
   import { shown, words } from '../words'
+  import History from './History.svelte'
   import { type Patient } from './patient.svelte'
-  import { outcomeOf, purposeOf, reviewOf, what, who } from './sentences'
+  import { outcomeOf, purposeOf, recordOf, reviewOf, what, who } from './sentences'
 
   const { patient }: { patient: Patient } = $props()
   const told = words.looked
@@ -32,12 +33,13 @@
   {#each months as [month, lines] (month)}
     <h2>{month}</h2>
     <ol>
-      {#each lines as line (line.number)}
+      {#each lines as line (`${line.pid} ${line.number}`)}
         <li class={outcomeOf(line)}>
           <h3>{who(view, line)}</h3>
           <p class="what">{what(line)}</p>
+          {#if line.basis === 'paper'}<p>{words.history.basis}</p>{/if}
           <p>{reviewOf(view, line)}</p>
-          <p class="soft">{shown.moment(line.timeMs)} · {purposeOf(line.purpose)}</p>
+          <p class="soft">{shown.moment(line.timeMs)} · {purposeOf(line.purpose)}{recordOf(view, line.pid)}</p>
           {#if line.reason}<Reason commitment={line.reason} ask={() => reasonOf(line)} />{/if}
         </li>
       {/each}
@@ -45,6 +47,7 @@
   {/each}
 </div>
 <p class="limits">{told.limits}</p>
+<History {patient} />
 
 <style>
   /* One line from the newest proof to the first day. */

@@ -10,7 +10,7 @@
   import { shown, words } from '../words'
   import { extentOf } from './chart'
   import { type Patient } from './patient.svelte'
-  import { purposeOf, who } from './sentences'
+  import { purposeOf, recordOf, shortId, who } from './sentences'
 
   const { patient }: { patient: Patient } = $props()
   const told = words.may
@@ -18,6 +18,8 @@
 
   /** By the ledger's time: a wrong clock must not hide the button. */
   const isOpen = (one: Permission) => !one.isRevoked && !one.isUsedUp && one.toMs > view.provenMs
+  /** Of a merged record that the patient has not claimed, only a plain paper consent can be ended. */
+  const mayEnd = (one: Permission) => !recordOf(view, one.pid) || view.claimed?.some((pid) => equal(pid, one.pid)) || (!one.isDenial && !one.hasExceptions)
   const until = (ms: number) => (ms < NEVER_MS ? told.until(shown.moment(ms)) : told.endless)
   const users = (one: Permission) => view.lines.filter((line) => line.decision === 0 && line.consent && equal(line.consent, one.consent)).map((line) => who(view, line))
 </script>
@@ -41,11 +43,12 @@
       <li class:over={!isOpen(one)}>
         <h2>{given?.whom ?? (one.isForAnybody ? told.anybody : told.unknown)}</h2>
         <p>{one.isDenial ? told.denial : `${extentOf(one, shelves ?? {})} · ${shown.list(one.purposes.map(purposeOf))}`}</p>
+        {#if one.isPaper}<p>{words.history.recorded}{recordOf(view, one.pid)}</p>{:else if recordOf(view, one.pid)}<p>{words.history.duplicate(shortId(one.pid))}</p>{/if}
         {#if used.length}<p>{told.used(shown.list(used))}</p>{/if}
         <p class="soft" aria-live="polite">{one.isRevoked ? told.ended : isOpen(one) ? until(one.toMs) : told.over}</p>
         {#if isOpen(one)}
           {#if one.emergency !== 'policy'}<p>{words.emergency.rules[one.emergency]}</p>{/if}
-          <Form action={one.isDenial ? told.lift : told.stop} work={() => patient.sign(revoke(one.consent))} />
+          {#if mayEnd(one)}<Form action={one.isDenial ? told.lift : told.stop} work={() => patient.sign(revoke(one.consent))} />{/if}
           {#if given}<p class="actions"><button onclick={() => saveAs('permission.json', given.card)}>{words.allow.save}</button></p>{/if}
         {/if}
       </li>

@@ -2,6 +2,7 @@
 
 import { type Permission } from '../core/affairs'
 import { equal, hex } from '../core/bytes'
+import { firstBoxSecrets } from '../core/claim'
 import { type Wallet, boxSecrets } from '../core/keyring'
 import { type CopiedBatch, type ShelvedRecord, openBatch } from '../core/records'
 import { bytes, row } from '../core/rows'
@@ -16,10 +17,11 @@ export interface Shelf { kind: Kind; isSensitive: boolean }
 export type Shelves = Record<string, Shelf>
 
 /** Throws ProofError. The browser keeps what the compartments hold, and nothing of the records. */
-export async function openChart({ ledger, persona, id }: Patient, copy: readonly CopiedBatch[], wallet: Wallet): Promise<Chart> {
+export async function openChart({ ledger, persona, id, view }: Patient, copy: readonly CopiedBatch[], wallet: Wallet): Promise<Chart> {
   const ids = copy.map((one) => one.id)
   const proven = await ledger.ask(persona, (session) => ledger.rows(session, 'batch', ids))
-  const secrets = boxSecrets(wallet, persona.organisation)
+  const own = boxSecrets(wallet, persona.organisation)
+  const secrets = [...own, ...firstBoxSecrets(view.status?.firstBox ?? null, view.pid, own)]
   const opened = []
   for (const batch of copy) {
     const terms = proven.map(([one]) => row(one)).find(([, of]) => equal(bytes(of), batch.id))

@@ -1,6 +1,6 @@
 /** A visit in words. */
 
-import { equal, hex } from '../core/bytes'
+import { type Bytes, equal, hex } from '../core/bytes'
 import { Code } from '../core/errors'
 import { type Line } from '../core/log'
 import { memberOf, staffId } from '../names'
@@ -10,6 +10,7 @@ import { type View, isEmergency } from './view'
 const told = words.looked
 const REASONS: Record<number, string> = {
   [Code.noConsent]: told.noPermission, [Code.revoked]: words.may.ended, [Code.expired]: words.may.over, [Code.scope]: told.tooMuch, [Code.label]: told.tooMuch,
+  [Code.objection]: words.history.objected,
 }
 
 export const purposeOf = (code: string): string => (words.purposes as Record<string, string>)[code === 'BTG' ? 'ETREAT' : code] ?? words.purposes.other
@@ -40,3 +41,8 @@ export function reviewOf(view: View, line: Line): string {
   if (!review) return ''
   return review.verdict ? told.verdicts[review.verdict] : told.due(shown.day(review.dueMs))
 }
+
+export const shortId = (id: Bytes): string => hex(id.subarray(0, 4))
+
+/** Marks an entry that belongs to a merged record. A view that an earlier release has kept has no pids. */
+export const recordOf = (view: View, pid: Bytes | undefined): string => (!pid || equal(pid, view.pid) ? '' : ` · ${words.history.duplicate(shortId(pid))}`)

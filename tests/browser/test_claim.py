@@ -1,0 +1,78 @@
+"""A patient whom a hospital enrolled claims her record in the portal, and sees all that happened before."""
+
+from pathlib import Path
+
+import pytest
+
+from p2pledger.demo.cluster import Cluster
+from p2pledger.demo.participants import DAY_MS, MEMBERS, A, enter, now_ms
+from p2pledger.demo.portal import served_pages
+from p2pledger.health.enrolment.merges import PatientMerge
+from p2pledger.health.enrolment.paper import PaperConsent
+from p2pledger.primitives.errors import Code
+from p2pledger.wallet.consents import RepresentedPatient, grant_consent, issue_credential
+from p2pledger.wallet.enrolment import enrol_patients, objection, offer_claim
+from p2pledger.wallet.keyring import Persona, Wallet
+from tests.browser.conftest import Visit
+from tests.browser.world import World, run, stage_of
+from tests.unit.execution.ledger import hash32, id16
+
+pytestmark = pytest.mark.pages
+
+ANN, TWIN = id16("Ann"), id16("duplicate")
+
+
+def admits_twice(world: World) -> tuple[str, str]:
+    """Enrol Ann and a duplicate, read under a paper consent, record an objection and merge. Return two codes."""
+    keys = world.stage.organisations[A]
+    hospital = Persona(keys.organisation, keys.organisation, keys.account, keys.custodian.box)
+    doctor = world.stage.doctor = Wallet(hash32("doctor")).at(keys.organisation)
+
+    def sends(*operations, cosigners=()) -> None:
+        world.acts(hospital, lambda ledger: ledger.submit(*operations, cosigners=cosigners))
+
+    run(enter, world.stage, doctor, "practitioner", A)
+    sends(issue_credential(doctor.did, "physician", 0, 2**50), enrol_patients(keys.custodian, [ANN, TWIN]))
+    terms, card = grant_consent(RepresentedPatient(ANN, keys.organisation), doctor.did, [], ["TREAT"], 0, 2**50)
+    sends(PaperConsent(terms, doctor.did, hash32("consent")), cosigners=[doctor.signing])
+    assert world.doctor_asks(ANN, card=card) == Code.OK
+    sends(PaperConsent(objection(TWIN, hash32("no"), 0), doctor.did, hash32("no")), cosigners=[doctor.signing])
+    assert world.doctor_asks(TWIN) == Code.E_NO_CONSENT
+    sends(PatientMerge(ANN, TWIN))
+    assert world.doctor_asks(ANN, card=card) == Code.E_OBJECTION
+    (old, old_code), (new, new_code) = (offer_claim(keys.custodian, ANN, now_ms() + DAY_MS) for _ in range(2))
+    sends(old, new)
+    return str(old_code), str(new_code)
+
+
+def test_a_patient_claims_her_record_with_a_code(visit: Visit, tmp_path: Path) -> None:
+    with Cluster.create(tmp_path / "consortium", MEMBERS[:1], rules=3, has_records=False) as cluster:
+        run(cluster.start)
+        run(cluster.wait_ready)
+        stage = stage_of(cluster, tmp_path)
+        with served_pages(stage) as addresses:
+            world = World(stage, addresses)
+            replaced, code = admits_twice(world)
+            patient = visit(world.address)
+            patient.press("I have a code from my hospital")
+            patient.writes_words()
+            for typed, answer in ((code[1:], "has a typing mistake"), (replaced, "replaced this code")):
+                patient.type("Your code", typed)
+                patient.press("Continue")
+                patient.can_use(answer)
+            patient.type("Your code", code.lower())
+            patient.press("Continue")
+            patient.unlocks("Claim my record")
+            patient.can_use("What was recorded for you")
+            for text in ("decided by a paper form", "There is an objection.", "In the merged record", "Claimed this"):
+                patient.sees(text)
+            patient.sees(hash32("consent").hex())
+            patient.go("Who may look")
+            patient.can_use("The hospital recorded this from a paper form.")
+            patient.press("Stop access")
+            patient.sees("You have stopped this.")
+            patient.go("Who looked")
+            patient.choose(f"Record {TWIN[:4].hex()} is not mine.")
+            patient.press("Separate the records")
+            patient.sees("Separated this record from another.")
+            patient.misses("In the merged record")
