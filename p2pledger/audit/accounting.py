@@ -2,7 +2,8 @@
 
 This module decides what is included, and `report.py` formats it. Every allowed access counts as a disclosure, because
 the reader may get the records without a key release; reported releases are shown beside it. Denied accesses are left
-out. Exempt disclosures are listed separately, because the patient may still want to see them.
+out, unless a gateway had shown the records during an outage. Exempt disclosures are listed separately, because the
+patient may still want to see them.
 """
 
 from collections.abc import Mapping, Sequence
@@ -111,8 +112,11 @@ class Entry:
         """Whether keys were released or, for several disclosures, for how many of them."""
         if len(self.rows) == 1:
             return self.first.released
-        found = sum(row.release is not None and row.release.is_open for row in self.rows)
-        return self.first.language.say("accounting.released.some", count=found, all=len(self.rows))
+        with_keys = [row for row in self.rows if not row.is_by_gateway]
+        found = sum(row.release is not None and row.release.is_open for row in with_keys)
+        some = [self.first.language.say("accounting.released.some", count=found, all=len(with_keys))]
+        by_gateways = dict.fromkeys(row.released for row in self.rows if row.is_by_gateway)
+        return "; ".join([*(some if with_keys else ()), *by_gateways])
 
     @property
     def reasons(self) -> tuple[str, ...]:
@@ -183,7 +187,7 @@ def account(
     rows = [
         row
         for row in proven.rows
-        if row.is_allowed
+        if row.is_disclosure
         and start <= row.line.time_ms <= made_ms
         and not any(suspension.holds(row, made_ms) for suspension in suspensions)
     ]

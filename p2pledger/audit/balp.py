@@ -1,19 +1,21 @@
 """Export the access log as FHIR R4 AuditEvents that follow IHE's Basic Audit Log Patterns (BALP).
 
-Each decision becomes an AuthZconsent event. If the reader obtained the keys, it also becomes a PatientRead and, for a
-reader outside the custodian's organisation, a PrivacyDisclosure. The events use only what the chain knows, so they have
-no device names or network addresses. An agent's network address is the URN of its key or organisation.
+Each decision becomes an AuthZconsent event. If the reader obtained the records, it also becomes a PatientRead and, for
+a reader outside the custodian's organisation, a PrivacyDisclosure. These events use only what the chain knows, so an
+agent's network address is the URN of its key or organisation. `balp_details.py` writes what gateways know in addition.
 """
 
 import json
 from collections.abc import Sequence
 from typing import Any
 
+from p2pledger.audit.balp_details import detail_event
 from p2pledger.audit.disclosures import PART2_NOTICE, PART2_NOTICE_REFERENCE, DescribedLine
 from p2pledger.audit.words import DENIALS, PURPOSES
 from p2pledger.client.times import instant
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import ChainId
+from p2pledger.vault.details_wire import AccessDetail
 
 Resource = dict[str, Any]
 
@@ -32,26 +34,26 @@ _NETWORK_URI = "5"
 _OK, _DENIED = "0", "8"
 
 
-def audit_bundle(rows: Sequence[DescribedLine], chain: ChainId) -> bytes:
-    """Return the FHIR AuditEvents for a whole access log, oldest first, as a JSON collection Bundle."""
-    entries = [
-        {"fullUrl": f"{_URN}audit-event:{event['id']}", "resource": event}
-        for row in rows
-        for event in audit_events(row, chain)
-    ]
+def audit_bundle(rows: Sequence[DescribedLine], chain: ChainId, details: Sequence[AccessDetail] = ()) -> bytes:
+    """Return the FHIR AuditEvents for an access log and then for its details, as a JSON collection Bundle."""
+    events = [*(event for row in rows for event in audit_events(row, chain)), *map(detail_event, details)]
+    entries = [{"fullUrl": f"{_URN}audit-event:{event['id']}", "resource": event} for event in events]
     bundle: Resource = {"resourceType": "Bundle", "type": "collection"}
     if entries:
         bundle["entry"] = entries
     return json.dumps(bundle, indent=1, ensure_ascii=False).encode() + b"\n"
 
 
-def audit_events(row: DescribedLine, chain: ChainId) -> list[Resource]:
-    """Return the FHIR AuditEvents for one entry of the access log."""
+def audit_events(row: DescribedLine, chain: ChainId, patient: str | None = None) -> list[Resource]:
+    """Return the FHIR AuditEvents for one entry of the access log. `patient` is the FHIR id, if it is known."""
     events = [_decision(row, chain)]
     if row.is_open:
-        events.append(_read(row, chain))
+        if not (row.is_by_gateway and row.has_details):  # The details say whether it was a read, a search or a write.
+            events.append(_read(row, chain))
         if row.is_outside:
             events.append(_disclosure(row, chain))
+    for event in events if patient is not None else ():
+        event["entity"][0]["what"]["reference"] = f"Patient/{patient}"
     return events
 
 
@@ -73,7 +75,7 @@ def _decision(row: DescribedLine, chain: ChainId) -> Resource:
 
 
 def _read(row: DescribedLine, chain: ChainId) -> Resource:
-    """PatientRead: the reader was able to decrypt the custodian's records."""
+    """PatientRead: the reader was able to read the custodian's records."""
     rest = _coding("http://terminology.hl7.org/CodeSystem/audit-event-type", "rest", "RESTful Operation")
     event = _by_custodian(_event(row, chain, "PatientRead", "read", rest, "R"), row)
     event["subtype"] = [_coding("http://hl7.org/fhir/restful-interaction", "read", "read")]

@@ -33,7 +33,7 @@ def table(columns: Sequence[str], rows: Iterable[Iterable[object]]) -> bytes:
 
 def _values(row: DescribedLine) -> list[object]:
     line = row.line
-    is_part2 = row.is_part2 and row.is_allowed
+    is_part2 = row.is_part2 and row.is_disclosure
     return [
         line.sequence,
         instant(line.time_ms),
@@ -48,7 +48,7 @@ def _values(row: DescribedLine) -> list[object]:
         "; ".join(row.records) or line.n_records,
         row.reason,
         " ".join(row.labels),
-        (row.exemption or "no") if row.is_allowed else None,
+        (row.exemption or "no") if row.is_disclosure else None,
         row.consent_reference,
         f"{PART2_NOTICE} ({PART2_NOTICE_REFERENCE})" if is_part2 else None,
         line.height,

@@ -11,7 +11,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 from p2pledger.audit import document_terms
+from p2pledger.audit.access_details import is_write
 from p2pledger.audit.readers import readers_in
+from p2pledger.client.access_marks import stem_of
 from p2pledger.client.releases import NOTHING_RELEASED, Release, Releases
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.consent.contracts import AccessRequest, Consent
@@ -20,6 +22,7 @@ from p2pledger.i18n import ENGLISH, Language
 from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.primitives.json_text import read_json
 from p2pledger.records.manifest import Manifest
+from p2pledger.vault.details_wire import AccessDetail
 from p2pledger.wallet.consents import ConsentCard
 
 _SLIP = "p2pledger/access-slip/1"
@@ -120,6 +123,8 @@ class LogContext:
     """Consent cards, by consent id."""
     people: Mapping[bytes, str] = field(default_factory=dict)
     """Readers' names or roles by id."""
+    details: Mapping[bytes, Sequence[AccessDetail]] = field(default_factory=dict)
+    """What gateways recorded about accesses, from `access_details.by_access`."""
 
     @staticmethod
     def of(
@@ -153,7 +158,7 @@ class DescribedLine:
     description: str
     """What was disclosed, as far as it is known."""
     records: tuple[str, ...]
-    """The records requested, if an access statement lists them."""
+    """The records requested, if an access statement lists them, or else those that a gateway says it showed."""
     reason: str | None
     labels: tuple[str, ...]
     """The sensitive labels of the requested records, as far as they are known."""
@@ -164,13 +169,15 @@ class DescribedLine:
     released: str
     """Whether validators report that the keys were released, in words."""
     release: Release | None
-    """The validators' key release reports as numbers, or None if the access was denied."""
+    """The validators' key release reports as numbers, or None if the access was denied and nothing was shown."""
     reader: str | None = None
     """The person's name or role, where it is known."""
     parts: tuple[str, ...] = field(default=(), kw_only=True)
     """The parts of the chart that `description` names."""
     language: Language = field(default=ENGLISH, kw_only=True)
     """The language of the text fields."""
+    has_details: bool = field(default=False, kw_only=True)
+    """Whether a gateway's access details say what this access was used for."""
 
     def translated(self, language: Language) -> "DescribedLine":
         """Return a copy in another language. Names and user-written text are not translated."""
@@ -189,8 +196,19 @@ class DescribedLine:
         return self.line.decision == Code.OK
 
     @property
+    def is_disclosure(self) -> bool:
+        """Whether the access was allowed, or was shown during an outage. An access that is logged twice counts once."""
+        return self.release is not None and not self.release.is_repeated
+
+    @property
+    def is_by_gateway(self) -> bool:
+        return self.release is not None and self.release.is_by_gateway
+
+    @property
     def is_open(self) -> bool:
-        """Whether the reader had the keys: from the validators, as the patient, or through an emergency summary."""
+        """Whether the reader could read: with the validators' keys or their own, or through a gateway or a summary."""
+        if self.is_by_gateway:
+            return self.is_disclosure
         has_other_keys = self.line.basis == "owner" or (self.line.basis == "btg" and not self.line.compartments)
         return self.release is not None and (self.release.is_open or has_other_keys)
 
@@ -259,6 +277,8 @@ def _named(
     if slip is not None:
         slip.check(line)
     records = () if slip is None else tuple(_record(ref, openings) for ref in slip.records)
+    details = openings.details.get(stem_of(line.access_id), ())
+    records = records or tuple(dict.fromkeys(name for one in details if not is_write(one) for name in one.records))
     basis = None if line.consent_id is None else terms.get(line.consent_id)
     card = None if line.consent_id is None else openings.cards.get(line.consent_id)
     is_owner = line.basis == "owner"
@@ -273,6 +293,7 @@ def _named(
         is_outside=not is_owner and line.organisation != custodian[0],
         description=document_terms.disclosed(ENGLISH, line, parts),
         parts=parts,
+        has_details=bool(details),
         records=records,
         reason=None if slip is None else slip.reason,
         labels=_labels(line, openings),

@@ -41,8 +41,10 @@ def released(language: Language, line: LogLine, release: Release | None) -> str:
 
 def reported(language: Language, release: Release) -> str:
     """Describe the key releases that validators reported for an access or a recovery."""
+    if release.first_ms is None and release.outage_ms is not None:
+        return language.say("accounting.released.outage", when=instant(release.outage_ms))
     if release.first_ms is None:
-        return language.say("accounting.released.no")
+        return language.say("accounting.released.gateway" if release.is_by_gateway else "accounting.released.no")
     return language.say(
         "accounting.released.yes" if release.is_open else "accounting.released.few",
         records=language.say("common.count", count=release.records),

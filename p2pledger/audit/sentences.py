@@ -85,6 +85,9 @@ class Explainer:
 
     def _deed(self, line: LogLine, release: Release | None) -> str:
         say, records = self.language.say, self._count(line.n_records)
+        if release is not None and release.outage_ms is not None:
+            shown = say("looked.outage", records=records, when=moment(release.outage_ms))
+            return shown if line.decision == Code.OK else f"{shown} {say('looked.refusedLater')}"
         if line.decision != Code.OK:
             return f"{say('looked.refused')} {self._refusal(line.decision)}"
         if line.actor == line.organisation:
@@ -92,7 +95,7 @@ class Explainer:
             return f"{changed} {say('wallet.unlabelled')}" if line.labels else changed
         if line.basis == "btg":
             return say("looked.emergency", records=records) if line.compartments else say("wallet.summary")
-        is_released = release is not None and release.validators > 0
+        is_released = release is not None and (release.validators > 0 or release.is_by_gateway)
         return say("looked.opened" if is_released else "looked.allowed", records=records)
 
     def _refusal(self, code: int) -> str:

@@ -11,6 +11,7 @@ from p2pledger.health.records.commitments import RecordRef
 from p2pledger.network.api import Question, Reply
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Shape, decode, encode
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, ChainId, Millis, Nonce, Signature
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.vault.connection import VaultAddress
@@ -68,6 +69,7 @@ from p2pledger.vault.custodian_wire import (
     TakenReply,
     VersionsReply,
 )
+from p2pledger.vault.details_wire import AccessDetail, DetailsReply, KeepDetails, ListDetails
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.vault.wire import Done
 from p2pledger.wallet.consents import ConsentCard
@@ -260,6 +262,26 @@ class CustodianClient:
     async def slips(self, pid: bytes) -> tuple[str, ...]:
         """Return the access statements that give the reasons for a patient's emergency accesses."""
         return (await self.links.ask(self.address, ListSlips(Bytes16(pid)), SlipsReply)).slips
+
+    async def keep_details(self, details: Sequence[AccessDetail]) -> None:
+        """Durably append access details to their patients' lists."""
+        await self.links.ask(self.address, KeepDetails(tuple(details)), Done)
+
+    async def details(self, pid: bytes) -> list[AccessDetail]:
+        """Return a patient's access details in the order in which they arrived."""
+        found, total = list[AccessDetail](), None
+        while total is None or len(found) < total:
+            try:
+                reply = await self.links.ask(self.address, ListDetails(Bytes16(pid), len(found)), DetailsReply)
+            except Rejected as error:
+                if error.code is Code.E_FORMAT and total is None:  # Release 0.2.0 has no details.
+                    return []
+                raise
+            total = reply.total if total is None else total
+            if not reply.details and len(found) < total:
+                raise Unavailable(f"{self.address} sent only {len(found)} of {total} access details")
+            found += reply.details
+        return found
 
     async def prepare_opening(self, subject: str, pid: bytes, reason: str) -> PreparedReply:
         """Return the journal entry that a member of staff must sign to open a patient's emergency summary."""

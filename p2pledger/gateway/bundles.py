@@ -125,13 +125,13 @@ class Writer:
     def searchset(
         self,
         items: Sequence[ExtractedResource],
-        total: int,
+        total: int | None,
         own: str,
         following: str | None,
         beside: Sequence[ExtractedResource] = (),
     ) -> bytes:
         """Return a page of search results. `beside` holds included records and OperationOutcomes."""
-        head = {"type": "searchset", "total": total, "link": _links(own, following)}
+        head = {"type": "searchset", **({} if total is None else {"total": total}), "link": _links(own, following)}
         entries = [self._entry(item, {"search": {"mode": "match"}}) for item in items]
         for item in beside:
             mode = "outcome" if item.resource_type == "OperationOutcome" else "include"

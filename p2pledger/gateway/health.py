@@ -158,6 +158,10 @@ def ops_app(running: Running) -> Starlette:
         "p2pledger_gateway_contradicted", "Journalled accesses that the chain has denied.", registry=registry
     ).set_function(lambda: float(running.journal.contradicted))
 
+    Gauge(
+        "p2pledger_gateway_details_waiting", "Access details not yet stored by the vault service.", registry=registry
+    ).set_function(lambda: float(len(running.details)))
+
     async def livez(request: Request) -> Response:
         return PlainTextResponse("ok\n")
 

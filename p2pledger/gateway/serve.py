@@ -2,6 +2,7 @@
 
 import signal
 from collections.abc import Callable
+from contextlib import suppress
 
 import structlog
 import trio
@@ -9,6 +10,7 @@ from anycorn.config import Config as ServerConfig
 
 from p2pledger.client.node_watch import NodeWatch
 from p2pledger.gateway.access.journal_sender import send_always
+from p2pledger.gateway.access.late_reports import LateReports
 from p2pledger.gateway.config import GatewayConfig
 from p2pledger.gateway.health import ops_app
 from p2pledger.gateway.http.cors import CrossOrigin
@@ -18,7 +20,7 @@ from p2pledger.gateway.http.server import serve_at
 from p2pledger.gateway.http.websocket import BrowserRelay
 from p2pledger.gateway.patient_gateway import OwnGateway, opened_own
 from p2pledger.gateway.wiring import GatewaySetup, Running, opened
-from p2pledger.primitives.errors import ConfigError
+from p2pledger.primitives.errors import ConfigError, P2PLedgerError
 
 _log = structlog.get_logger()
 _STOP_S = 10
@@ -29,7 +31,11 @@ async def run(house: GatewaySetup, task_status: trio.TaskStatus[list[str]] = tri
     config, stopping = house.config, trio.Event()
     async with opened(house) as running, trio.open_nursery() as nursery:
         app = public_app(house, running)
-        nursery.start_soon(send_always, running.desk.office, running.ledger, running.journal, running.decisions)
+        reports = LateReports(running.desk, house.staff_keys(), running.decisions, running.journal)
+        nursery.start_soon(
+            send_always, running.desk.office, running.ledger, running.journal, running.decisions, reports
+        )
+        nursery.start_soon(running.details.send_always)
         nursery.start_soon(running.teller.tell_always)
         nursery.start_soon(NodeWatch(running.ledger, house.own_node).watch_always)
         await nursery.start(running.exports.clean_always)
@@ -42,6 +48,8 @@ async def run(house: GatewaySetup, task_status: trio.TaskStatus[list[str]] = tri
                 async for _ in signals:
                     break
             stopping.set()
+        with trio.move_on_after(_STOP_S), suppress(P2PLedgerError):  # What is left is sent after the next start.
+            await running.details.send()
         _log.info("gateway_stopped", waiting=running.journal.shown)
         nursery.cancel_scope.cancel()
 

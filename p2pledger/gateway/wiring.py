@@ -1,7 +1,7 @@
 """Puts the gateway together: from its folder to everything that a request needs."""
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
@@ -24,7 +24,8 @@ from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.gateway.access.cached_directory import CachingCustodianClient
 from p2pledger.gateway.access.chart_labels import Labeller
 from p2pledger.gateway.access.coalescing import SharedAccesses
-from p2pledger.gateway.access.decisions import Decisions
+from p2pledger.gateway.access.decisions import SIGNED_FOR_S, Decisions
+from p2pledger.gateway.access.detail_queue import DetailQueue
 from p2pledger.gateway.access.handles import CompartmentHandles
 from p2pledger.gateway.access.journal import Journal
 from p2pledger.gateway.access.ledgers import Ledgers
@@ -63,8 +64,6 @@ from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.wallet.consents import ConsentCard
 
-_SIGNED_FOR_S = 23 * 3600.0
-"""A signature may wait a day; clocks differ."""
 _log = structlog.get_logger()
 
 
@@ -109,7 +108,7 @@ class GatewaySetup:
         limits = self.config.limits
         second_s = min(limits.decision_s, limits.request_s / 2 - limits.decision_s) if len(self.nodes) > 1 else 0
         total_s = limits.decision_s + max(second_s, 0)
-        return ClientTimeouts(silence_s=limits.decision_s, total_s=total_s, expiry_s=_SIGNED_FOR_S)
+        return ClientTimeouts(silence_s=limits.decision_s, total_s=total_s, expiry_s=SIGNED_FOR_S)
 
     def vault_links(self, nursery: trio.Nursery) -> FailoverLinks:
         """Return the gateway's connections to vault services."""
@@ -159,6 +158,11 @@ class Running:
     enrolment_tried: trio.Event = field(default_factory=trio.Event)
     """Set once the gateway has tried to register its own key, which it does in the background."""
 
+    @property
+    def details(self) -> DetailQueue:
+        assert self.fhir.details is not None, "only a patient's own gateway records nothing"
+        return self.fhir.details
+
 
 @asynccontextmanager
 async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
@@ -181,7 +185,7 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
             people = config.overlay.people or upstream.base
         marking = CompartmentHandles(office.organisation, office.handles)
         desk = MemberDirectory(office, house.card.account, ledger, staff_keys, marking, people)
-        tried = trio.Event()
+        tried, details = trio.Event(), DetailQueue(house.folder / "journal", staff_keys.details_key(), office)
         nursery.start_soon(_enter, desk, staff_keys, tried)
         ledgers = Ledgers(ledger)
         decisions = Decisions(ledgers, journal, house.own_node)
@@ -225,12 +229,13 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
             remits=RoleLimitTable.of(config),
             smart_capabilities=config.tokens.smart_capabilities,
             has_cors=bool(config.cors_origins),
+            details=details,
         )
         beside += [_elsewhere(fhir, one, RemoteGatewayReader(one, desk, decisions, http)) for one in house.houses]
         fhir = replace(fhir, beside=beside)
-        patient = "" if config.overlay is None else config.overlay.test_patient
-        registry = CollectorRegistry()
-        yield Running(fhir, desk, ledger, journal, decisions, upstream, registry, exports, teller, patient, tried)
+        patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
+        with closing(details):
+            yield Running(fhir, desk, ledger, journal, decisions, upstream, registry, exports, teller, patient, tried)
         nursery.cancel_scope.cancel()
 
 

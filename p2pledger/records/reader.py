@@ -146,6 +146,7 @@ def ask_for(
     reason: bytes | None = None,
     declared: bool = False,
     by_name: bool = False,
+    access_id: bytes | None = None,
 ) -> tuple[AccessRequest, Ticket]:
     """Build an access request for all records in a chart index. Return it with its access ticket, which the caller must
     save before submitting the request.
@@ -178,6 +179,7 @@ def ask_for(
         named=declaration(index, said),
         ephemeral=BoxKey(secret),
         reason=reason,
+        access_id=access_id,
     )
     ticket = Ticket(
         chain,

@@ -19,6 +19,7 @@ from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.vocabulary import Handle, Month, Role
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis, Signature
+from p2pledger.vault.details_wire import DetailsReply, KeepDetails, ListDetails
 
 CARDS_MAX = 64
 """The most consent cards kept for one patient."""
@@ -331,6 +332,8 @@ CustodianRequest: TypeAlias = (
     | DescribeChartOf
     | ListIdentifiers
     | CheckStaffList
+    | KeepDetails
+    | ListDetails
 )
 
 
@@ -544,4 +547,5 @@ CustodianReply: TypeAlias = (
     | SummaryReply
     | ChartReply
     | IdentifiersReply
+    | DetailsReply
 )

@@ -300,6 +300,7 @@ def request_access(
     named: Scope = EVERYTHING,
     ephemeral: BoxKey | None = None,
     reason: bytes | None = None,
+    access_id: bytes | None = None,
 ) -> AccessRequest:
     """Build an access request. The reader's key sends it, as the only operation of its transaction.
 
@@ -318,7 +319,7 @@ def request_access(
         raise InvalidInput("an access request must name at least one compartment")
     salt = scope_salt or secrets.token_bytes(SALT_BYTES)
     key = ephemeral or BoxKey(secrets.token_bytes(32))
-    access_id, scope = secrets.token_bytes(16), scope_commit(salt, records)
+    access_id, scope = access_id or secrets.token_bytes(16), scope_commit(salt, records)
     return AccessRequest(
         access_id=access_id,
         organisation=reader.organisation,

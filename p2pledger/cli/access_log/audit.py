@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from p2pledger.cli.access_log.gateway_details import details, fetch_details, vault_option
 from p2pledger.cli.access_log.watch import watch
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
@@ -31,7 +32,7 @@ _VERDICT = ["organisation", "proven up to", "caught", "kind", "epoch", "view", "
 _COLUMNS = ["line", "when", "organisation", "person", "purpose", "decision", "basis", "records", "released", "proven"]
 
 
-@click.group(cls=CommandGroup, commands=[watch])
+@click.group(cls=CommandGroup, commands=[details, watch])
 def audit() -> None:
     """Show, watch and export who accessed what, when and why."""
 
@@ -44,6 +45,7 @@ def log(connection: Connection, pid: bytes | None) -> None:
 
     The proof covers the log up to the last checkpoint; newer lines are marked as not proven. The column 'released'
     shows whether the validators report that they gave the reader the keys, and is covered by the same proof.
+    It says 'not needed' if a gateway handed out the records; 'audit details' then shows which.
 
     The logs of merged records are included, and the paper forms, claim codes and merges are listed after the table.
 
@@ -151,6 +153,7 @@ def _say_enrolment(histories: "list[PatientHistory]", merged: "dict[bytes, Verif
     multiple=True,
     help="For html and pdf: an agency's statement that suspends the accounting. Can be repeated.",
 )
+@vault_option
 @click.option("--font", type=FILE, help="For pdf: a TrueType font, needed for names in non-Latin scripts.")
 @language_option("For html and pdf: the document's language. The default is English.")
 @click.option(
@@ -175,6 +178,7 @@ def export(
     since_ms: int | None,
     addresses: Path | None,
     suspensions: tuple[Path, ...],
+    vault: str | None,
     font: Path | None,
     language: str | None,
     study: bytes | None,
@@ -210,7 +214,8 @@ def export(
         write_extract(connection, file, kind, proofs_of(connection, study, package, since_ms))
         return
     asking, patient = connection.about(pid)
-    papers = PatientLogExport(connection, patient, cards, slips, Language(language or "en"))
+    shown = () if kind == "json" else tuple(fetch_details(connection, patient, vault))
+    papers = PatientLogExport(connection, patient, cards, slips, Language(language or "en"), shown)
     chain = connection.founding().chain
     if kind == "json":
         data, found = connection.ask(asking, papers.proofs)

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.client.verify import VerifiedLog
     from p2pledger.records.manifest import Manifest
+    from p2pledger.vault.details_wire import AccessDetail
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +30,8 @@ class PatientLogExport:
     slips: tuple[Path, ...]
     language: Language = ENGLISH
     """The language of the accounting of disclosures."""
+    details: "tuple[AccessDetail, ...]" = ()
+    """What the custodian's gateways have recorded."""
 
     async def proofs(self, ledger: "LedgerClient") -> "tuple[bytes, VerifiedLog]":
         """Return the access log as a self-contained file with proofs, together with the verified log.
@@ -45,6 +48,7 @@ class PatientLogExport:
 
         Raise InvalidInput if an input file is unusable.
         """
+        from p2pledger.audit.access_details import by_access
         from p2pledger.audit.disclosures import SLIP_CHARACTERS_MAX, AccessStatement, LogContext, named
         from p2pledger.audit.readers import roles_of
         from p2pledger.cli.consents.consent import read_card
@@ -56,7 +60,8 @@ class PatientLogExport:
             [AccessStatement.load(read_text(path, SLIP_CHARACTERS_MAX)) for path in self.slips],
         )
         log = await ledger.log(self.pid)
-        openings = replace(openings, people={**await roles_of(ledger, log.lines), **openings.people})
+        people = {**await roles_of(ledger, log.lines), **openings.people}
+        openings = replace(openings, people=people, details=by_access(self.details))
         consents = await ledger.consents(self.pid)
         names = {identifier: name for identifier, (name, _) in (await ledger.organisations()).items()}
         return log, named(log.lines, names, await self._custodian(ledger), openings, consents, log.released)
@@ -107,7 +112,7 @@ class PatientLogExport:
         if form == "csv":
             return to_csv(rows)
         if form == "fhir":
-            return audit_bundle(rows, self.connection.founding().chain)
+            return audit_bundle(rows, self.connection.founding().chain, self.details)
         return self._accounting(form, log, rows, since_ms, addresses, suspensions, font)
 
     def _accounting(

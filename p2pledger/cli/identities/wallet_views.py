@@ -104,7 +104,8 @@ def log(connection: Connection, cards: tuple[Path, ...], language: str | None) -
 
     The log is proven to be complete up to the last checkpoint. The chain knows only the readers' roles; pass the CARDS
     of imported FHIR Consents to see their names. The column 'released' shows whether the validators report that they
-    gave the reader the keys, and for how many records.
+    gave the reader the keys, and for how many records. It says 'not needed' if a gateway handed out the records;
+    'audit details' then shows which.
 
     If a hospital enrolled you, the log starts at the enrolment. It includes the paper forms that the hospital recorded
     for you, every claim code and merge, and the logs of merged records, which are marked with the start of their id.

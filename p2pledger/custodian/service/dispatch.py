@@ -8,6 +8,7 @@ import trio
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.ingest.seal import Handles
+from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.chart_lists import ChartLists
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import Tables
@@ -66,6 +67,7 @@ from p2pledger.vault.custodian_wire import (
     SlipsReply,
     TakeIn,
 )
+from p2pledger.vault.details_wire import KeepDetails, ListDetails
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.service import Caller
 from p2pledger.vault.wire import Answer, Done
@@ -106,6 +108,7 @@ class CustodianDispatcher:
         self._proposals = Proposals(tables, self._cards, ledger, vault, custodian)
         self._lists = ChartLists(ledger, vault, self._cards)
         self._readers = ReaderDirectory(ledger)
+        self._details = AccessDetails(tables)
         self.summaries = Summaries(emergency, ledger, self._wallet, self.staff, self._readers)
 
     async def answer(self, caller: Caller, question: CustodianRequest) -> Answer:
@@ -158,6 +161,8 @@ class CustodianDispatcher:
                 return Done()
             case ListSlips():
                 return SlipsReply(await self._slips.of(question.pid))
+            case KeepDetails() | ListDetails():
+                return await self._details.answer(question, is_for_patient=caller.gateway not in self._own)
             case PrepareOpening() | OpenSummary() | ShowSummary():
                 return await self.summaries.answer(question)
             case AskNode():
@@ -227,7 +232,7 @@ def _asked_of_node(question: AskNode) -> _AboutPatients:
 def _patient_in(question: CustodianRequest) -> Bytes16 | None:
     """Return the pid that a request is about, or None if patients may not make this kind of request."""
     match question:
-        case ListAllowed() | ListVersions() | DescribeChart() | ListCards() | ListSlips():
+        case ListAllowed() | ListVersions() | DescribeChart() | ListCards() | ListSlips() | ListDetails():
             return question.pid
         case ListProposed() | ProposeConsent() | ProposeEnd():
             return question.pid

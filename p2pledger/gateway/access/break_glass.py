@@ -53,4 +53,5 @@ def requester(enquiry: RecordQuery, member: Practitioner, desk: PeopleDirectory,
         enquiry.reason.encode(),
         desk.colleague(enquiry.caller.subject),
         is_waiting=member.is_waiting,
+        caller=enquiry.caller,
     )

@@ -6,7 +6,7 @@ The patient's log gets one line instead of ten, and the chain is asked once. Nob
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import trio
 
@@ -85,7 +85,7 @@ class SharedAccesses:
             return await self.on(asker, chart, asked)
         own = range(first, first + len(asked.index.entries))
         places = frozenset(place - first for place in found.outcome.places if place in own)
-        return AccessOutcome(places, found.outcome.is_journalled)
+        return replace(found.outcome, places=places)
 
     async def _decide(self, key: _Key, found: _Round, asker: Requester, chart: Chart, asked: Asked) -> None:
         """For whoever has come by then."""

@@ -8,28 +8,33 @@ soon as the chain moves.
 from collections import OrderedDict
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 import structlog
 import trio
+from msgspec import structs
 
 from p2pledger.chain.transaction import Transaction, parse
+from p2pledger.client.access_marks import outage_access_id
 from p2pledger.client.bulk import UnprovenResult
 from p2pledger.client.drafts import Draft
 from p2pledger.client.ledger import LedgerClient, Outcome
 from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS
-from p2pledger.gateway.access.journal import Journal
+from p2pledger.gateway.access.journal import Journal, JournalledReader
 from p2pledger.gateway.access.ledgers import Ledgers
 from p2pledger.gateway.access.precheck import Request, Requester
 from p2pledger.gateway.http.errors import NO_LEDGER, Ended
-from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.consent.contracts import AccessRequest, sign_pop
 from p2pledger.network.api import AccountReply, GetAccount
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
+from p2pledger.primitives.ids import ChainId, Nonce
 from p2pledger.wallet.consents import decision_of
 
 _log = structlog.get_logger()
+SIGNED_FOR_S = 23 * 3600.0
+"""How long a signed access stays valid. The chain allows a day, but clocks differ."""
 _DENIED_S = 60.0
 _DEFERRED_MAX = 1_024
 _AFTER_REGISTRATION = 2
@@ -44,6 +49,7 @@ class AccessOutcome:
     """The records that may be shown."""
     is_journalled: bool = False
     """The chain has not decided yet."""
+    access_ids: tuple[bytes, ...] = ()
 
 
 class Decisions:
@@ -71,8 +77,11 @@ class Decisions:
         ledger = self._ledgers.of(asker.persona.signing)
         if self.is_degraded and may_wait:
             await self._catch_up(ledger)
+        is_outage = self.is_degraded or asker.is_waiting
+        if is_outage:
+            requests = [_shown_in_outage(one, asker, ledger) if one.is_foreseen else one for one in requests]
         signed = await self._signed(ledger, asker, requests)
-        if not self.is_degraded and not asker.is_waiting:
+        if not is_outage:
             outcomes = await self._send(ledger, signed)
             if any(isinstance(outcome, Rejected) and outcome.code is Code.E_NONCE for outcome in outcomes):
                 self._collided(ledger)
@@ -80,13 +89,13 @@ class Decisions:
                 outcomes = await self._send(ledger, signed)
             if not any(isinstance(outcome, Unavailable) for outcome in outcomes):
                 self._caught_up.clear()
-                return AccessOutcome(_places(requests, [self._is_allowed(outcome) for outcome in outcomes]))
+                return _outcome(requests, [self._is_allowed(outcome) for outcome in outcomes])
             self.is_degraded = True
             _log.warning("decisions_missing")
         if not may_wait:
             raise Ended(NO_LEDGER)
-        await self._keep(signed, requests)
-        return AccessOutcome(_places(requests, [request.is_foreseen for request in requests]), is_journalled=True)
+        await self._keep(asker, signed, requests)
+        return _outcome(requests, [request.is_foreseen for request in requests], is_journalled=True)
 
     async def _send(self, ledger: LedgerClient, signed: Sequence[bytes]) -> list[Outcome]:
         """Submit transactions, and return outcomes that either come from our own node or are proven."""
@@ -117,6 +126,14 @@ class Decisions:
         """
         await self._defer(asker, [one for one in requests if self._is_new(asker, one.operation)])
 
+    async def journal(self, asker: Requester, request: Request, nonce: Nonce | None = None) -> None:
+        """Sign a request, by default with the next nonce, and journal it without waiting. Raises NO_LEDGER."""
+        ledger = self._ledgers.of(asker.persona.signing)
+        if nonce is None:
+            await self._keep(asker, await self._signed(ledger, asker, [request]), [request])
+        else:
+            await self._keep(asker, [await _sign_with(nonce, ledger, asker, request)], [request])
+
     async def renumber(self, transaction: Transaction) -> bool:
         """Put a denial whose nonce another gateway has used into the journal again; whether it was one."""
         if transaction.id not in self._deferred:
@@ -137,7 +154,7 @@ class Decisions:
             self._deferred.update((parse(data).id, (asker, one)) for data, one in zip(signed, denials, strict=True))
             while len(self._deferred) > _DEFERRED_MAX:
                 self._deferred.popitem(last=False)
-            await self._keep(signed, denials)
+            await self._keep(asker, signed, denials)
         except Ended:
             _log.warning("denials_not_logged", requests=len(denials))
 
@@ -151,8 +168,11 @@ class Decisions:
         self._denied.setdefault(name, now_s + _DENIED_S)
         return is_new
 
-    async def _keep(self, signed: Sequence[bytes], requests: Sequence[Request]) -> None:
+    async def _keep(self, asker: Requester, signed: Sequence[bytes], requests: Sequence[Request]) -> None:
         try:
+            if asker.caller is not None and signed:
+                reader = JournalledReader(asker.caller.issuer, asker.caller.subject, asker.caller.is_service)
+                await trio.to_thread.run_sync(self._journal.keep_reader, asker.persona.account, reader)
             for data, request in zip(signed, requests, strict=True):
                 await trio.to_thread.run_sync(partial(self._journal.keep, data, is_shown=request.is_foreseen))
         except InvalidInput as error:  # a full disk: what cannot be logged is not shown
@@ -176,16 +196,36 @@ class Decisions:
         return outcome.code == Code.OK and decision_of(outcome.executed).is_allowed
 
 
+def with_access_id(request: Request, access_id: bytes, asker: Requester, chain: ChainId) -> Request:
+    """Return the same request under another id, with this reader's proof of possession."""
+    old = request.operation
+    pop = sign_pop(asker.persona.signing, chain, old.reader_eph_x25519, access_id, old.scope_commit)
+    slip = None if request.slip is None else replace(request.slip, access_id=access_id)
+    return replace(request, operation=structs.replace(old, access_id=access_id, pop=pop), slip=slip)
+
+
+def _shown_in_outage(request: Request, asker: Requester, ledger: LedgerClient) -> Request:
+    """Make a request say that its records are shown now, so that the log has this whatever the chain decides."""
+    access_id = outage_access_id(request.operation.access_id, ledger.time.now_ms())
+    return with_access_id(request, access_id, asker, ledger.founding.chain)
+
+
 async def _sign(ledger: LedgerClient, asker: Requester, request: Request) -> bytes:
-    """With the colleague's signature, where one is needed."""
-    operation = request.operation
+    """Sign a request with the reader's next nonce."""
     if asker.colleague is None:
-        return await ledger.sign(operation)
-    chain, nonce = ledger.founding.chain, await ledger.next_nonce()
-    draft = Draft.new(chain, ledger.account, nonce, ledger.expiry(), [operation], [await asker.colleague.account()])
-    return (await asker.colleague.sign(draft.signed(asker.persona.signing), request.slip)).transaction().data
+        return await ledger.sign(request.operation)
+    return await _sign_with(await ledger.next_nonce(), ledger, asker, request)
 
 
-def _places(requests: Sequence[Request], allowed: Sequence[bool]) -> frozenset[int]:
-    shown = (request.places for request, is_allowed in zip(requests, allowed, strict=True) if is_allowed)
-    return frozenset[int]().union(*shown)
+async def _sign_with(nonce: Nonce, ledger: LedgerClient, asker: Requester, request: Request) -> bytes:
+    """Sign a request with this nonce, and have the colleague cosign it if there is one."""
+    cosigners = [] if asker.colleague is None else [await asker.colleague.account()]
+    draft = Draft.new(ledger.founding.chain, ledger.account, nonce, ledger.expiry(), [request.operation], cosigners)
+    draft = draft.signed(asker.persona.signing)
+    return (draft if asker.colleague is None else await asker.colleague.sign(draft, request.slip)).transaction().data
+
+
+def _outcome(requests: Sequence[Request], allowed: Sequence[bool], *, is_journalled: bool = False) -> AccessOutcome:
+    shown = [request for request, is_allowed in zip(requests, allowed, strict=True) if is_allowed]
+    places = frozenset[int]().union(*(one.places for one in shown))
+    return AccessOutcome(places, is_journalled, tuple(one.operation.access_id for one in shown))

@@ -1,7 +1,8 @@
-"""Accesses that were answered while the chain could not decide: signed, durable before the answer, and sent later.
+"""The access journal: signed accesses that the chain has not decided, each made durable before its answer left.
 
-One file for each, named by its transaction. It is removed once the chain has decided it. What was shown and the chain
-then denies, or no longer takes, moves to `contradicted`: the privacy officer must know.
+Each is a file named after its transaction, and is removed once the patient's log has the access. If records were shown
+and the chain then denies the access, the file moves to `contradicted` for the privacy officer. `readers` says who is
+behind each key, so that an access can be signed again when its transaction has expired (see `late_reports`).
 """
 
 from collections.abc import Iterator
@@ -13,9 +14,18 @@ from threading import Lock
 from p2pledger.chain.transaction import Transaction, parse
 from p2pledger.node.home.home import read_bounded, write_new
 from p2pledger.primitives import limits
+from p2pledger.primitives.codec import Record, decode, encode
 
 _WAITING, _CONTRADICTED = "waiting", "contradicted"
 _SHOWN, _REFUSED = ".shown", ".refused"
+
+
+class JournalledReader(Record, frozen=True):
+    """The names from which a staff member's keys are derived."""
+
+    issuer: str
+    subject: str
+    is_service: bool
 
 
 class Journal:
@@ -23,7 +33,8 @@ class Journal:
 
     def __init__(self, folder: Path) -> None:
         self._waiting, self._contradicted = folder / _WAITING, folder / _CONTRADICTED
-        for path in (self._waiting, self._contradicted):
+        self._readers = folder / "readers"
+        for path in (self._waiting, self._contradicted, self._readers):
             path.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._numbers: dict[bytes, int] | None = None
         """The first free nonce of each sender that has waited here; None until somebody asks."""
@@ -36,6 +47,30 @@ class Journal:
         with self._lock:
             if self._numbers is not None:
                 _count(self._numbers, transaction)
+
+    def keep_reader(self, account: bytes, reader: JournalledReader) -> None:
+        """Durably note who signs with this key. Raises InvalidInput."""
+        path = self._readers / account.hex()
+        with self._lock:
+            if not path.exists():
+                write_new(path, encode(reader), 0o600)
+
+    def reader(self, account: bytes) -> JournalledReader | None:
+        """Return who signs with this key, or None if an earlier release wrote their accesses."""
+        path, most = self._readers / account.hex(), limits.TRANSACTION_BYTES_MAX
+        return decode(JournalledReader, read_bounded(path, most), most) if path.exists() else None
+
+    def is_shown(self, transaction: Transaction) -> bool:
+        """Return whether records left under this waiting access."""
+        return (self._waiting / f"{transaction.id.hex()}{_SHOWN}").exists()
+
+    def has(self, transaction: Transaction) -> bool:
+        """Return whether this transaction is still waiting."""
+        return any((self._waiting / f"{transaction.id.hex()}{end}").exists() for end in (_SHOWN, _REFUSED))
+
+    def drop(self, transaction: Transaction) -> None:
+        """Remove a transaction that another one has replaced."""
+        self.settle(transaction, is_allowed=True)
 
     def waiting(self) -> list[Transaction]:
         """Those that the chain has not decided, in the order of their senders' nonces."""

@@ -8,8 +8,10 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from p2pledger.audit.disclosures import AccessStatement
+from p2pledger.client.access_marks import gateway_access_id
 from p2pledger.client.drafts import Draft
 from p2pledger.gateway.auth.role_limits import EVERYTHING, RoleLimits
+from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.health.consent import evaluator
 from p2pledger.health.consent.contracts import AccessRequest, Consent
 from p2pledger.health.consent.evaluator import EvaluationContext, Reader
@@ -54,6 +56,8 @@ class Requester:
     """What they may ask for at all."""
     is_waiting: bool = False
     """The chain would not know who asks, and must be told first."""
+    caller: Bearer | None = None
+    """Who signed in. The journal notes it, so that an access can be signed again after a long outage."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,6 +172,7 @@ class Chart:
             card=basis.card,
             reason=asker.reason,
             declared=basis.declared,
+            access_id=gateway_access_id(),
         )
 
     def _allows(self, asker: Requester, operation: AccessRequest) -> bool:

@@ -1,12 +1,13 @@
 """A reader's request and its result, in a form that does not depend on where the records are stored."""
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol, TypeVar, get_args
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.member_directory import Practitioner
 from p2pledger.gateway.access.precheck import Requester
+from p2pledger.gateway.access.trail import Trail
 from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.gateway.http.errors import Ended, Fault
 from p2pledger.health.consent.evaluator import CLINICAL_ROLES
@@ -29,6 +30,8 @@ class RecordQuery:
     """The reason given for breaking the glass."""
     may_wait: bool = True
     """Whether records may be sent before the chain has decided, with the access kept in the journal."""
+    trail: Trail = field(default_factory=Trail, compare=False)
+    """Records what the request shows or writes."""
 
     @property
     def named_purpose(self) -> str | None:
@@ -51,7 +54,9 @@ class RecordQuery:
         if purpose is None or purpose == "BTG" or not remit.serves(purpose):
             raise Ended(_NO_PURPOSE)
         ends_ms, waits = self.ends_ms(for_ms), member.is_waiting
-        return Requester(member.persona, member.reader, purpose, ends_ms, remit=remit, is_waiting=waits)
+        return Requester(
+            member.persona, member.reader, purpose, ends_ms, remit=remit, is_waiting=waits, caller=self.caller
+        )
 
 
 def name_of(item: ExtractedResource) -> str:
@@ -108,6 +113,8 @@ class Visible:
     """The names of the results on all pages, each beginning with `Type/`. Empty if the source does not tell."""
     patients: tuple[str, ...] = ()
     """The patient of each item, in a search across charts."""
+    may_tell_total: bool = True
+    """False if the total counts patients whose logs do not have this search."""
 
 
 class RecordReading(Protocol):

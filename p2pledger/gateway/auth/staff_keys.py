@@ -48,6 +48,10 @@ class StaffKeys:
         """Seals what the house offers to readers of others."""
         return self._derived("offer")
 
+    def details_key(self) -> bytes:
+        """Return the key that encrypts access details while they wait for the custodian service."""
+        return self._derived("details")
+
     def _derived(self, *names: str) -> bytes:
         return blake2b(encode(names), key=self._secret, digest_size=32, person=b"p2pl/staff/1").digest()
 

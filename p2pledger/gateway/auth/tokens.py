@@ -46,6 +46,8 @@ class Bearer:
     """Whether the caller is a program that signed in by itself."""
     second_factor_s: float | None = None
     """When the person signed in with a second factor, if the token says so."""
+    application: str | None = None
+    """The OAuth client that the token was issued to, if the token names it."""
 
     def within(self, remit: RoleLimits) -> "Bearer":
         """Return this caller, restricted to the limits of a role or program."""
@@ -130,6 +132,7 @@ class Provider:
             ends_s=float(claims["exp"]),
             is_service=is_service,
             second_factor_s=_second_factor(claims.get("amr"), claims.get("auth_time")),
+            application=next((one for one in map(claims.get, _CLIENT_CLAIMS) if isinstance(one, str)), None),
         )
 
     def _subject(self, claims: Mapping[str, Any]) -> str:

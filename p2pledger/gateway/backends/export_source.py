@@ -7,6 +7,7 @@ from typing import Protocol, TypeVar
 import msgspec
 import trio
 
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.query import RecordQuery
 from p2pledger.gateway.http.errors import fault_of
 from p2pledger.gateway.http.limits import apart
@@ -66,6 +67,10 @@ class ExportTask:
     write: Callable[[str, Sequence[ExportLine]], Awaitable[None]]
     """Adds one patient's lines to the export."""
     retried_statuses: Sequence[int]
+
+    async def record(self, items: Sequence[ExtractedResource]) -> None:
+        """Add the records that are about to be written to their patient's access details."""
+        await self.query().trail.shown("operation", items, may_name_others=True)
 
     async def attempt(self, step: Callable[[], Awaitable[T]]) -> T:
         """Run a step with a memory allowance of its own, and retry it after a temporary failure."""

@@ -1,15 +1,19 @@
-"""What the ledger itself knows of a patient, as FHIR: who asked for records (AuditEvent), and consents (Consent).
+"""Serve a patient's access log (AuditEvent) and consents (Consent) to the patient and to the organisation's auditors.
 
-The patient sees it, and the house's auditors. It comes from the chain: the log as proven at the last checkpoint, the
-consents as our node says.
+Decisions come from the log as proven at the last checkpoint, reads and writes from the custodian service's access
+details, and consents from our own node.
 """
 
 import json
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from datetime import datetime
 from typing import Any
 
+from p2pledger.audit.access_details import by_access, for_patient, latest
 from p2pledger.audit.accounting import ProvenLog, account
 from p2pledger.audit.balp import audit_events
+from p2pledger.audit.balp_details import detail_event
 from p2pledger.audit.disclosures import AccessStatement, DescribedLine, LogContext, named
 from p2pledger.audit.readers import roles_of
 from p2pledger.audit.report import to_html
@@ -26,6 +30,7 @@ from p2pledger.gateway.access.query import RecordQuery
 from p2pledger.gateway.http.errors import DENIED, Ended
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.vault.custodian_wire import ProposedConsent
+from p2pledger.vault.details_wire import AccessDetail
 from p2pledger.wallet.consents import ConsentCard
 
 _ACT_CODE = "http://terminology.hl7.org/CodeSystem/v3-ActCode"
@@ -43,8 +48,10 @@ class LedgerRecords:
     office: CustodianClient
     ledger: LedgerClient
 
-    async def of_type(self, resource_type: str, patient: str, pid: bytes, chart: Chart) -> list[ExtractedResource]:
-        """All of one patient, the newest first."""
+    async def of_type(
+        self, enquiry: RecordQuery, resource_type: str, patient: str, pid: bytes, chart: Chart
+    ) -> list[ExtractedResource]:
+        """Return a patient's consents or audit events, the newest first."""
         if resource_type == "Consent":
             by_id = {card.consent_id: card for card in chart.cards}
             found = [
@@ -54,25 +61,36 @@ class LedgerRecords:
             waiting = [one for one in await self.office.proposed(pid) if one.document is not None]
             found = [proposed(one) for one in waiting] + found
         else:
-            found = await self._events(pid, chart)
+            found = await self._events(enquiry, patient, pid, chart)
         return [ExtractedResource(0, json.dumps(one, ensure_ascii=False).encode(), one) for one in found]
 
-    async def _events(self, pid: bytes, chart: Chart) -> list[dict[str, Any]]:
-        rows = await self._rows(await proven_log(self.office, self.ledger, pid), chart)
-        return [event for row in reversed(rows) for event in audit_events(row, self.ledger.founding.chain)]
+    async def _events(self, enquiry: RecordQuery, patient: str, pid: bytes, chart: Chart) -> list[dict[str, Any]]:
+        details = await self._details(enquiry, pid)
+        rows = await self._rows(await proven_log(self.office, self.ledger, pid), chart, details)
+        events = [event for row in reversed(rows) for event in audit_events(row, self.ledger.founding.chain, patient)]
+        events += (detail_event(one, patient) for one in reversed(details))
+        return sorted(events, key=lambda event: datetime.fromisoformat(event["recorded"]), reverse=True)
 
-    async def accounting(self, pid: bytes, chart: Chart) -> bytes:
-        """To whom records were disclosed in the last six years, as a document in HTML (F-14)."""
+    async def _details(self, enquiry: RecordQuery, pid: bytes) -> list[AccessDetail]:
+        """Return the patient's access details, including those that this gateway had not yet delivered."""
+        if enquiry.trail.origin is not None:
+            await enquiry.trail.origin.queue.send()
+        details = latest(await self.office.details(pid))
+        return list(map(for_patient, details)) if enquiry.caller.is_patient else details
+
+    async def accounting(self, enquiry: RecordQuery, pid: bytes, chart: Chart) -> bytes:
+        """Return the accounting of disclosures for the last six years, in HTML (F-14)."""
         log = await proven_log(self.office, self.ledger, pid)
         custodian, _ = (await self.ledger.organisations())[self.office.organisation]
-        rows, chain = await self._rows(log, chart), self.ledger.founding.chain
+        rows, chain = await self._rows(log, chart, await self._details(enquiry, pid)), self.ledger.founding.chain
         return to_html(
             account(ProvenLog(pid, custodian, chain, log.height, log.proven_ms, rows), chart.setting.time_ms)
         )
 
-    async def _rows(self, log: VerifiedLog, chart: Chart) -> list[DescribedLine]:
+    async def _rows(self, log: VerifiedLog, chart: Chart, details: Sequence[AccessDetail]) -> list[DescribedLine]:
         openings = LogContext.of(chart.cards, slips=map(AccessStatement.load, await self.office.slips(log.pid)))
-        openings = replace(openings, people={**await roles_of(self.ledger, log.lines), **openings.people})
+        people = {**await roles_of(self.ledger, log.lines), **openings.people}
+        openings = replace(openings, people=people, details=by_access(details))
         names = {identifier: name for identifier, (name, _) in (await self.ledger.organisations()).items()}
         return named(log.lines, names, self.office.organisation, openings, chart.consents, log.released)
 

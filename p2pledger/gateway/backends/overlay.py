@@ -73,6 +73,7 @@ class OverlayReading:
         shown = await self._of_owner(enquiry, member, documents)
         if len(shown.items) < len(documents):
             raise Ended(NOT_FOUND)
+        enquiry.trail.opened_with(documents[0], binary)
         return Visible((binary,), 1, shown.is_journalled)
 
     async def history(self, enquiry: RecordQuery, *path: str) -> Visible:
@@ -99,6 +100,7 @@ class OverlayReading:
         items = (await self._eligible(enquiry, member, records)).items if len(owners) == 1 else ()
         is_theirs = bool(items) and len(owners) == 1 and enquiry.is_about(patient)
         if member is None and is_theirs:
+            _note_own(enquiry, await self.desk.pid(patient), items)
             return Visible(tuple(items), len(items))
         pid, chart = await self._chart_of(member, patient if is_theirs else None, kind)
         assert member is not None, "patients have no other chart"
@@ -115,6 +117,7 @@ class OverlayReading:
         shown = tuple(items[place] for place in sorted(decided.places))
         if not shown:
             raise Ended(NOT_FOUND)
+        enquiry.trail.opened(pid, shown, decided.access_ids, is_journalled=decided.is_journalled)
         return Visible(shown, len(shown), decided.is_journalled)
 
     async def _planned(
@@ -230,6 +233,7 @@ class OverlayReading:
             raise refusal(enquiry, member)
         if member is None or pid is None:
             items, remarks = await self._found(enquiry, member, resource_types, patient, parameters, fetched)
+            _note_own(enquiry, pid, items)
             return replace(part.page(items), remarks=remarks)
         asker = requester(enquiry, member, self.desk, _ACCESS_MS)
         with self.accesses.coming(asker, pid):
@@ -244,6 +248,7 @@ class OverlayReading:
         if not is_open:
             raise refusal(enquiry, member)
         shown = selection.shown(decided.places)
+        enquiry.trail.opened(pid, shown, decided.access_ids, is_journalled=decided.is_journalled)
         total, remarks = selection.left(len(shown)), (*remarks, *selection.remarks)
         return Visible(tuple(shown), total, decided.is_journalled, remarks=remarks, order=selection.order)
 
@@ -295,6 +300,7 @@ class OverlayReading:
             remarks=remarks,
             order=tuple(name_of(one.item) for one in visible),
             patients=tuple(one.patient for one in shown),
+            may_tell_total=not _is_long_list_of_patients(visible),
         )
 
     async def _decide_each(
@@ -341,23 +347,35 @@ class OverlayReading:
         return member
 
     async def _decided(self, enquiry: RecordQuery, asker: Requester, chart: Chart, asked: Asked) -> AccessOutcome:
-        began = trio.current_time()
+        began, enquiry.trail.purpose = trio.current_time(), asker.purpose
         decided = await self.accesses.on(asker, chart, asked, may_wait=enquiry.may_wait)
         self.pace.took(trio.current_time() - began)
         return decided
 
 
 def _only_counted(visible: Sequence[ChartRecord], page: Sequence[ChartRecord], part: Slice) -> list[ChartRecord]:
-    """Return the matches of the patients who are in the total but not on the page, and whose log must say so.
+    """Return the matches of the patients who are not on the page, but whose log must have the search all the same.
 
-    A total tells whether a record matches the filters, so repeated counts can read its values. The exception is a long
-    list of Patient resources, or a search for a common name would write to the logs of all who have that name.
+    A total tells whether a record matches the filters, so repeated counts can read its values. A long list of Patient
+    resources gets no total, or a search for a common name would write to the logs of all who have that name. It still
+    tells that the list is long, and whether another page follows, so the matches that decide this are logged.
     """
-    is_new_total = part.order is None
-    if not is_new_total or (len(visible) > PAGE and visible[0].item.resource_type == "Patient"):
-        return []
+    counted = list(visible) if part.order is None else []
+    if _is_long_list_of_patients(visible):
+        following = replace(part, start=part.start + (part.count or 0), count=1)
+        counted = [*counted[: PAGE + 1], *following.of(visible, lambda one: name_of(one.item))]
     on_page = {one.patient for one in page}
-    return [one for one in visible if one.patient not in on_page]
+    return list({name_of(one.item): one for one in counted if one.patient not in on_page}.values())
+
+
+def _is_long_list_of_patients(visible: Sequence[ChartRecord]) -> bool:
+    return len(visible) > PAGE and visible[0].item.resource_type == "Patient"
+
+
+def _note_own(enquiry: RecordQuery, pid: bytes | None, items: Sequence[ExtractedResource]) -> None:
+    """Note that a patient's application has opened their own records, which needs no decision by the chain."""
+    if pid is not None:
+        enquiry.trail.opened(pid, items)
 
 
 def _by_patient(records: Sequence[ChartRecord]) -> dict[str, list[ChartRecord]]:

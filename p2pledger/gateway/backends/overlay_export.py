@@ -130,6 +130,7 @@ class OverlayExport:
     async def _disclose(self, task: ExportTask, patient: str, types: Sequence[str], found: UpstreamResult) -> None:
         shown = await task.attempt(lambda: self._records.search(task.query(), types, patient, (), WHOLE, fetched=found))
         await task.write(NO_PATIENT, [ExportLine(OUTCOMES, item.data) for item in shown.remarks])
+        await task.record(shown.items)
         await task.write(patient, [ExportLine(item.resource_type, item.data) for item in shown.items])
 
     async def write_directory(self, task: ExportTask) -> None:

@@ -20,7 +20,8 @@ import trio
 from p2pledger.fhir.inheritance import identifiers_of, sources
 from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.access.member_directory import MemberDirectory
-from p2pledger.gateway.access.query import WHOLE, RecordQuery
+from p2pledger.gateway.access.query import WHOLE, RecordQuery, name_of
+from p2pledger.gateway.access.trail import Change, versioned
 from p2pledger.gateway.auth.scopes import Deed
 from p2pledger.gateway.backends.overlay import OverlayReading
 from p2pledger.gateway.http.client import post
@@ -93,7 +94,7 @@ class OverlayWriting:
     async def create(self, enquiry: RecordQuery, resource_type: str, data: bytes) -> Stored:
         item = self._parsed(data, resource_type)
         await self._require_visible(enquiry, await self._referred(enquiry, "c", item), _REFERENCES_MAX)
-        return await self._send("POST", (resource_type,), item.data, {})
+        return await self._write(enquiry, item, None)
 
     async def create_unless_exists(self, enquiry: RecordQuery, resource_type: str, data: bytes, query: str) -> Stored:
         """Create a record unless the writer can see one that matches an `If-None-Exist` query.
@@ -115,11 +116,12 @@ class OverlayWriting:
             if len(found.items) > 1:
                 raise Ended(_AMBIGUOUS)
             if found.items:
+                await enquiry.trail.shown("search-type", found.items, f"If-None-Exist: {query}")
                 version = _meta_version(found.items[0])
                 return Stored(str(found.items[0].resource.get("id")), version and f'W/"{version}"', is_new=False)
             if found.remarks:
                 raise Ended(NO_UPSTREAM)
-            return await self._send("POST", (resource_type,), item.data, {})
+            return await self._write(enquiry, item, None)
 
     async def _require_readable(self, enquiry: RecordQuery, patient: str, item: ExtractedResource) -> None:
         """Refuse a record that its writer could not read back, since every retry would then create another one."""
@@ -143,24 +145,30 @@ class OverlayWriting:
         earlier = (await self.records.read(enquiry, resource_type, identifier)).items[0]
         await self._require_visible(enquiry, await self._referred(enquiry, "u", item, earlier), _REFERENCES_MAX)
         tag = self._replaced(earlier, item, match)
-        return await self._send("PUT", (resource_type, identifier), item.data, {"If-Match": tag})
+        return await self._write(enquiry, item, tag)
 
     async def transact(self, enquiry: RecordQuery, data: bytes) -> bytes:
         """Pass a transaction upstream, and return a transaction-response that contains no records."""
         if not await self.can_transact():
             raise Ended(NO_METHOD)
-        entries, named = list[dict[str, object]](), set[tuple[str, str]]()
+        entries, named, changes = list[dict[str, object]](), set[tuple[str, str]](), list[Change]()
         for entry in SentBundle.parse(self._translated(data)).entry:
             request, referred = await self._request(enquiry, entry)
             named |= referred
+            item = parsed(bytes(entry.resource), request.url.partition("/")[0])
+            changes.append(await self._change(item, is_update=request.method == "PUT"))
             url = {"fullUrl": entry.full_url} if entry.full_url else {}
             entries.append({**url, "resource": entry.resource, "request": request})
         await self._require_visible(enquiry, named, _REFERENCES_OF_BUNDLE_MAX)
         bundle = msgspec.json.encode({"resourceType": "Bundle", "type": "transaction", "entry": entries})
-        status, body = await post(self.upstream.http, self.upstream.base, self._headers(), bundle, NO_UPSTREAM)
-        if status != 200:
-            raise Ended(_TOLD.get(status, NO_UPSTREAM))
-        return answered("transaction-response", _responses(body, len(entries)))
+        async with enquiry.trail.writing(changes):
+            status, body = await post(self.upstream.http, self.upstream.base, self._headers(), bundle, NO_UPSTREAM)
+            if status != 200:
+                raise Ended(_TOLD.get(status, NO_UPSTREAM))
+            responses = _responses(body, len(entries))
+            for change, response in zip(changes, responses, strict=True):
+                change.name = _with_version(response.get("location", change.name), response.get("etag"))
+        return answered("transaction-response", responses)
 
     async def _request(self, enquiry: RecordQuery, entry: SentEntry) -> tuple[EntryRequest, set[tuple[str, str]]]:
         """Check one entry, and return its upstream request and the records that it refers to."""
@@ -256,6 +264,23 @@ class OverlayWriting:
         if hidden:
             raise Ended(REFERS if all(one.fault in (NOT_FOUND, DENIED) for one in hidden) else hidden[0].fault)
 
+    async def _write(self, enquiry: RecordQuery, item: ExtractedResource, replaced: str | None) -> Stored:
+        """Create a record, or replace the version with this ETag, and record that in the patient's log."""
+        change = await self._change(item, is_update=replaced is not None)
+        async with enquiry.trail.writing([change]):
+            if replaced is None:
+                stored = await self._send("POST", (item.resource_type,), item.data, {})
+                change.name += "" if stored.identifier is None else f"/{stored.identifier}"
+            else:
+                stored = await self._send("PUT", tuple(change.name.split("/")), item.data, {"If-Match": replaced})
+            change.name = _with_version(change.name, stored.tag)
+        return stored
+
+    async def _change(self, item: ExtractedResource, *, is_update: bool) -> Change:
+        (patient,) = self.upstream.owners(item)
+        pid = await self.desk.pid(patient)
+        return Change(pid, "update", name_of(item)) if is_update else Change(pid, "create", item.resource_type)
+
     async def _send(self, method: str, path: tuple[str, ...], data: bytes, headers: dict[str, str]) -> Stored:
         url = "/".join((self.upstream.base, *path))
         try:
@@ -272,6 +297,11 @@ class OverlayWriting:
 
     def _headers(self) -> dict[str, str]:
         return {"Content-Type": FHIR_JSON, "Accept": FHIR_JSON, "Prefer": "return=minimal"}
+
+
+def _with_version(name: str, tag: str | None) -> str:
+    found = _VERSION.fullmatch(tag or "")
+    return versioned(name, found[1]) if found and "/" in name else name
 
 
 def _responses(data: bytes, most: int) -> Sequence[dict[str, str]]:

@@ -33,6 +33,7 @@ class VaultExport:
         async for part in self.records.committed(task.query(), task.types, patient):
             await task.write(NO_PATIENT, [ExportLine(OUTCOMES, item.data) for item, opened in part if opened is None])
             wanted = [(item, opened) for item, opened in part if opened is not None and _matches(task, item)]
+            await task.record([item for item, _ in wanted])
             await task.write(patient, [line for item, opened in wanted for line in _lines(item, opened)])
 
     async def write_directory(self, task: ExportTask) -> None:

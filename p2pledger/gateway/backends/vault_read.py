@@ -176,6 +176,7 @@ class VaultReading:
         remarks = self._remarks(silent, readable, resource_types)
         if not readable:
             raise refusal(enquiry, await self.desk.member(enquiry.caller))
+        self._note(enquiry, asker, [(one, None) for one in readable[:1]])  # A search without results counts too.
         found = [one for one in readable if one.record.resource_type in resource_types and _is_named(one, parameters)]
         found.sort(key=lambda one: one.record.clinical_date or "", reverse=True)
         if filters or enquiry.caller.scopes.has_conditions:
@@ -217,6 +218,7 @@ class VaultReading:
         for start in range(0, len(found), _PART):
             opened = await self.sessions.open(asker, found[start : start + _PART])
             items = [(_item(one), one) for one in opened]
+            self._note(enquiry, asker, list(zip(found[start : start + _PART], (one for one, _ in items), strict=True)))
             yield [(item, one) for item, one in items if item is not None and enquiry.caller.scopes.show(item.resource)]
 
     async def allowed_versions(self, enquiry: RecordQuery, patient: str) -> set[str]:
@@ -273,7 +275,18 @@ class VaultReading:
     ) -> list[tuple[Readable, ExtractedResource]]:
         """Those that the token's scopes show, each with its content."""
         items = zip(wanted, map(_item, await self.sessions.open(asker, wanted)), strict=True)
-        return [(one, item) for one, item in items if item is not None and enquiry.caller.scopes.show(item.resource)]
+        found = [(one, item) for one, item in items if item is not None and enquiry.caller.scopes.show(item.resource)]
+        self._note(enquiry, asker, found)
+        return found
+
+    def _note(
+        self, enquiry: RecordQuery, asker: Requester, opened: Sequence[tuple[Readable, ExtractedResource | None]]
+    ) -> None:
+        """Tell the trail about our own vault's records. Other custodians see their key releases on the chain."""
+        enquiry.trail.purpose = asker.purpose
+        for one, item in opened:
+            if one.office.organisation == self.desk.office.organisation:
+                enquiry.trail.opened(one.ticket.pid, [] if item is None else [item], [one.ticket.access_id])
 
     def _provenance(self, one: Readable, enquiry: RecordQuery) -> ExtractedResource:
         """Which custodian has committed to a record, and to which."""

@@ -20,7 +20,8 @@ from p2pledger.fhir.inheritance import identifiers_of, sources
 from p2pledger.fhir.spans import ExtractedResource, extract_bundle
 from p2pledger.fhir.subjects import subjects_inside, subjects_of
 from p2pledger.gateway.access.member_directory import MemberDirectory
-from p2pledger.gateway.access.query import RecordQuery
+from p2pledger.gateway.access.query import RecordQuery, name_of
+from p2pledger.gateway.access.trail import Change, versioned
 from p2pledger.gateway.auth.scopes import Deed
 from p2pledger.gateway.backends.overlay_write import CHANGED, MALFORMED, REFERS, Stored, parsed, version_read
 from p2pledger.gateway.backends.vault_read import VaultReading, version_id
@@ -125,12 +126,15 @@ class VaultWriting:
             raise Ended(CHANGED)
         await self._require_seen(enquiry, patient, sources(item) - sources(before))
         pid = earlier.ticket.pid
-        try:
-            taken = await self.desk.office.revise(item.data, (patient, pid), earlier.record.ref)
-        except Rejected as error:
-            raise (Ended(CHANGED) if error.code in _OVERTAKEN else _told(error)) from error
-        finally:
-            self.records.sessions.outdate(pid)
+        change = Change(pid, "update", "/".join(name))
+        async with enquiry.trail.writing([change]):
+            try:
+                taken = await self.desk.office.revise(item.data, (patient, pid), earlier.record.ref)
+            except Rejected as error:
+                raise (Ended(CHANGED) if error.code in _OVERTAKEN else _told(error)) from error
+            finally:
+                self.records.sessions.outdate(pid)
+            change.name = versioned(change.name, version_id(taken.ref))
         return Stored(identifier, f'W/"{version_id(taken.ref)}"')
 
     async def create(self, enquiry: RecordQuery, resource_type: str, data: bytes) -> Stored:
@@ -169,13 +173,16 @@ class VaultWriting:
             named[self._owner(enquiry, "c", item)] |= {one for one in sources(item) if one[1] not in own}
         for patient, referred in named.items():
             await self._require_seen(enquiry, patient, referred)
-        try:
-            taken = await self.desk.office.take_in(bundle, patients)
-        except Rejected as error:
-            raise _told(error) from error
-        finally:
-            for _, pid in patients:  # The accesses that are in use do not cover the new records.
-                self.records.sessions.outdate(pid)
+        pids = dict(patients)
+        changes = [Change(pids[self._owner(enquiry, "c", item)], "create", name_of(item)) for item in items]
+        async with enquiry.trail.writing(changes):
+            try:
+                taken = await self.desk.office.take_in(bundle, patients)
+            except Rejected as error:
+                raise _told(error) from error
+            finally:
+                for _, pid in patients:  # The accesses that are in use do not cover the new records.
+                    self.records.sessions.outdate(pid)
         for name, item in zip(names, items, strict=True):
             self.records.note_created(enquiry, *name, self._owner(enquiry, "c", item))
         tags = {(one.resource_type, one.resource_id): f'W/"{version_id(one.ref)}"' for one in taken}

@@ -113,7 +113,7 @@ class ConsentHandler:
     async def _one(self, enquiry: RecordQuery, patient: str, identifier: str) -> ExtractedResource:
         pid = await self._pid(enquiry, patient)
         records = LedgerRecords(self.desk.office, self.desk.ledger)
-        every = await records.of_type("Consent", patient, pid, await self.desk.chart(pid))
+        every = await records.of_type(enquiry, "Consent", patient, pid, await self.desk.chart(pid))
         found = next((one for one in every if one.resource["id"] == identifier), None)
         if found is None:
             raise Ended(NOT_FOUND)

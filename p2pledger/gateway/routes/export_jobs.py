@@ -17,6 +17,7 @@ import trio
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.query import RecordQuery
+from p2pledger.gateway.access.trail import Trail
 from p2pledger.gateway.backends.export_source import (
     NO_PATIENT,
     OUTCOMES,
@@ -124,11 +125,11 @@ class _Job:
         purpose, groups = order.enquiry.named_purpose, cohort.sensitive_groups
         await self.output.finish(ExportManifest(order.request, started_ms, (), purpose, groups))
 
-    def _query(self) -> RecordQuery:
+    def _query(self, trail: Trail | None = None) -> RecordQuery:
         """Return the reader's request as of now. Unlike care, an export never goes on without the chain."""
         enquiry, now_s = self.order.enquiry, self.now_s()
         caller = replace(enquiry.caller, ends_s=now_s + _ACCESS_S)
-        return replace(enquiry, caller=caller, now_ms=int(now_s * 1000), may_wait=False)
+        return replace(enquiry, caller=caller, now_ms=int(now_s * 1000), may_wait=False, trail=trail or Trail())
 
     async def _write_charts(self, task: ExportTask, cohort: Cohort, waiting: Iterator[str]) -> None:
         for patient in waiting:
@@ -137,7 +138,8 @@ class _Job:
             if self.order.is_for_cohort and not await self.source.includes(task, cohort, patient):
                 continue
             try:
-                await self.source.write_chart(task, patient)
+                query = partial(self._query, self.order.enquiry.trail.fork())  # Several charts are written at once.
+                await self.source.write_chart(replace(task, query=query), patient)
                 self.charts_written, self._outages = self.charts_written + 1, 0
             except Exception as error:
                 self._failures[patient] = fault = fault_of(error)

@@ -51,6 +51,7 @@ class PixHandler:
             raise (Ended(NOT_FOUND) if ended.fault.status == 403 else ended) from ended
         if not shown.items:
             raise Ended(NOT_FOUND)
+        await enquiry.trail.shown("operation", shown.items)
         found: list[dict[str, Any]] = [
             {"name": "targetIdentifier", "valueIdentifier": {"system": system, "value": value}}
             for system, value in known

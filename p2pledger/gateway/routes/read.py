@@ -1,19 +1,21 @@
 """The routes of the FHIR interface: authenticate each request, and hand it to the code that reads or searches."""
 
 import json
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, urlencode
 
 import trio
 from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.routing import Route
 
+from p2pledger.gateway.access.detail_queue import DetailQueue
 from p2pledger.gateway.access.directory import PeopleDirectory
 from p2pledger.gateway.access.query import RecordQuery, RecordReading
+from p2pledger.gateway.access.trail import Origin, Trail, cut
 from p2pledger.gateway.auth.role_limits import RoleLimitTable
 from p2pledger.gateway.auth.scopes import Deed
 from p2pledger.gateway.auth.smart import configuration, security
@@ -34,11 +36,14 @@ from p2pledger.gateway.routes.write import Enquire, ReadOnly, Routed, Writing, b
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.page_orders import PageOrders
 from p2pledger.gateway.search.subsets import subset, subset_in
-from p2pledger.health.vocabulary import Role
+from p2pledger.health.consent.evaluator import Reader
+from p2pledger.primitives.ids import Bytes16
+from p2pledger.vault.details_wire import Requestor
 
 _PROVIDER_S = 2.0
 """How long `metadata` waits for the identity provider. Clients request it before anything else."""
 _FORM_BYTES_MAX = 64 * 1024
+_APPLICATION_MAX = 256
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +67,8 @@ class Fhir:
     smart_capabilities: Sequence[str] = ()
     has_cors: bool = False
     orders: PageOrders = field(default_factory=PageOrders)
+    details: DetailQueue | None = None
+    """Where requests are recorded. A patient's own gateway has none."""
 
     def app(self, path: str, door: Gate) -> Starlette:
         """Return an application that serves all routes below a path."""
@@ -128,12 +135,16 @@ class Fhir:
         """Return a Binary as a resource if the client asks for FHIR, and otherwise its content."""
         require(self.interface, "Binary", "read")
         identifier = name_in(request.path_params["id"])
-        shown = await self.records.read(await self._enquiry(request, "Binary", "r"), "Binary", identifier)
-        return binary_reply(request, shown, self.writer)
+        enquiry = await self._enquiry(request, "Binary", "r")
+        shown = await self.records.read(enquiry, "Binary", identifier)
+        reply = binary_reply(request, shown, self.writer)
+        await enquiry.trail.shown("read", shown.items)
+        return reply
 
     async def _one(self, request: Request, *path: str) -> HttpReply:
         enquiry, asked = await self._enquiry(request, path[0], "r"), subset_in(request.query_params.multi_items())
         shown = await self.records.read(enquiry, *path)
+        await enquiry.trail.shown("vread" if "_history" in path else "read", shown.items[:1])
         return resource_reply(request, shown, self.writer.resource(subset(shown.items[0], asked)))
 
     async def history(self, request: Request) -> HttpReply:
@@ -150,7 +161,9 @@ class Fhir:
         pages = await self._pages(await self._enquiry(request, kind, "s"))
         if CURSOR in request.query_params:
             return await pages.next_page(request.query_params[CURSOR])
-        given = [*request.query_params.multi_items(), *(await _form(request))]
+        form = await _form(request)
+        pages.enquiry.trail.request += f"\n\n{urlencode(form)}" if form else ""
+        given = [*request.query_params.multi_items(), *form]
         return await pages.search(kind, given, is_strict=preference(request, "handling") != "lenient")
 
     async def everything(self, request: Request) -> HttpReply:
@@ -175,26 +188,42 @@ class Fhir:
         enquiry, patient = await self._enquiry(request, "AuditEvent", "s"), request.path_params["id"]
         pid = await whose(self.desk, enquiry, patient)
         ours = LedgerRecords(self.desk.office, self.desk.ledger)
-        return HttpReply(await ours.accounting(pid, await self.desk.chart(pid)), media_type="text/html")
+        return HttpReply(await ours.accounting(enquiry, pid, await self.desk.chart(pid)), media_type="text/html")
 
     async def _enquiry(self, request: Request, kind: str | None, deed: Deed) -> RecordQuery:
         """Authenticate the caller and check the scope. Raises NO_TOKEN, BAD_TOKEN or NO_SCOPE."""
         now_ms, caller = int(self.now_s() * 1000), await self.provider.caller(request.headers.get("authorization"))
         _require_scope(caller, kind, deed)
+        reader = None if caller.is_patient else await self._reader(caller)
         if not caller.is_patient:
-            caller = caller.within(self.remits.remit(caller.subject, await self._roles(caller), now_ms))
+            caller = caller.within(self.remits.remit(caller.subject, () if reader is None else reader.roles, now_ms))
             _require_scope(caller, kind, deed)
         purpose, reason = (request.headers.get(name) for name in ("purpose-of-use", "break-glass-reason"))
-        return RecordQuery(caller, purpose, now_ms, reason)
+        return RecordQuery(caller, purpose, now_ms, reason, trail=self._trail(request, caller, reader))
 
-    async def _roles(self, caller: Bearer) -> Collection[Role]:
-        """Return the caller's roles. Somebody who is not on the staff list has none, and is refused later."""
+    def _trail(self, request: Request, caller: Bearer, reader: Reader | None) -> Trail:
+        if self.details is None:
+            return Trail()
+        who = Requestor(
+            organisation=Bytes16(self.desk.office.organisation),
+            did=None if reader is None else Bytes16(reader.did),
+            issuer=cut(caller.issuer),
+            subject=cut(caller.subject),
+            application=cut(caller.application or request.headers.get("user-agent", ""), _APPLICATION_MAX),
+            address="" if request.client is None else request.client.host,
+        )
+        query = request.scope["query_string"].decode(errors="replace")
+        sent = f"{request.method} {request.scope['path']}{'?' if query else ''}{query}"
+        return Trail(Origin(self.details, self.now_s, self.base, who), sent)
+
+    async def _reader(self, caller: Bearer) -> Reader | None:
+        """Return who the caller is on the chain. Somebody who is not on the staff list is refused later."""
         try:
-            return (await self.desk.member(caller)).reader.roles
+            return (await self.desk.member(caller)).reader
         except Ended as ended:
             if ended.fault is not NOT_ENROLLED:
                 raise
-            return ()
+            return None
 
 
 def _require_scope(caller: Bearer, kind: str | None, deed: Deed) -> None:

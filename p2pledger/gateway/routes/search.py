@@ -21,6 +21,7 @@ from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.matching import LocalSearch, search_range
 from p2pledger.gateway.search.page_orders import PageOrders, fingerprint
 from p2pledger.gateway.search.subsets import subset, subset_in
+from p2pledger.vault.details_wire import Action
 
 _Given = Sequence[tuple[str, str]]
 _PAGE_S = 900
@@ -31,6 +32,9 @@ _UNKNOWN_TYPE = Fault(
     400, "not-supported", "_type names a type that is not served as part of a chart. See GET metadata."
 )
 _NO_TIMES = Fault(400, "not-supported", "_since is not supported, because these records do not say when they changed.")
+_TOO_MANY_TO_COUNT = Fault(
+    400, "too-costly", "More than 50 patients match, and they are not counted. Narrow the search."
+)
 _IGNORED = "Unknown search parameters were ignored, as you asked. The self link lists those that were used."
 
 
@@ -137,11 +141,18 @@ class SearchPages:
         following = self.writer.url(cursor.path, [(CURSOR, sealed)]) if has_more else None
         own, items = self.writer.url(cursor.path, cursor.own), [subset(item, cursor.subset) for item in matches]
         headers = LATER if shown.is_journalled or included.is_journalled else {}
+        await self.enquiry.trail.shown(
+            _action(cursor), (*matches, *new), own, may_name_others=_is_across_charts(cursor)
+        )
         if cursor.path[-1] == "_history":
             return HttpReply(self.writer.history(items, total, own, following), headers)
         provenance = shown.provenance if cursor.path[-1] == "$everything" and cursor.count else ()
         beside = (*_merged([*remarks, *shown.remarks, *included.remarks]), *provenance, *new)
-        return HttpReply(self.writer.searchset(items, total, own, following, beside), headers)
+        if not shown.may_tell_total and not cursor.count:
+            raise Ended(_TOO_MANY_TO_COUNT)
+        return HttpReply(
+            self.writer.searchset(items, total if shown.may_tell_total else None, own, following, beside), headers
+        )
 
     async def _results(self, cursor: PageCursor, part: Slice) -> Visible:
         resource_type = cursor.types[0]
@@ -176,7 +187,7 @@ class SearchPages:
         search = LocalSearch.of(cursor.types[0], cursor.parameters)
         pid = await whose(self.desk, self.enquiry, cursor.patient)
         ledger = LedgerRecords(self.desk.office, self.desk.ledger)
-        items = await ledger.of_type(cursor.types[0], cursor.patient, pid, await self.desk.chart(pid))
+        items = await ledger.of_type(self.enquiry, cursor.types[0], cursor.patient, pid, await self.desk.chart(pid))
         return part.page(search.results(items, lambda item: item.resource))
 
     async def _included(
@@ -193,6 +204,16 @@ class SearchPages:
         for item in matches:
             included.items.pop(name_of(item), None)
         return included
+
+
+def _action(cursor: PageCursor) -> Action:
+    if cursor.path[-1] == "_history":
+        return "history-instance"
+    return "operation" if cursor.path[-1] == "$everything" else "search-type"
+
+
+def _is_across_charts(cursor: PageCursor) -> bool:
+    return cursor.patient is None and cursor.path[-1] != "_history"
 
 
 def _require_only(given: _Given, known: Sequence[str]) -> None:

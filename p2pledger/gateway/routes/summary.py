@@ -68,9 +68,13 @@ class SummaryHandler:
             if ended.fault is not NO_LEDGER:
                 raise
             content = None
-        if content is not None:
-            return _reply(content, {})
-        return _reply(await self._opened(enquiry, asker, pid, prepared), LATER)
+        is_late = content is None
+        if content is None:
+            content = await self._opened(enquiry, asker, pid, prepared)
+        enquiry.trail.purpose = asker.purpose
+        enquiry.trail.opened(pid, (), is_journalled=is_late)
+        await enquiry.trail.shown("operation", ())
+        return _reply(content, LATER if is_late else {})
 
     async def _allowed(self, asker: Requester, pid: bytes) -> bytes:
         """After the chain has decided. Raises DENIED, and NO_LEDGER or Unavailable where it cannot."""

@@ -133,7 +133,9 @@ class Writing:
         if (wanted == "representation" or not stored.is_new) and enquiry.caller.scopes.cover(kind, "r"):
             # The record is stored, so a read that fails or is slow must not make the client send it again.
             with suppress(Ended, P2PLedgerError), trio.move_on_after(_READ_BACK_S):
-                return self.writer.resource((await self.reading.read(enquiry, kind, stored.identifier)).items[0])
+                item = (await self.reading.read(enquiry, kind, stored.identifier)).items[0]
+                await enquiry.trail.shown("read", [item])
+                return self.writer.resource(item)
         return _as_sent(sent, stored) if stored.is_new and wanted != "representation" else b""
 
     async def transact(self, request: Request) -> HttpReply:

@@ -13,6 +13,8 @@ from typing import Any
 import httpx2
 import trio
 
+from p2pledger.chain.receipt import Executed
+from p2pledger.chain.transaction import parse
 from p2pledger.client.ledger import open_ledger
 from p2pledger.client.links import Node
 from p2pledger.client.timeouts import ClientTimeouts
@@ -88,6 +90,11 @@ class StoppableNode(TownNode):
         if self.is_stuck and isinstance(request, SubmitMany):
             return True
         return super().take(session, request, decided)
+
+    def outcome(self, place: int, data: bytes) -> tuple[int, Executed | Rejected]:
+        if parse(data).body.expires_ms < self.chain.now_ms:
+            return place, Rejected(Code.E_TX_EXPIRED, "transaction expired")
+        return super().outcome(place, data)
 
     async def _answer(self, session: Session, request: Request) -> Reply:
         self.asked[f"chain: {type(request).__name__}"] += 1

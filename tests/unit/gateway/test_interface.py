@@ -57,7 +57,7 @@ async def test_the_ledgers_own_records_are_for_the_patient_and_for_auditors(plac
     own = place.token("ann@example", "patient/*.rs", fhirUser="Patient/ann")
     events = await place.http.get(f"{place.url}/AuditEvent?patient=ann", headers=own)
     consents = await place.http.get(f"{place.url}/Consent?patient=ann", headers=own)
-    assert [entry["resource"]["outcome"] for entry in events.json()["entry"]] == ["0"]
+    assert [entry["resource"]["outcome"] for entry in events.json()["entry"]] == ["0", "0"]  # Decision and search.
     assert [entry["resource"]["status"] for entry in consents.json()["entry"]] == ["inactive"]
     assert ids(await place.get("AuditEvent?patient=ann", "audit")) == ids(events)
     assert (await place.get("AuditEvent?patient=ann")).status_code == 403

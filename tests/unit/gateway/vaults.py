@@ -17,6 +17,7 @@ from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.issuer import Issuer
 from p2pledger.gateway.access.decisions import Decisions
+from p2pledger.gateway.access.detail_queue import DetailQueue
 from p2pledger.gateway.access.handles import CompartmentHandles
 from p2pledger.gateway.access.journal import Journal
 from p2pledger.gateway.access.ledgers import Ledgers
@@ -60,6 +61,7 @@ class VaultPlace:
     issuer: Issuer
     http: httpx2.AsyncClient
     url: str
+    details: DetailQueue
     claims: dict[str, Any] = field(default_factory=dict)
     """What the next tokens say beside that."""
 
@@ -112,7 +114,7 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
             [VaultCustodian(office, "Berg", SYSTEM)], desk, VaultSessions(chain.chain, ledgers, decisions)
         )
         changes = VaultWriting(desk, reading, ChainRules(ledger))
-        writer = Writer(base, None)
+        writer, details = Writer(base, None), DetailQueue(folder / "journal", keys.details_key(), office)
         exports = Exports(ExportFolder(folder / "exports", now_s), reading, writer, nursery, now_s)
         fhir = Fhir(
             base=base,
@@ -125,10 +127,12 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
             cursors=Cursors(keys.cursor_key()),
             started="2026-01-01T00:00:00Z",
             now_s=now_s,
+            details=details,
             beside=[PixHandler(desk, reading, writer), ExportHandler(exports, VAULT, writer)],
         )
         await served(nursery, fhir.app("/r4", Gate(LimitsSection(request_s=120), CollectorRegistry())), port)
-        yield VaultPlace(house, office, changes, issuer, http, base)
+        yield VaultPlace(house, office, changes, issuer, http, base, details)
+        details.close()
         nursery.cancel_scope.cancel()
 
 

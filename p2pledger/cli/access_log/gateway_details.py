@@ -1,0 +1,99 @@
+"""`p2pledger audit details`: which records a custodian's gateways have shown or written."""
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from p2pledger.cli.common.connection import Connection, with_connection
+from p2pledger.cli.common.output import say
+from p2pledger.cli.common.values import Hex, Instant
+from p2pledger.client.time_display import moment
+from p2pledger.primitives.errors import InvalidInput
+
+if TYPE_CHECKING:
+    from p2pledger.vault.details_wire import AccessDetail
+
+vault_option = click.option(
+    "--vault", metavar="HOST:PORT=NAME", help="For a patient: the custodian's vault service, which has the details."
+)
+_COLUMNS = ["when", "organisation", "person", "application", "what", "request", "records"]
+_WHAT = {"search-type": "search", "history-instance": "history", "vread": "read"}
+
+
+@click.command("details")
+@click.option("--pid", type=Hex(16), help="The patient's id; required for organisations. [default: the wallet's owner]")
+@vault_option
+@click.option("--since", "since_ms", type=Instant(), help="Leave out earlier requests.")
+@with_connection
+def details(connection: Connection, pid: bytes | None, vault: str | None, since_ms: int | None) -> None:
+    """Show which records the custodian's gateways have shown or written, to whom, and for which request.
+
+    Record ids and queries are not on the chain, so this list is the custodian's statement and has no proof. 'audit
+    log' has the proven decisions. The custodian runs this command in its own home directory.
+
+    \b
+    Examples:
+      p2pledger audit details --wallet alice.wallet --at "City Hospital" --vault "city.example:7423=City Hospital"
+      p2pledger audit details --pid $PID
+    """
+    if connection.wallet_file is not None and vault is None:
+        raise InvalidInput("specify the custodian's vault service, which has the details: --vault HOST:PORT=NAME")
+    found = fetch_details(connection, connection.about(pid)[1], vault)
+    rows = [_row(connection, one) for one in found if one.time_ms >= (since_ms or 0)]
+    connection.session.show_all(rows, _COLUMNS)
+    say("these details are the custodian's statement; 'p2pledger audit log' shows the proven decisions")
+
+
+def fetch_details(connection: Connection, pid: bytes, vault: str | None) -> "list[AccessDetail]":
+    """Return a patient's access details from a vault service, or else from the home's own database, if there is one."""
+    import trio
+
+    from p2pledger.audit.access_details import latest
+    from p2pledger.custodian.service.access_details import AccessDetails
+    from p2pledger.custodian.service.database import Tables
+
+    if vault is not None:
+        return latest(trio.run(_ask, connection, pid, vault))
+    if connection.wallet_file is not None or not (path := connection.home().layout.office_tables).exists():
+        return []
+    return latest(AccessDetails(Tables(path, connection.organisation().custodian)).of(pid))
+
+
+async def _ask(connection: Connection, pid: bytes, vault: str) -> "list[AccessDetail]":
+    import trio
+
+    from p2pledger.cli.records.vault import vault_address
+    from p2pledger.custodian.client import CustodianClient
+    from p2pledger.primitives.errors import P2PLedgerError
+    from p2pledger.vault.links import VaultConnectionPool
+
+    address, persona, chain = vault_address(connection, vault), connection.persona(), connection.founding().chain
+    found: list[AccessDetail] | P2PLedgerError
+    async with trio.open_nursery() as nursery:
+        office = CustodianClient(VaultConnectionPool(nursery, chain, persona.signing), address, persona.organisation)
+        try:
+            found = await office.details(pid)
+        except P2PLedgerError as error:  # Raised inside the nursery, it would become an exception group.
+            found = error
+        nursery.cancel_scope.cancel()
+    if isinstance(found, P2PLedgerError):
+        raise found
+    return found
+
+
+def _row(connection: Connection, detail: "AccessDetail") -> dict[str, Any]:
+    from p2pledger.audit import words
+
+    who, what = detail.requestor, _WHAT.get(detail.action, detail.action)
+    notes = {"done": "", "refused": " (refused)", "unknown": " (result unknown)"}
+    return {
+        "when": moment(detail.time_ms),
+        "organisation": words.organisation(who.organisation, connection.members()),
+        "person": "the patient" if who.did is None else who.subject or who.did.hex(),
+        "application": who.application,
+        "what": what + notes[detail.result] + (" (during an outage)" if detail.is_journalled else ""),
+        "purpose": detail.purpose,
+        "request": " ".join(detail.request.split()),
+        "records": list(detail.records),
+        "accesses": [one.hex() for one in detail.access_ids],
+    }

@@ -1,0 +1,119 @@
+"""What was shown during an outage reaches the patient's log, however long it lasts and whatever the chain then says."""
+
+import pytest
+
+from p2pledger.audit.sentences import Explainer
+from p2pledger.client.access_marks import shown_in_outage_ms
+from p2pledger.client.export import verify_export
+from p2pledger.custodian.service import staff
+from p2pledger.gateway.access.access_log import proven_log
+from p2pledger.gateway.access.journal_sender import send_once
+from p2pledger.gateway.access.late_reports import LateReports
+from p2pledger.i18n import ENGLISH
+from p2pledger.primitives.errors import Code
+from p2pledger.wallet.consents import ConsentCard
+from tests.unit.gateway.place import HOUR_MS, Place, ids, observation
+from tests.unit.gateway.test_access_details import events
+from tests.unit.gateway.test_overlay import HIV
+
+pytestmark = pytest.mark.slow
+SEARCH = "Observation?patient=ann"
+
+
+async def send_journal(place: Place, rounds: int = 3) -> None:
+    assert place.setup is not None
+    running = place.running
+    reports = LateReports(running.desk, place.setup.staff_keys(), running.decisions, running.journal)
+    for _ in range(rounds):
+        await send_once(running.desk.office, running.ledger, running.journal, set(), running.decisions, reports)
+
+
+async def outage(place: Place) -> ConsentCard:
+    """Read once normally, once while the gateway finds out about the outage, and once when it knows."""
+    place.patient("ann", observation("pulse"), observation("virus", **HIV))
+    card = place.consent("ann")
+    await place.get(SEARCH)
+    place.node.is_stuck = True
+    assert [ids(await place.get(SEARCH)) for _ in range(2)] == [["pulse"]] * 2
+    return card
+
+
+async def sentences(place: Place) -> list[str]:
+    """Return what the patient reads for each entry after the first."""
+    place.chain.tick()
+    place.chain.tick()
+    log = await proven_log(place.running.desk.office, place.running.ledger, place.people["ann"].did)
+    explainer = Explainer(ENGLISH, [], place.chain.now_ms)
+    return [explainer.visit(line, log.released.of_line(line), None)["what"] for line in log.lines[1:]]
+
+
+async def test_an_access_that_the_chain_denies_afterwards_is_logged_as_shown(place: Place) -> None:
+    place.revoke("ann", await outage(place))
+    place.node.is_stuck = False
+    await send_journal(place)
+    assert (len(place.running.journal), place.running.journal.contradicted) == (0, 2)
+    said = await sentences(place)
+    assert len(said) == 3 and all(one.startswith("Was shown up to 1 record") and "refused" in one for one in said)
+    assert "3 times" in (await place.get("Patient/ann/$accounting", "audit")).text
+    searches = [one for one in await events(place, as_patient=True) if one["type"]["code"] == "rest"]
+    assert ["outcomeDesc" in one for one in searches] == [False, True, True]
+    own = place.running.ledger.as_account(place.people["ann"].signing)
+    exported = await own.export_log(place.people["ann"].did)
+    assert exported.count(b"before the ledger could decide") == 3 and verify_export(exported, place.chain.chain)
+
+
+@pytest.mark.parametrize("has_left", [False, True])
+async def test_no_outage_is_too_long(place: Place, has_left: bool) -> None:
+    """The transactions expire twice, and the reader may have left the hospital meanwhile."""
+    await outage(place)
+    assert (await place.get("Observation/virus")).status_code == 404
+    shown_ms, reader = place.chain.now_ms, place.log("ann")[0].actor
+    place.staff("audit,auditor,", *([] if has_left else ["dr-weber,physician,"]))
+    nonces = [one.body.nonce for one in place.running.journal.waiting()]
+    for _ in range(2):
+        place.chain.now_ms += 30 * HOUR_MS
+        place.node.is_stuck = False  # The node says that they have expired, and the chain stops again before they land.
+        await send_journal(place, rounds=1)
+    assert len(place.log("ann")) == 1
+    # New nonces could be too far ahead of the last one that the chain has seen.
+    assert [one.body.nonce for one in place.running.journal.waiting()] == nonces
+    await send_journal(place)
+    late = place.log("ann")[1:]
+    assert (len(place.running.journal), [line.actor for line in late]) == (0, [reader] * 3)
+    assert sorted(shown_in_outage_ms(line.access_id) or 0 for line in late) == [0, shown_ms, shown_ms]
+    assert sorted(one[:9] for one in await sentences(place)) == ["Asked, an", "Was shown", "Was shown"]
+
+
+async def test_an_access_whose_receipt_was_missed_is_not_logged_twice(place: Place) -> None:
+    await outage(place)
+    place.chain.run(*(one.data for one in place.running.journal.waiting()))
+    place.chain.now_ms += 30 * HOUR_MS
+    place.chain.tick()
+    place.node.is_stuck = False
+    await send_journal(place)
+    assert ([line.decision for line in place.log("ann")], len(place.running.journal)) == ([Code.OK] * 3, 0)
+
+
+@pytest.mark.parametrize("has_left", [False, True])
+async def test_a_reader_whom_the_chain_never_knew_is_registered_or_else_reported_by_the_gateway(
+    place: Place, monkeypatch: pytest.MonkeyPatch, has_left: bool
+) -> None:
+    place.patient("ann", observation("pulse"))
+    place.consent("ann")
+    place.node.is_stuck = True
+    with monkeypatch.context() as patch:
+        patch.setattr(staff, "ENTER_S", 0)
+        assert ids(await place.get(SEARCH)) == ["pulse"]
+    place.staff(*([] if has_left else ["dr-weber,physician,"]))
+    place.chain.now_ms += 30 * HOUR_MS
+    place.chain.tick()
+    place.node.is_stuck = False
+    await send_journal(place)
+    office = place.running.ledger.as_account(place.organisation.account)
+    service = staff.Staff(lambda: office, lambda: place.organisation, place.tables, place.folder / "staff.csv")
+    await service.remember_waiting()
+    await service.enter_waiting()
+    await send_journal(place)
+    (line,) = place.log("ann")
+    assert shown_in_outage_ms(line.access_id) is not None
+    assert (line.reader == place.running.ledger.account) is has_left
