@@ -1,6 +1,7 @@
-"""Benchmark real clusters on this machine. bench/README.md defines each figure."""
+"""Benchmark real clusters, or simulate large ones. bench/README.md defines each figure."""
 
 import argparse
+import json
 import math
 import os
 import shlex
@@ -8,20 +9,26 @@ import shutil
 import signal
 import sys
 import time
+from collections import Counter
 from pathlib import Path
 
 import msgspec
 
 from bench import tables
-from bench.compare import MARGIN, compare
+from bench.compare import MARGIN, changed_conditions, compare
+from bench.environment import describe, differences
 from bench.goals import judge_all
 from bench.progress import ProgressDisplay
 from bench.publish import publish
 from bench.report import write_report
-from bench.run import load_results, start
-from bench.scenario import SCENARIOS, load, scaled
+from bench.run import ENVIRONMENT, SCENARIO, Results, load_results, start
+from bench.scenario import SCENARIOS, Scenario, load, overridden, scaled
+from bench.simulation.calibration import calibration_scenario, costs_from
+from bench.simulation.costs import SIMULATED
+from bench.simulation.runner import simulate_scenario
 from bench.validators import NAMESPACE
-from p2pledger.primitives.errors import InvalidInput, P2PLedgerError
+from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, Unavailable
+from p2pledger.sim.regions import PRESETS
 
 RESULTS = Path("bench-results")
 
@@ -30,23 +37,64 @@ def run(arguments: argparse.Namespace) -> int:
     """Run a scenario, print its tables and write its report."""
     if arguments.namespace and NAMESPACE not in os.environ:
         _enter_namespace()
-    scenario = load(Path(arguments.scenario))
-    if arguments.time_scale != 1:
-        scenario = scaled(scenario, arguments.time_scale)
-    if arguments.seed is not None:
-        scenario = msgspec.structs.replace(scenario, seed=arguments.seed)
-    out = Path(arguments.out) if arguments.out else RESULTS / f"{scenario.name}-{time.strftime('%Y%m%d-%H%M%S')}"
-    if out.exists():
-        raise InvalidInput(f"{out} already exists; choose a new folder with --out, so that results are not mixed")
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell's background jobs ignore SIGINT.
-    signal.signal(signal.SIGTERM, _interrupt)  # Treat SIGTERM like Ctrl-C, which stops all subprocesses.
+    scenario = _scenario(arguments)
+    out = _new_folder(arguments.out, scenario.name)
+    _stop_on_signals()
     results = start(scenario, out, ProgressDisplay(), tuple(shlex.split(arguments.external or "")), arguments.minutes)
     report = write_report(out)
-    for table in (tables.caliper(results.points), tables.latencies(results.points), tables.resources(results.points)):
-        print(tables.plain(table))
+    shown = (tables.summary,) if scenario.rounds > 1 else (tables.caliper, tables.latencies, tables.resources)
+    for table in shown:
+        print(tables.plain(table(results.points)))
     measured = [verdict for verdict in judge_all(results.points) if verdict.value is not None]
     if measured:
         print(tables.plain(tables.goals(measured)))
+    return _conclude(results, report)
+
+
+def simulate(arguments: argparse.Namespace) -> int:
+    """Run a scenario in virtual time, with the CPU costs of a measured run. Without such a run, measure one first."""
+    scenario, show = _scenario(arguments), ProgressDisplay()
+    out = _new_folder(arguments.out, f"{scenario.name}-simulated")
+    _stop_on_signals()
+    source = Path(arguments.calibration) if arguments.calibration else out / "calibration"
+    if not arguments.calibration:
+        show.step("measuring the CPU costs with real validators; keep the machine idle until the simulation starts")
+        if start(calibration_scenario(scenario), source, show).failed:
+            raise Unavailable(f"the calibration failed; see {write_report(source)}")
+    results = simulate_scenario(scenario, costs_from(source), out, show)
+    report = write_report(out)
+    print(f"{SIMULATED}\n\n{tables.plain(tables.summary(results.points))}")
+    return _conclude(results, report)
+
+
+def _scenario(arguments: argparse.Namespace) -> Scenario:
+    """Load the scenario, and apply the options that change it."""
+    path = Path(arguments.scenario)
+    scenario = load(path)
+    if path.name == SCENARIO and (recorded := path.with_name(ENVIRONMENT)).exists():
+        for change in differences(json.loads(recorded.read_text()), describe(Path(), scenario.seed)):
+            print(f"bench: this differs from the recorded run: {change}", file=sys.stderr)
+    if arguments.time_scale != 1:
+        scenario = scaled(scenario, arguments.time_scale)
+    wan = arguments.wan and {"preset": arguments.wan}
+    top, each_stage = {"seed": arguments.seed, "rounds": arguments.rounds, "wan": wan}, {"n": arguments.n, "wan": wan}
+    given = [{key: value for key, value in one.items() if value is not None} for one in (top, each_stage)]
+    return overridden(scenario, *given)
+
+
+def _new_folder(given: str | None, name: str) -> Path:
+    out = Path(given) if given else RESULTS / f"{name}-{time.strftime('%Y%m%d-%H%M%S')}"
+    if out.exists():
+        raise InvalidInput(f"{out} already exists; choose a new folder with --out, so that results are not mixed")
+    return out
+
+
+def _stop_on_signals() -> None:
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell's background jobs ignore SIGINT.
+    signal.signal(signal.SIGTERM, _interrupt)  # Treat SIGTERM like Ctrl-C, which stops all subprocesses.
+
+
+def _conclude(results: Results, report: Path) -> int:
     for text in results.missing:
         print(f"skipped: {text}")
     for text in results.failed:
@@ -93,36 +141,55 @@ def judge_run(arguments: argparse.Namespace) -> int:
 
 def compare_runs(arguments: argparse.Namespace) -> int:
     """Print one line for each figure that two runs share. Return status 1 if any is worse, or if they share none."""
-    lines, single = compare(load_results(Path(arguments.before)).points, load_results(Path(arguments.after)).points)
+    if not arguments.margin >= 0:
+        raise InvalidInput(f"--margin must be 0 or more, but is {arguments.margin:g}")
+    runs = {folder: load_results(Path(folder)) for folder in (arguments.before, arguments.after)}
+    before, after = runs[arguments.before].points, runs[arguments.after].points
+    lines, single = compare(before, after)
     for line in lines:
         print(line.text(arguments.margin))
     for name in single:
         print(f"alone   {name} is in only one of the runs")
-    words = [line.verdict(arguments.margin) for line in lines]
-    print(f"{words.count('better')} better, {words.count('same')} the same, {words.count('worse')} worse")
-    return 1 if "worse" in words or not words else 0
+    notes = [f"{folder} is incomplete" for folder, results in runs.items() if not results.is_complete]
+    notes += changed_conditions(before, after)
+    words = Counter(line.verdict(arguments.margin) for line in lines)
+    if any(line.interval is None for line in lines):
+        notes.append("a single round cannot show the noise, so only the margin decided; run with --rounds 5")
+    if words["unclear"]:
+        notes.append("`unclear` means that the rounds vary too much to tell; run more of them with --rounds")
+    for note in notes:
+        print(f"note    {note}")
+    print(f"{words['better']} better, {words['same']} the same, {words['worse']} worse, {words['unclear']} unclear")
+    return 1 if words["worse"] or not lines else 0
 
 
 def list_scenarios(arguments: argparse.Namespace) -> int:
     """List the built-in scenarios."""
     for path in sorted(SCENARIOS.glob("*.toml")):
         scenario = load(path)
-        seconds = sum(
+        seconds = scenario.rounds * sum(
             (point.warm_up_s + point.duration_s) * len(stage.n) for stage in scenario.stages for point in stage.points
         )
         print(f"{path.stem:12} {scenario.title} ({seconds:.0f} s of load)")
     return 0
 
 
+def _add_scenario_options(command: argparse.ArgumentParser) -> None:
+    command.add_argument("scenario", help="a built-in name, a TOML file, or the scenario.json of a run to repeat")
+    command.add_argument("--out", help=f"a new folder for the results; default {RESULTS}/NAME-TIME")
+    command.add_argument("--seed", type=int, help="override the scenario's random seed")
+    command.add_argument("--rounds", type=int, help="override the number of rounds")
+    command.add_argument("--n", type=int, nargs="+", help="run every stage with these numbers of validators")
+    command.add_argument("--wan", choices=PRESETS, help="run every stage and baseline across these cloud regions")
+    command.add_argument("--time-scale", type=float, default=1.0, help="multiply all durations and prefills by this")
+
+
 def main() -> int:
     """Parse the arguments and run the command. Report a failure as one line on stderr."""
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
-    command = commands.add_parser("run", help="run a scenario, given as a file or a built-in name")
-    command.add_argument("scenario")
-    command.add_argument("--out", help=f"a new folder for the results; default {RESULTS}/NAME-TIME")
-    command.add_argument("--seed", type=int, help="override the scenario's random seed")
-    command.add_argument("--time-scale", type=float, default=1.0, help="multiply all durations and prefills by this")
+    command = commands.add_parser("run", help="run a scenario with real validators")
+    _add_scenario_options(command)
     command.add_argument("--minutes", type=float, default=math.inf, help="start no stage after this many minutes")
     command.add_argument(
         "--external", metavar="COMMAND", help="also benchmark an external system through this adapter command"
@@ -131,7 +198,13 @@ def main() -> int:
         "--namespace", action="store_true", help="delay real packets in a network namespace (needs root)"
     )
     command.set_defaults(do=run)
-    command = commands.add_parser("report", help="regenerate a run's tables and plots")
+    command = commands.add_parser("simulate", help="run a scenario in virtual time, with measured CPU costs")
+    _add_scenario_options(command)
+    command.add_argument(
+        "--calibration", metavar="DIR", help="take the CPU costs from this run; default: measure them first"
+    )
+    command.set_defaults(do=simulate)
+    command = commands.add_parser("report", help="regenerate a run's tables, CSV files and plots")
     command.add_argument("folder")
     command.set_defaults(do=report)
     command = commands.add_parser("goals", help="check a run against the goals; exit with 1 if one is missed")

@@ -6,16 +6,19 @@ import re
 import ssl
 import subprocess
 import sys
-from importlib.metadata import PackageNotFoundError, version
+from collections.abc import Mapping
+from importlib.metadata import PackageNotFoundError, distributions, version
 from pathlib import Path
 from typing import Any
 
 import lmdb
 
-from p2pledger import USES_NATIVE
+from p2pledger import USES_NATIVE, __version__
 from p2pledger.chain.block import PROTOCOL_VERSION
 
 PACKAGES = ("pynacl", "lmdb", "trio", "msgspec", "cryptography", "pysyncobj", "grpcio", "asyncpg", "matplotlib")
+"""The libraries whose versions matter most. environment.json lists all installed packages."""
+COMPARED = ("commit", "rules", "native_code", "python", "cpu", "cores_usable", "kernel", "filesystem")
 
 
 def describe(folder: Path, seed: int) -> dict[str, Any]:
@@ -34,11 +37,24 @@ def describe(folder: Path, seed: int) -> dict[str, Any]:
         "lmdb": ".".join(map(str, lmdb.version())),
         "rules": PROTOCOL_VERSION,
         "native_code": has_native_code(),
-        "packages": {name: found for name in PACKAGES if (found := _version(name))},
+        "packages": dict(sorted({one.name.lower(): one.version for one in distributions() if one.name}.items())),
+        "version": __version__,
         "commit": _git("rev-parse", "HEAD"),
         "commit_is_clean": _git("status", "--porcelain") == "",
         "seed": seed,
     }
+
+
+def differences(recorded: Mapping[str, Any], present: Mapping[str, Any]) -> list[str]:
+    """Describe how two environments differ in the things that affect the figures."""
+    old, new = ({key: one.get(key) for key in COMPARED} | one.get("packages", {}) for one in (recorded, present))
+    keys = [key for key in (*COMPARED, *PACKAGES) if None not in (old.get(key), new.get(key))]
+    return [f"{key} {old[key]} -> {new[key]}" for key in keys if old[key] != new[key]]
+
+
+def uncommitted_changes() -> bytes:
+    """Return the checkout's changes to tracked files as a patch, or b"" if there are none or git is missing."""
+    return _git_output("diff", "--binary", "HEAD") or b""
 
 
 def has_native_code() -> bool:
@@ -72,7 +88,15 @@ def _version(package: str) -> str | None:
 
 
 def _git(*arguments: str) -> str | None:
-    done = subprocess.run(
-        ["git", "-C", str(Path(__file__).parent), *arguments], capture_output=True, text=True, check=False
-    )
-    return done.stdout.strip() if done.returncode == 0 else None
+    output = _git_output(*arguments)
+    return None if output is None else output.decode(errors="replace").strip()
+
+
+def _git_output(*arguments: str) -> bytes | None:
+    try:
+        done = subprocess.run(
+            ["git", "-C", str(Path(__file__).parents[1]), *arguments], capture_output=True, check=False
+        )
+    except FileNotFoundError:
+        return None
+    return done.stdout if done.returncode == 0 else None

@@ -1,7 +1,7 @@
 """Inject a point's scheduled faults into the validators, and record when each one happened."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 import trio
 
@@ -10,8 +10,32 @@ from bench.summary import FaultNote
 from bench.validators import Validators
 from p2pledger.primitives.errors import InvalidInput
 
-_ENDINGS = ("restart", "resume", "heal")
+ENDINGS = ("restart", "resume", "heal")
 """The actions that end a fault. They apply to all affected validators, unless one is named by its index."""
+
+
+def fault_targets(fault: Fault, n: int, primary: int, disturbed: Collection[int]) -> list[int]:
+    """Return the indexes of the validators that a fault hits. `disturbed` are those with an earlier fault."""
+    if fault.do in ENDINGS and not fault.who.isdigit():
+        return sorted(disturbed)
+    match fault.who:
+        case "primary":
+            return [primary]
+        case "all":
+            return list(range(n))
+        case "backup" | "f":
+            backups = [index for index in range(n) if index != primary and index not in disturbed]
+            return backups[: 1 if fault.who == "backup" else (n - 1) // 3]
+        case index:
+            if int(index) >= n:
+                raise InvalidInput(f"a fault names validator {index}, but the indexes are 0 to {n - 1}")
+            return [int(index)]
+
+
+def fault_text(fault: Fault, targets: Sequence[int]) -> str:
+    """Describe a fault that was injected, as in `crash primary: validator 2`."""
+    what = fault.do if fault.do in ENDINGS else f"{fault.do} {fault.who}"
+    return f"{what}: {', '.join(f'validator {index}' for index in targets)}"
 
 
 class FaultSchedule:
@@ -32,27 +56,12 @@ class FaultSchedule:
                 seats = await self._seats(fault)
                 at_s = time.monotonic() - start - self._window_start_s
                 await self._perform(fault, seats, nursery)
-                names = ", ".join(f"validator {seat}" for seat in seats)
-                what = fault.do if fault.do in _ENDINGS else f"{fault.do} {fault.who}"
-                self.notes.append(FaultNote(round(at_s, 3), f"{what}: {names}"))
+                self.notes.append(FaultNote(round(at_s, 3), fault_text(fault, seats)))
 
     async def _seats(self, fault: Fault) -> list[int]:
-        validators = self._validators
-        if fault.do in _ENDINGS and not fault.who.isdigit():
-            return sorted(self._hurt)
-        match fault.who:
-            case "primary":
-                return [await validators.primary()]
-            case "all":
-                return list(range(validators.n))
-            case "backup" | "f":
-                primary = await validators.primary()
-                backups = [seat for seat in range(validators.n) if seat != primary and seat not in self._hurt]
-                return backups[: 1 if fault.who == "backup" else validators.f]
-            case seat:
-                if int(seat) >= validators.n:
-                    raise InvalidInput(f"a fault names validator {seat}, but the indexes are 0 to {validators.n - 1}")
-                return [int(seat)]
+        needs_primary = fault.do not in ENDINGS and fault.who in ("primary", "backup", "f")
+        primary = await self._validators.primary() if needs_primary else 0
+        return fault_targets(fault, self._validators.n, primary, self._hurt)
 
     async def _perform(self, fault: Fault, seats: Sequence[int], nursery: trio.Nursery) -> None:
         validators = self._validators
@@ -75,7 +84,7 @@ class FaultSchedule:
                     await validators.cut(seat)
             case "heal":
                 await validators.heal()
-        if fault.do in _ENDINGS:
+        if fault.do in ENDINGS:
             self._hurt -= set(seats)
         else:
             self._hurt |= set(seats)

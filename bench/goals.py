@@ -7,6 +7,7 @@ from pathlib import Path
 import msgspec
 
 from bench.floor import Floor, mean_floor
+from bench.series import group, network_of
 from bench.stats import median, ratio
 from bench.summary import PointResult, mean_of
 
@@ -63,16 +64,23 @@ def load_goals(path: Path = GOALS) -> list[Goal]:
 
 
 def judge_all(points: Points, goals: Sequence[Goal] | None = None) -> list[Verdict]:
-    """Return each goal with its value in this run."""
-    return [Verdict(goal, FIGURES[goal.figure](points)) for goal in (load_goals() if goals is None else goals)]
+    """Return each goal with its value in this run: the median over the rounds. Simulated points never count."""
+    rounds = group((one for one in points if not one.is_simulated), lambda one: one.round)
+    verdicts = []
+    for goal in load_goals() if goals is None else goals:
+        values = [value for one in rounds if (value := FIGURES[goal.figure](one)) is not None]
+        combine = max if goal.figure == "checks_per_signature" else median  # A count has no noise to filter out.
+        verdicts.append(Verdict(goal, combine(values) if values else None))
+    return verdicts
 
 
 # Finding the points
 
 
 def is_plain(point: PointResult) -> bool:
-    """Tell whether a point ran the current code without faults, delays, custom settings or catching up."""
-    return not (point.faults or point.settings or point.one_way_ms or point.catch_up or point.release)
+    """Tell whether a point ran the current code without faults, delays, payload, custom settings or catching up."""
+    is_special = point.faults or point.settings or point.payload_bytes or point.catch_up
+    return not (is_special or network_of(point) or point.release)
 
 
 def peak(points: Points, workload: str = "minimal", n: int = N, operations: int = 1) -> PointResult | None:
@@ -90,7 +98,7 @@ def _peaks(points: Points, workload: str = "minimal", n: int = N, operations: in
 def at_load(points: Points, load: float) -> PointResult | None:
     """Return the first minimal open loop on four validators at this multiple of the peak, without faults or delays."""
     fitting = [one for one in points if one.load == load and one.n == N and one.workload == "minimal"]
-    return next((one for one in fitting if not (one.faults or one.one_way_ms or one.release)), None)
+    return next((one for one in fitting if not (one.faults or network_of(one) or one.release)), None)
 
 
 def floor_of(point: PointResult | None) -> Floor | None:
@@ -206,7 +214,7 @@ def _catch_up(points: Points) -> float | None:
 
 def _with_fault(points: Points, word: str, loop: str) -> PointResult | None:
     """Return the first point that has this fault and no link delay."""
-    fitting = [one for one in points if one.loop == loop and not one.one_way_ms]
+    fitting = [one for one in points if one.loop == loop and not network_of(one)]
     return next((one for one in fitting if any(note.text.startswith(word) for note in one.faults)), None)
 
 
@@ -229,7 +237,12 @@ def _in_turn(ours: Points, theirs: Points, figure: Callable[[PointResult], float
 
 
 def _cometbft(points: Points, name: str) -> Points:
-    return [one for one in points if (one.stage, one.point) == ("cometbft", name)]
+    found = [one for one in points if (one.stage, one.point) == ("cometbft", name)]
+    return [one for one in found if one.servers in (None, N) and not network_of(one)]
+
+
+def _baseline(points: Points, name: str) -> PointResult | None:
+    return next((one for one in points if one.stage == name and not network_of(one)), None)
 
 
 def _tx_per_cpu_s(point: PointResult) -> float | None:
@@ -265,14 +278,14 @@ def _only(figure: Callable[[Points], float | None], *, is_native: bool) -> Calla
 
 def _by_baseline(name: str) -> Callable[[Points], float | None]:
     def figure(points: Points) -> float | None:
-        return ratio(_throughput(peak(points)), _throughput(next((one for one in points if one.stage == name), None)))
+        return ratio(_throughput(peak(points)), _throughput(_baseline(points, name)))
 
     return figure
 
 
 def _floor_by_pysyncobj(points: Points) -> float | None:
     floor = floor_of(peak(points))
-    baseline = _throughput(next((one for one in points if one.stage == "pysyncobj"), None))
+    baseline = _throughput(_baseline(points, "pysyncobj"))
     return None if floor is None else ratio(floor.tps, baseline)
 
 

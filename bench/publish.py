@@ -33,6 +33,8 @@ def publish(folder: Path, root: Path) -> Path:
     """
     page = root / PAGE
     results = load_results(folder)
+    if any(one.is_simulated for one in results.points):
+        raise InvalidInput(f"{folder} holds simulated results, but {PAGE} is for measured ones")
     mark = BEGIN.format(results.scenario)
     before, begin, rest = page.read_text().partition(mark)
     _, end, after = rest.partition(END)

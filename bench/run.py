@@ -1,26 +1,34 @@
 """Run all stages and baselines of a scenario, and save the results. No process outlives the run."""
 
 import math
+import os
+import shlex
 import shutil
+import sys
 import time
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import msgspec
 import trio
 
 from bench.baselines import run_baseline, run_external
-from bench.environment import describe
+from bench.environment import describe, uncommitted_changes
 from bench.progress import ProgressDisplay
-from bench.scenario import Scenario
+from bench.scenario import Scenario, Stage
 from bench.stage_runner import StageRunner
 from bench.summary import PointResult
-from p2pledger.primitives.errors import P2PLedgerError
+from bench.validators import NAMESPACE
+from p2pledger import USES_NATIVE
+from p2pledger.primitives.errors import InvalidInput, P2PLedgerError
 
 RESULTS = "results.json"
 ENVIRONMENT = "environment.json"
 SCENARIO = "scenario.json"
+PATCH = "changes.patch"
 
 
 class Results(msgspec.Struct, frozen=True):
@@ -34,6 +42,79 @@ class Results(msgspec.Struct, frozen=True):
     is_complete: bool = True
     failed: list[str] = []
     """The stages and baselines that failed, with the reason. `points` includes what they measured before failing."""
+
+
+@dataclass
+class RunRecord:
+    """What a run has found so far."""
+
+    scenario: Scenario
+    out: Path
+    points: list[PointResult] = field(default_factory=list)
+    missing: list[str] = field(default_factory=list)
+    failed: list[str] = field(default_factory=list)
+
+    def seed_of(self, turn: int) -> int:
+        """Return a round's seed. Each round has its own, so that the rounds are independent samples."""
+        return self.scenario.seed + turn
+
+    @contextmanager
+    def collecting(self, turn: int) -> Iterator[list[PointResult]]:
+        """Yield a list for new points, and save them as part of this round however the block ends."""
+        found: list[PointResult] = []
+        try:
+            yield found
+        finally:
+            self.points += [msgspec.structs.replace(one, round=turn, seed=self.seed_of(turn)) for one in found]
+            self.save()
+
+    def save(self, *, is_finished: bool = False) -> Results:
+        """Write results.json, and return its contents."""
+        scenario, missing = self.scenario, list(dict.fromkeys(self.missing))
+        is_complete = is_finished and not self.failed
+        results = Results(scenario.name, scenario.title, self.points, missing, is_complete, self.failed)
+        write_json(self.out / RESULTS, results)
+        return results
+
+
+def begin_record(scenario: Scenario, out: Path, command: Sequence[str]) -> RunRecord:
+    """Write everything that is needed to repeat a run into the folder `out`, and return the run's empty record.
+
+    `command` holds the arguments of `python -m bench` that repeat the run, with DIR for its folder.
+    """
+    out.mkdir(parents=True, exist_ok=True)
+    stages = tuple(_with_copied_workload(stage, out) for stage in scenario.stages)
+    write_json(out / SCENARIO, msgspec.structs.replace(scenario, stages=stages))
+    environment = describe(out, scenario.seed)
+    environment["time_scale"] = scenario.time_scale
+    environment["started"] = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+    environment["repeat"] = f"{'' if USES_NATIVE else 'P2PLEDGER_NATIVE=off '}python -m bench {shlex.join(command)}"
+    write_json(out / ENVIRONMENT, environment)
+    if patch := uncommitted_changes():
+        (out / PATCH).write_bytes(patch)
+    record = RunRecord(scenario, out)
+    record.save()
+    return record
+
+
+def _with_copied_workload(stage: Stage, out: Path) -> Stage:
+    """Copy the file of a stage's own workload into the results, with the modules beside it that it has imported."""
+    source, _, name = stage.workload.rpartition(":")
+    if not source.endswith(".py"):
+        return stage
+    path, folder = Path(source).resolve(), Path("workloads", stage.name)
+    imported = {Path(file) for module in list(sys.modules.values()) if (file := getattr(module, "__file__", None))}
+    (out / folder).mkdir(parents=True)
+    for file in {path, *(one for one in imported if one.parent == path.parent)}:
+        shutil.copyfile(file, out / folder / file.name)
+    return msgspec.structs.replace(stage, workload=f"{folder / path.name}:{name}")
+
+
+def write_json(path: Path, value: object) -> None:
+    """Write a value as indented JSON. A run that is killed meanwhile keeps the previous file."""
+    fresh = path.with_suffix(".new")
+    fresh.write_bytes(msgspec.json.format(msgspec.json.encode(value), indent=1))
+    fresh.replace(path)
 
 
 async def run_scenario(
@@ -52,39 +133,35 @@ async def run_scenario(
     ends = time.monotonic() + 60 * minutes
     out.mkdir(parents=True)
     work = out.absolute() / "work"  # Absolute, because baseline programs run in other directories.
-    (out / SCENARIO).write_bytes(msgspec.json.format(msgspec.json.encode(scenario), indent=1))
-    environment = describe(out, scenario.seed)
-    environment["time_scale"] = scenario.time_scale
-    environment["started"] = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-    (out / ENVIRONMENT).write_bytes(msgspec.json.format(msgspec.json.encode(environment), indent=1))
-    points: list[PointResult] = []
-    missing: list[str] = []
-    failed: list[str] = []
-    is_complete = False
+    options = ["--external", shlex.join(external)] if external else []
+    options += ["--namespace"] if NAMESPACE in os.environ else []
+    record = begin_record(scenario, out, ["run", f"DIR/{SCENARIO}", *options])
     try:
         for turn in range(scenario.rounds):
-            place = work / str(turn)
+            place, seeded = work / str(turn), msgspec.structs.replace(scenario, seed=record.seed_of(turn))
+            if scenario.rounds > 1:
+                show.step(f"round {turn} ({turn + 1} of {scenario.rounds})")
             for name in scenario.baselines:  # First, so that an interrupted run still has its baselines.
-                async with recording_failure(f"baseline {name}", failed, show):
-                    await run_baseline(name, scenario, place / name, points, missing, show)
+                with record.collecting(turn) as points:
+                    async with recording_failure(f"baseline {name}", record.failed, show):
+                        await run_baseline(name, seeded, place / name, points, record.missing, show)
             for stage, n in [(one, n) for one in scenario.stages for n in one.n]:
                 if time.monotonic() > ends:
-                    missing.append(f"stage {stage.name} n={n}: the limit of {minutes:g} minutes was reached")
+                    record.missing.append(f"stage {stage.name} n={n}: the limit of {minutes:g} minutes was reached")
                     continue
                 folder, raw = place / f"{stage.name}-n{n}", out / "raw" / (str(turn) if turn else "")
-                run = runner(stage, n, folder, raw, scenario.seed, scenario.floor_seconds, show)
-                async with recording_failure(f"stage {stage.name} n={n}", failed, show):
-                    await run.run(points)
+                run = runner(stage, n, folder, raw, seeded.seed, scenario.floor_seconds, show)
+                with record.collecting(turn) as points:
+                    async with recording_failure(f"stage {stage.name} n={n}", record.failed, show):
+                        await run.run(points)
                 shutil.rmtree(folder, ignore_errors=True)
-        if external:
-            async with recording_failure("external", failed, show):
-                points.append(await run_external(external, scenario, work / "external", show))
-        is_complete = not failed
+            if external:
+                with record.collecting(turn) as points:
+                    async with recording_failure("external", record.failed, show):
+                        points.append(await run_external(external, seeded, place / "external", show))
+        return record.save(is_finished=True)
     finally:
-        results = Results(scenario.name, scenario.title, points, list(dict.fromkeys(missing)), is_complete, failed)
-        (out / RESULTS).write_bytes(msgspec.json.format(msgspec.json.encode(results), indent=1))
         shutil.rmtree(work, ignore_errors=True)
-    return results
 
 
 @asynccontextmanager
@@ -99,8 +176,28 @@ async def recording_failure(what: str, failed: list[str], show: ProgressDisplay)
 
 
 def load_results(folder: Path) -> Results:
-    """Read the results in a folder. Raise OSError or msgspec.ValidationError."""
-    return msgspec.json.decode((folder / RESULTS).read_bytes(), type=Results)
+    """Read the results in a folder. Raise OSError, or InvalidInput if they are damaged."""
+    try:
+        results = msgspec.json.decode((folder / RESULTS).read_bytes(), type=Results)
+    except msgspec.DecodeError as error:
+        raise InvalidInput(f"{folder / RESULTS} is not a result file of this benchmark: {error}") from error
+    return msgspec.structs.replace(results, points=list(_completed(results.points, folder / SCENARIO)))
+
+
+def _completed(points: Sequence[PointResult], scenario: Path) -> Iterator[PointResult]:
+    """Add the round and the payload size to the points of releases that recorded neither."""
+    if all(one.seed is not None for one in points):
+        yield from points
+        return
+    stages = msgspec.json.decode(scenario.read_bytes()).get("stages", ()) if scenario.exists() else ()
+    payloads = {
+        (one["name"], point["name"]): point.get("payload_bytes", 0) for one in stages for point in one["points"]
+    }
+    seen: Counter[str] = Counter()
+    for one in points:
+        payload_bytes = payloads.get((one.stage, one.point), one.payload_bytes)
+        yield msgspec.structs.replace(one, round=seen[one.name], payload_bytes=payload_bytes)
+        seen[one.name] += 1
 
 
 def start(

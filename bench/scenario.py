@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Meta
 
 from p2pledger.node.application import absolute
-from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.limits import VALIDATORS_MAX
 from p2pledger.sim.wan import Wan
 from p2pledger.sim.workload import load_workload
@@ -139,10 +139,14 @@ class Scenario(_Table, frozen=True):
     baseline_seconds: Positive = 10.0
     baseline_n: Sizes = (4,)
     """The numbers of validators with which CometBFT runs."""
+    baseline_loads: tuple[Annotated[float, Meta(gt=0, le=1)], ...] = (0.25,)
+    """The open loops that CometBFT runs after its closed loop, as shares of its peak."""
     wan: Wan | None = None
     """The network of the baselines, and of every stage that has no `wan` of its own."""
     rounds: Count = 1
-    """The number of times to run everything in turn, so that changes in the machine's speed affect all parts alike."""
+    """The number of times to run everything in turn, so that changes in the machine's speed affect all parts alike.
+    Round k has the seed `seed` + k. Confidence intervals need at least two rounds.
+    """
     time_scale: Positive = 1.0
     """The factor by which all durations were multiplied."""
     floor_seconds: Positive = 2.0
@@ -157,7 +161,7 @@ class Scenario(_Table, frozen=True):
 def load(path: Path) -> Scenario:
     """Read the scenario in a file, or the built-in scenario of that name. Raise InvalidInput on any mistake."""
     shipped = SCENARIOS / f"{path.stem}.toml"
-    if not path.exists() and shipped.exists():
+    if not path.is_file() and shipped.exists():
         path = shipped
     try:
         return parse(path.read_text(errors="replace"), str(path))
@@ -257,6 +261,19 @@ def _check_point(point: Point, earlier: dict[str, Point], where: str, has_relays
             )
         if fault.who not in ("primary", "backup", "f", "all") and not fault.who.isdigit():
             raise InvalidInput(f"{where}: unknown fault target {fault.who!r}; use primary, backup, f, all or an index")
+
+
+def offered_rate(stage: Stage, point: Point, throughputs: Mapping[str, float]) -> float | None:
+    """Return an open loop's transactions per second, given the throughputs of the stage's earlier points.
+
+    Raise Unavailable if its reference point completed no transactions.
+    """
+    if point.load is None:
+        return point.rate
+    reference = point.of or next(one.name for one in stage.points if one.loop == "closed")
+    if not throughputs[reference]:
+        raise Unavailable(f"point {point.name} is relative to {reference}, which completed no transactions")
+    return point.load * throughputs[reference]
 
 
 def scaled(scenario: Scenario, factor: float) -> Scenario:

@@ -19,7 +19,7 @@ from bench.load import SAMPLE_S, Due, LoadResult, Shares
 from bench.load_plan import NEVER, ClientPlan, Row, SessionPlan
 from bench.population import PlannedTransaction, population_of
 from bench.progress import ProgressDisplay
-from bench.scenario import Point, Stage
+from bench.scenario import Point, Stage, offered_rate
 from bench.stats import arrivals, median
 from bench.summary import CatchUp, PointResult, Window, client_figures, setup_fields, validator_figures, window_of
 from bench.validators import SETTLE_S, Counters, Sample, Validators
@@ -156,7 +156,7 @@ class StageRunner:
         """Sign a point's transactions. Return them, and for an open loop its rate and their due times."""
         workload, zipf = point.workload or self.stage.workload, self.stage.zipf
         rng = random.Random(self._seed * 1_000 + number)
-        rate, seconds = self._rate(point), point.warm_up_s + point.duration_s
+        rate, seconds = offered_rate(self.stage, point, self._done), point.warm_up_s + point.duration_s
         dues = None if rate is None else arrivals(rate, seconds, point.arrivals, rng)
         count = int(point.pool_tps * seconds) if dues is None else len(dues)
         await self._send_all(self._population.stock(workload, count, zipf), "granting consents to revoke")
@@ -185,16 +185,6 @@ class StageRunner:
         self._executed += sum(row.is_done for row in loaded.rows)
         self._show.step(f"  {result.name}: {result.throughput:,.0f} tx/s, {result.succ} done, {result.fail} failed")
         return result
-
-    def _rate(self, point: Point) -> float | None:
-        """Return an open loop's transactions per second. Raise Unavailable if its reference point completed none."""
-        if point.loop == "closed" or point.rate is not None:
-            return point.rate
-        closed = next(one.name for one in self.stage.points if one.loop == "closed") if point.of is None else point.of
-        base = self._done[closed]
-        if not base or point.load is None:
-            raise Unavailable(f"point {point.name} is relative to {closed}, which completed no transactions")
-        return point.load * base
 
     def _sign(self, point: Point, workload: str, count: int) -> list[PlannedTransaction]:
         plan = self._population.plan(workload, count, self.stage.zipf, point.operations, point.payload_bytes)

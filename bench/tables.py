@@ -2,8 +2,11 @@
 
 from collections.abc import Sequence
 
+from bench.confidence import Estimate
 from bench.goals import Verdict, floor_of, latency_unit_ms, outside_us
+from bench.series import series_of
 from bench.summary import PointResult, mean_of, mean_phases
+from p2pledger.sim.wan import Wan
 
 Table = tuple[tuple[str, ...], list[tuple[str, ...]]]
 """Column headings and rows."""
@@ -25,13 +28,43 @@ def number(value: float | None, digits: int = 2) -> str:
     return MISSING if value is None else f"{value:,.{digits}f}"
 
 
+def interval(found: Estimate | None, digits: int = 0) -> str:
+    """Format a mean, followed by half the width of its confidence interval if it has one."""
+    if found is None:
+        return MISSING
+    return number(found.mean, digits) + ("" if found.error is None else f" ± {number(found.error, digits)}")
+
+
+def summary(points: Sequence[PointResult]) -> Table:
+    """Tabulate the main figures of each point, as means over all rounds with 95% confidence intervals."""
+    heads = ("Name", "rounds", "tx/s", "p50 ms", "p99 ms", "CPU µs/tx", "longest gap s", "failed")
+    figures = ("throughput_tps", "latency_p50_ms", "latency_p99_ms", "cpu_us_per_tx")
+    rows: list[tuple[str, ...]] = []
+    for series in series_of(points):
+        cells = [interval(series.estimate(figure)) for figure in figures]
+        gap, failed = interval(series.estimate("longest_gap_s"), 2), sum(one.fail for one in series.rounds)
+        rows.append((series.first.name, str(len(series.rounds)), *cells, gap, str(failed)))
+    return heads, rows
+
+
+def round_trips(wan: Wan) -> Table:
+    """Tabulate a network's round-trip times in ms."""
+    rows = [(name, *(f"{rtt:g}" for rtt in row)) for name, row in zip(wan.region_names, wan.matrix, strict=True)]
+    return ("RTT, ms", *wan.region_names), rows
+
+
+def row_name(point: PointResult, points: Sequence[PointResult]) -> str:
+    """Return a point's name, followed by its round if the run has several."""
+    return f"{point.name}, round {point.round}" if any(one.round for one in points) else point.name
+
+
 def caliper(points: Sequence[PointResult]) -> Table:
     """Return a table with the same columns as Hyperledger Caliper's, for comparison with published results."""
     rows: list[tuple[str, ...]] = []
     for one in points:
         seen = one.latency
         latencies = (None, None, None) if seen is None else (seen.max_s, seen.min_s, seen.avg_s)
-        counts = (one.name, str(one.succ), str(one.fail), number(one.send_rate, 1))
+        counts = (row_name(one, points), str(one.succ), str(one.fail), number(one.send_rate, 1))
         rows.append((*counts, *(number(value) for value in latencies), number(one.throughput, 1)))
     return CALIPER, rows
 
@@ -45,7 +78,7 @@ def latencies(points: Sequence[PointResult]) -> Table:
         p50 = None if durable is None else 1000 * durable.p50_s
         rows.append(
             (
-                one.name,
+                row_name(one, points),
                 number(p50, 0),
                 number(None if durable is None else 1000 * durable.p95_s, 0),
                 number(None if durable is None else 1000 * durable.p99_s, 0),
@@ -81,7 +114,7 @@ def resources(points: Sequence[PointResult]) -> Table:
         rss, own = mean_of(validators, "rss_max_bytes"), mean_of(validators, "own_bytes")
         rows.append(
             (
-                one.name,
+                row_name(one, points),
                 number(floor.tps if floor else None, 0),
                 number(one.throughput / floor.tps if floor else None),
                 number(floor.verify_us if floor else None, 1),
@@ -110,13 +143,13 @@ def peaks(points: Sequence[PointResult]) -> Table:
         times = (number(1000 * one.latency.p50_s, 0), number(1000 * one.latency.p99_s, 0))
         cost = number(mean_of(one.validators, "cpu_us_per_tx"), 0)
         memory = number(None if own is None else own / 1024**2, 0)
-        rows.append((one.name, number(one.throughput, 0), *times, cost, memory))
+        rows.append((row_name(one, points), number(one.throughput, 0), *times, cost, memory))
     return heads, rows
 
 
 def phases(points: Sequence[PointResult]) -> Table:
     """Tabulate the CPU microseconds per transaction and validator, by phase."""
-    measured = [(one.name, found) for one in points if (found := mean_phases(one.validators))]
+    measured = [(row_name(one, points), found) for one in points if (found := mean_phases(one.validators))]
     names = list(dict.fromkeys(name for _, found in measured for name in found))
     return ("Name", *names), [(name, *(number(found.get(one), 1) for one in names)) for name, found in measured]
 
@@ -138,6 +171,7 @@ def goals(verdicts: Sequence[Verdict]) -> Table:
 def markdown(table: Table) -> str:
     """Format a table as Markdown."""
     heads, rows = table
+    heads, *rows = (tuple(cell.replace("|", r"\|") for cell in row) for row in (heads, *rows))
     lines = ["| " + " | ".join(heads) + " |", "|" + "|".join([" --- ", *[" ---: "] * (len(heads) - 1)]) + "|"]
     return "\n".join([*lines, *("| " + " | ".join(row) + " |" for row in rows)]) + "\n"
 

@@ -75,11 +75,16 @@ def verify_threads(stage: Stage, n: int) -> int:
     return max(0, processors // n - 1)
 
 
+def parameters_of(stage: Stage) -> dict[str, str | int]:
+    """Return the genesis parameters in which a stage differs from a default consortium."""
+    return {"heartbeat_ms": 1_000, **stage.parameters}
+
+
 class Validators:
     """A context manager that creates, starts, disrupts and monitors validators. It kills them all on exit."""
 
     def __init__(self, folder: Path, stage: Stage, n: int, seed: int) -> None:
-        parameters = {"heartbeat_ms": 1_000, **stage.parameters}
+        parameters = parameters_of(stage)
         application = application_setting(stage)
         self.cluster = Cluster.create(folder, n, params=parameters, name="Bench consortium", application=application)
         self.stage = stage

@@ -5,6 +5,7 @@ Like any external system, each is reached through an adapter command that reads 
 """
 
 import glob
+import math
 import random
 import shutil
 import socket
@@ -12,12 +13,14 @@ import sys
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 
 import msgspec
 import trio
 
+from bench.baselines.links import PeerLinks, peer_links
 from bench.baselines.released import run_release
 from bench.baselines.servers import Servers, cometbft, etcd, postgres
 from bench.load import Due, run_load
@@ -25,7 +28,7 @@ from bench.load_plan import ClientPlan
 from bench.population import PlannedTransaction, Population
 from bench.progress import ProgressDisplay
 from bench.scenario import Baseline, Point, Scenario
-from bench.stats import arrivals
+from bench.stats import arrivals, ratio
 from bench.summary import PointResult, client_figures, window_of
 from p2pledger.demo.cluster import Cluster
 from p2pledger.primitives.errors import Unavailable
@@ -46,9 +49,10 @@ CAVEATS = {
     "pysyncobj": "3 nodes, crash faults only, no signatures; its journal is a memory map that is not synced",
     "etcd": "3 nodes, crash faults only, no signatures, no TLS; fsync on; gRPC from Python",
     "postgres": "1 server, no replication, no signatures, no TLS; synchronous_commit and fsync on",
-    "cometbft": "4 validators, each checks each signature once; goleveldb synced; TLS for clients; no contracts",
+    "cometbft": "each validator checks each signature once, singly; goleveldb synced; TLS for clients; no contracts",
     "external": "its guarantees depend on the adapter command",
 }
+NO_WAN = "; the scenario's wan does not apply, because the benchmark runs no links between its nodes"
 
 
 def _program(name: str) -> str:
@@ -101,38 +105,45 @@ async def run_baseline(
 ) -> None:
     """Run a baseline and append its results to `points`. If it cannot run, append the reason to `missing`."""
     folder.mkdir(parents=True)
+    wan, seed = scenario.baseline_wan, scenario.seed
+    loading = partial(_Loading, name, scenario, folder, show)
     try:
         match name:
             case "pysyncobj":
                 _require_module("pysyncobj")
-                points.append(await _peak(name, scenario, folder, show, Servers(), _pysyncobj_commands(folder)))
+                ports = free_ports(SERVERS)
+                async with peer_links(wan, seed, ports) as links:
+                    points.append(await loading(Servers(links=links), _pysyncobj_commands(folder, links)).peak())
             case "etcd":
                 _require_module("grpc")
-                async with etcd(_program("etcd"), folder, free_ports(2 * SERVERS)) as servers:
+                async with etcd(_program("etcd"), folder, free_ports(2 * SERVERS), wan, seed) as servers:
                     command = (sys.executable, "-m", "bench.baselines.etcd_client", *servers.endpoints)
-                    points.append(await _peak(name, scenario, folder, show, servers, [command] * 2))
+                    points.append(await loading(servers, [command] * 2).peak())
             case "postgres":
                 _require_module("asyncpg")
                 async with postgres(_program("initdb"), _program("postgres"), free_ports(1)[0]) as servers:
                     command = (sys.executable, "-m", "bench.baselines.postgres_client", *servers.endpoints)
-                    points.append(await _peak(name, scenario, folder, show, servers, [command] * 2))
+                    points.append(await loading(servers, [command] * 2).peak())
             case "release":
-                points += await run_release(scenario, folder, show)
+                points += await run_release(scenario, folder, missing, show)
             case "cometbft":
                 program = await _cometbft_program()
-                async with cometbft(program, folder, free_ports(3 * VALIDATORS)) as servers:
-                    command = (program, "client", str(folder), *servers.endpoints)
-                    points += await _peak_and_quarter(name, scenario, folder, show, servers, [command] * 2)
+                for n in scenario.baseline_n:
+                    own = folder / f"n{n}"
+                    async with cometbft(program, own, free_ports(3 * n), wan, seed) as servers:
+                        command = (program, "client", str(own), *servers.endpoints)
+                        size = None if scenario.baseline_n == (VALIDATORS,) else n
+                        await _Loading(name, scenario, own, show, servers, [command] * 2, size).peak_and_loads(points)
     except Unavailable as error:
         show.step(f"{name}: skipped: {error}")
         missing.append(f"{name}: {error}")
 
 
-def _pysyncobj_commands(folder: Path) -> list[tuple[str, ...]]:
+def _pysyncobj_commands(folder: Path, links: PeerLinks) -> list[tuple[str, ...]]:
     """Return one command per node. Each load process starts one node and submits its transactions to it."""
-    ports = [str(port) for port in free_ports(SERVERS)]
     module = (sys.executable, "-m", "bench.baselines.pysyncobj_node")
-    return [(*module, str(me), str(folder / f"node-{me}"), *ports) for me in range(SERVERS)]
+    routes = [[f"{port}:{links.port(me, other)}" for other, port in enumerate(links.ports)] for me in range(SERVERS)]
+    return [(*module, str(me), str(folder / f"node-{me}"), *routes[me]) for me in range(SERVERS)]
 
 
 async def run_external(
@@ -140,36 +151,7 @@ async def run_external(
 ) -> PointResult:
     """Run the workload of the scenario's first stage against an adapter command, with one load process."""
     folder.mkdir(parents=True)
-    return await _peak("external", scenario, folder, show, Servers(), [command])
-
-
-async def _peak(
-    name: str,
-    scenario: Scenario,
-    folder: Path,
-    show: ProgressDisplay,
-    servers: Servers,
-    commands: Sequence[tuple[str, ...]],
-) -> PointResult:
-    """Measure a system's peak throughput in a closed loop through these commands."""
-    planned = _payloads(scenario, folder, _peak_count(scenario))
-    return await _Loading(name, scenario, folder, show, servers, commands).closed(planned)
-
-
-async def _peak_and_quarter(
-    name: str,
-    scenario: Scenario,
-    folder: Path,
-    show: ProgressDisplay,
-    servers: Servers,
-    commands: Sequence[tuple[str, ...]],
-) -> list[PointResult]:
-    """Measure the peak throughput, and then an open loop at a quarter of it."""
-    count = _peak_count(scenario)
-    planned = _payloads(scenario, folder, count + count // 4)
-    loading = _Loading(name, scenario, folder, show, servers, commands)
-    peak = await loading.closed(planned[:count])
-    return [peak, await loading.open(planned[count:], 0.25, peak.throughput)]
+    return await _Loading("external", scenario, folder, show, Servers(), [command]).peak()
 
 
 def _peak_count(scenario: Scenario) -> int:
@@ -187,28 +169,43 @@ class _Loading:
     show: ProgressDisplay
     servers: Servers
     commands: Sequence[tuple[str, ...]]
+    size: int | None = None
+    """The number of nodes, if the scenario chose it."""
 
-    async def closed(self, planned: Sequence[PlannedTransaction]) -> PointResult:
-        """Run a closed loop with as many transactions in flight as p2pledger's own peak measurement has."""
+    async def peak(self) -> PointResult:
+        """Measure the peak throughput in a closed loop."""
+        planned = _payloads(self.scenario, self.folder, _peak_count(self.scenario))
         return await self._run(self._point("peak"), planned, None)
 
-    async def open(self, planned: Sequence[PlannedTransaction], load: float, peak: float) -> PointResult:
-        """Run an open loop at a multiple of the peak throughput."""
-        point = msgspec.structs.replace(self._point("quarter"), loop="open", load=load)
-        rng = random.Random(self.scenario.seed)
-        dues = arrivals(load * peak, point.warm_up_s + point.duration_s, point.arrivals, rng)[: len(planned)]
-        return await self._run(point, planned[: len(dues)], dues)
+    async def peak_and_loads(self, keep: list[PointResult]) -> None:
+        """Measure the peak throughput, and then an open loop at each of the scenario's `baseline_loads`."""
+        count, loads = _peak_count(self.scenario), self.scenario.baseline_loads
+        planned = _payloads(self.scenario, self.folder, count + math.ceil(count * sum(loads)))
+        peak = await self._run(self._point("peak"), planned[:count], None)
+        keep.append(peak)
+        if loads and not peak.throughput:
+            raise Unavailable("its closed loop completed no transactions; raise baseline_seconds")
+        rng, unused = random.Random(self.scenario.seed), planned[count:]
+        for load in loads:
+            name = "quarter" if load == 0.25 else f"load-{100 * load:g}"
+            point = msgspec.structs.replace(self._point(name), loop="open", load=load, rate=load * peak.throughput)
+            dues = arrivals(load * peak.throughput, point.warm_up_s + point.duration_s, point.arrivals, rng)
+            keep.append(await self._run(point, unused[: len(dues)], dues))
+            unused = unused[len(dues) :]
 
     def _point(self, name: str) -> Point:
         seconds = self.scenario.baseline_seconds
-        return Point(name=name, duration_s=seconds, warm_up_s=seconds / 5)
+        closed = (point for stage in self.scenario.stages[:1] for point in stage.points if point.loop == "closed")
+        in_flight = next((point.in_flight for point in closed), IN_FLIGHT)  # As many as our own peak has.
+        return Point(name=name, in_flight=in_flight, duration_s=seconds, warm_up_s=seconds / 5)
 
     async def _run(
         self, point: Point, planned: Sequence[PlannedTransaction], dues: Sequence[float] | None
     ) -> PointResult:
         seconds, is_open = point.warm_up_s + point.duration_s, dues is not None
         self.show.step(f"{self.name}: {CAVEATS[self.name]}")
-        before_s = self.servers.cpu_s()
+        links = self.servers.links
+        before_s, relay_before_s = self.servers.cpu_s(), links.cpu_s()
         with self.show.bar(f"{self.name}: {point.loop} loop, {seconds:g} s", len(planned)) as progress:
             loaded = await run_load(self.folder / "clients", self._shares(point, planned, dues), progress=progress)
         spent_s = self.servers.cpu_s() - before_s
@@ -223,7 +220,7 @@ class _Loading:
             workload=stages[0].workload if stages else "minimal",
             operations=1,
             loop=point.loop,
-            wanted_rate=None,
+            wanted_rate=point.rate,
             load=point.load,
             faults=[],
             validators=[],
@@ -232,9 +229,15 @@ class _Loading:
             client_cpu_cores=sum(report.cpu_s for report in loaded.reports) / loaded.elapsed_s,
             client_lateness_p99_s=max(report.lateness_p99_s for report in loaded.reports),
             ran_dry=ran_dry,
-            relay_cpu_s=0.0,
+            relay_cpu_s=links.cpu_s() - relay_before_s,
+            wan=links.wan,
+            one_way_ms=links.wan.mean_one_way_ms(len(links.ports)) if links.wan else 0.0,
+            distance="relay" if links.wan else "",
+            servers=self.size,
+            in_flight=None if is_open else point.in_flight,
+            transaction_bytes=ratio(sum(len(one.data) for one in planned), len(planned)),
             executed_before=0,
-            caveat=f"{CAVEATS[self.name]}; CPU of its servers, us per transaction: {cost or 0:.0f}",
+            caveat=CAVEATS[self.name] + (NO_WAN if self.scenario.baseline_wan and not links.wan else ""),
             servers_us_per_tx=cost,
             **client_figures(loaded.rows, window, is_open, {}),  # type: ignore[arg-type]
         )
@@ -253,7 +256,7 @@ class _Loading:
                 ClientPlan(
                     index=index,
                     is_open=dues is not None,
-                    in_flight=IN_FLIGHT // count,
+                    in_flight=max(1, point.in_flight // count),
                     until_s=point.warm_up_s + point.duration_s,
                     drain_s=point.drain_s,
                     proofs=0.0,

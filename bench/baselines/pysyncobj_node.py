@@ -1,6 +1,7 @@
 """One node of a dictionary replicated with pysyncobj: `python -m bench.baselines.pysyncobj_node ME FOLDER PORT...`.
 
-It reads transactions from stdin, replicates each as one command, and replies when that command is applied.
+It reads transactions from stdin, replicates each as one command, and replies when that command is applied. Each
+PORT is OWN:DIALLED: the port on which that node listens, and the one at which this node reaches it.
 """
 
 import base64
@@ -12,12 +13,25 @@ from functools import partial
 from pathlib import Path
 
 from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, replicated
+from pysyncobj.node import TCPNode
+
+
+class RoutedNode(TCPNode):  # type: ignore[misc]  # pysyncobj has no types
+    """A peer that is known by its own address, but is dialled at another port: the relay's."""
+
+    def __init__(self, address: str, dialled_port: int) -> None:
+        super().__init__(address)
+        self._dialled_port = dialled_port
+
+    @property
+    def port(self) -> int:
+        return self._dialled_port
 
 
 class Dictionary(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     """The state: payloads by key."""
 
-    def __init__(self, me: str, others: list[str], folder: Path) -> None:
+    def __init__(self, me: str, others: list[RoutedNode], folder: Path) -> None:
         settings = SyncObjConf(
             journalFile=str(folder / "journal"),
             autoTickPeriod=0.005,
@@ -46,8 +60,8 @@ def _answer(number: int, result: object, error: int) -> None:
 def main(me: int, folder: Path, ports: list[str]) -> None:
     """Serve until stdin ends."""
     folder.mkdir(parents=True, exist_ok=True)
-    addresses = [f"127.0.0.1:{port}" for port in ports]
-    node = Dictionary(addresses[me], [one for i, one in enumerate(addresses) if i != me], folder)
+    nodes = [RoutedNode(f"127.0.0.1:{port.split(':')[0]}", int(port.split(":")[-1])) for port in ports]
+    node = Dictionary(nodes[me].address, [one for i, one in enumerate(nodes) if i != me], folder)
     while not node.isReady():
         time.sleep(0.02)
     os.write(1, b'{"ready": true}\n')

@@ -17,13 +17,18 @@ RELEASE, COMMIT = "0.1.0", "199cfdd"
 CHECKOUT = Path(__file__).parents[2]
 
 
-async def run_release(scenario: Scenario, folder: Path, show: ProgressDisplay) -> list[PointResult]:
+async def run_release(scenario: Scenario, folder: Path, missing: list[str], show: ProgressDisplay) -> list[PointResult]:
     """Measure each stage at its peak and at a quarter of it. Raise Unavailable if the commit is missing or the run
     fails.
     """
+    stages = {stage.name: stage for stage in scenario.stages if stage.wan is None or stage.wan.is_uniform_delay}
+    reason = f"the benchmark of release {RELEASE} knows only one_way_ms and jitter_ms in wan"
+    missing += [f"release, stage {stage.name}: {reason}" for stage in scenario.stages if stage.name not in stages]
+    if not stages:
+        return []
     await _unpack(folder)
     plan, out = folder / "plan.toml", folder / "out"
-    plan.write_text(plan_for(scenario))
+    plan.write_text(plan_for(msgspec.structs.replace(scenario, stages=tuple(stages.values()))))
     show.step(f"release {RELEASE}: the same stages, {scenario.baseline_seconds:g} s for each load")
     command = [sys.executable, "-m", "bench", "run", str(plan), "--out", str(out)]
     done = await trio.run_process(
@@ -34,7 +39,10 @@ async def run_release(scenario: Scenario, folder: Path, show: ProgressDisplay) -
             f"the {RELEASE} benchmark exited with status {done.returncode}: {done.stderr.decode()[-500:]}"
         )
     points = msgspec.json.decode((out / "results.json").read_bytes(), type=_Results).points
-    return [msgspec.structs.replace(one, stage=f"{RELEASE} {one.stage}", release=RELEASE) for one in points]
+    return [
+        msgspec.structs.replace(one, stage=f"{RELEASE} {one.stage}", release=RELEASE, wan=stages[one.stage].wan)
+        for one in points
+    ]
 
 
 def plan_for(scenario: Scenario) -> str:
@@ -67,11 +75,13 @@ def _environment(folder: Path) -> dict[str, str]:
 
 def _stage(stage: Stage, seconds: float) -> str:
     quarter = f'[[stages.points]]\nname = "quarter"\nloop = "open"\nload = 0.25\nduration_s = {seconds}\n'
+    wan = f"wan = {{ one_way_ms = {stage.wan.one_way_ms}, jitter_ms = {stage.wan.jitter_ms} }}" if stage.wan else ""
     return f"""
 [[stages]]
 name = "{stage.name}"
 workload = "{stage.workload}"
 zipf = {stage.zipf}
+{wan}
 [[stages.points]]
 name = "peak"
 duration_s = {seconds}

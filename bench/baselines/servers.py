@@ -13,9 +13,11 @@ from typing import Any
 
 import trio
 
+from bench.baselines.links import PeerLinks, peer_links
 from bench.procfs import usage
 from bench.sessions import end
 from p2pledger.primitives.errors import Unavailable
+from p2pledger.sim.wan import Wan
 
 READY_S_MAX = 30.0
 POSTGRES_USER = "postgres"
@@ -28,6 +30,7 @@ class Servers:
 
     endpoints: tuple[str, ...] = ()
     processes: list[trio.Process] = field(default_factory=list)
+    links: PeerLinks = field(default_factory=PeerLinks)
 
     def cpu_s(self) -> float:
         """Return the total CPU time of the servers and their child processes, or 0 if there are none."""
@@ -46,51 +49,53 @@ class Servers:
 
 
 @asynccontextmanager
-async def etcd(program: str, folder: Path, ports: Sequence[int]) -> AsyncIterator[Servers]:
-    """Run an etcd cluster on loopback with its default durability. Raise Unavailable if it does not start."""
+async def etcd(program: str, folder: Path, ports: Sequence[int], wan: Wan | None, seed: int) -> AsyncIterator[Servers]:
+    """Run an etcd cluster with its default durability. Raise Unavailable if it does not start."""
     count = len(ports) // 2
     clients, peers = ports[:count], ports[count:]
-    members = ",".join(f"m{i}=http://127.0.0.1:{peer}" for i, peer in enumerate(peers))
-    servers = Servers(tuple(f"127.0.0.1:{port}" for port in clients))
-    try:
-        for i in range(count):
-            client, peer = f"http://127.0.0.1:{clients[i]}", f"http://127.0.0.1:{peers[i]}"
-            command = [program, "--name", f"m{i}", "--data-dir", str(folder / f"m{i}")]
-            command += ["--listen-client-urls", client, "--advertise-client-urls", client]
-            command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
-            command += [
-                "--initial-cluster",
-                members,
-                "--initial-cluster-state",
-                "new",
-                "--quota-backend-bytes",
-                "8589934592",
-            ]
-            servers.processes.append(await _spawn(command, folder / f"m{i}.log"))
-        await _until_listening(servers, clients)
-        yield servers
-    finally:
-        await _end_all(servers)
+    async with peer_links(wan, seed, peers, clients, has_shared_addresses=True) as links:
+        advertised = [f"http://127.0.0.1:{links.port(None, i)}" for i in range(count)]
+        members = ",".join(f"m{i}={url}" for i, url in enumerate(advertised))
+        servers = Servers(tuple(f"127.0.0.1:{port}" for port in clients), links=links)
+        try:
+            for i in range(count):
+                client, peer = f"http://127.0.0.1:{clients[i]}", f"http://127.0.0.1:{peers[i]}"
+                command = [program, "--name", f"m{i}", "--data-dir", str(folder / f"m{i}")]
+                command += ["--listen-client-urls", client, "--advertise-client-urls", client]
+                command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", advertised[i]]
+                command += ["--initial-cluster", members, "--initial-cluster-state", "new"]
+                command += ["--quota-backend-bytes", "8589934592"]
+                servers.processes.append(await _spawn(command, folder / f"m{i}.log"))
+            await links.identify([process.pid for process in servers.processes])
+            await _until_listening(servers, clients)
+            yield servers
+        finally:
+            await _end_all(servers)
 
 
 @asynccontextmanager
-async def cometbft(program: str, folder: Path, ports: Sequence[int]) -> AsyncIterator[Servers]:
-    """Run CometBFT validators on loopback, with three ports each. Raise Unavailable if they do not start."""
-    nodes = tuple(":".join(map(str, ports[i : i + 3])) for i in range(0, len(ports), 3))
+async def cometbft(
+    program: str, folder: Path, ports: Sequence[int], wan: Wan | None, seed: int
+) -> AsyncIterator[Servers]:
+    """Run CometBFT validators, with three ports each. Raise Unavailable if they do not start."""
+    p2p, rpc, news = ports[0::3], ports[1::3], ports[2::3]
+    nodes = tuple(f"{p2p[i]}:{rpc[i]}:{news[i]}" for i in range(len(p2p)))
     home = folder / "home"
-    home.mkdir()
+    home.mkdir(parents=True)
     made = await trio.run_process([program, "found", str(home), *nodes], capture_stderr=True, check=False)
     if made.returncode:
         raise Unavailable(f"cometbft found exited with status {made.returncode}: {made.stderr.decode()[-500:]}")
-    servers = Servers(nodes)
-    try:
-        for i in range(len(nodes)):
-            command = [program, "node", str(home), str(i), *nodes]
-            servers.processes.append(await _spawn(command, folder / f"node{i}.log"))
-        await _until_listening(servers, ports)
-        yield servers
-    finally:
-        await _end_all(servers)
+    async with peer_links(wan, seed, p2p, ports) as links:
+        servers = Servers(nodes, links=links)
+        try:
+            for i in range(len(nodes)):
+                seen = [f"{links.port(i, other)}:{rpc[other]}:{news[other]}" for other in range(len(nodes))]
+                command = [program, "node", str(home), str(i), *seen]
+                servers.processes.append(await _spawn(command, folder / f"node{i}.log"))
+            await _until_listening(servers, ports)
+            yield servers
+        finally:
+            await _end_all(servers)
 
 
 @asynccontextmanager

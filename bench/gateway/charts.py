@@ -11,9 +11,10 @@ _UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12
 
 
 def samples() -> list[str]:
-    """Return the sample Bundles that ship with the package."""
+    """Return the sample Bundles that are patients' charts. The others list hospitals and practitioners."""
     folder = files("p2pledger") / "samples" / "bundles"
-    return [path.read_text() for path in sorted(folder.iterdir(), key=str) if path.name.endswith(".json")]
+    texts = [path.read_text("utf-8") for path in sorted(folder.iterdir(), key=str) if path.name.endswith(".json")]
+    return [text for text in texts if _patient_id(text) is not None]
 
 
 def copies(count: int) -> Iterator[tuple[str, bytes]]:
@@ -21,11 +22,12 @@ def copies(count: int) -> Iterator[tuple[str, bytes]]:
     known = samples()
     for number in range(count):
         text = _UUID.sub(lambda found, number=number: _other(found[0], number), known[number % len(known)])  # type: ignore[misc]
-        entries = json.loads(text)["entry"]
-        yield (
-            next(one["resource"]["id"] for one in entries if one["resource"]["resourceType"] == "Patient"),
-            text.encode(),
-        )
+        yield str(_patient_id(text)), text.encode()
+
+
+def _patient_id(bundle: str) -> str | None:
+    resources = (entry["resource"] for entry in json.loads(bundle)["entry"])
+    return next((one["id"] for one in resources if one["resourceType"] == "Patient"), None)
 
 
 def _other(name: str, number: int) -> str:

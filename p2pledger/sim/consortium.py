@@ -43,11 +43,12 @@ def found(
     parameters: Parameters,
     certificate_of: Callable[[SigningKey], bytes] = lambda key: b"",
     candidates: int = 0,
+    rules: int = 1,
 ) -> Consortium:
     """Create a consortium of `n` members with one validator each. The same arguments give the same consortium.
 
     `certificate_of` creates the TLS certificate for a node key; by default there is none. `candidates` is the number of
-    extra nodes that have keys and may become validators later.
+    extra nodes that have keys and may become validators later. `rules` is the protocol version of the genesis.
     """
     accounts = [seeded_key("account", i) for i in range(n + candidates)]
     consensus = [seeded_key("consensus", i) for i in range(n + candidates)]
@@ -65,9 +66,7 @@ def found(
             certificate_of(nodes[i]),
         )
         cards.append(sign_card(card, accounts[i]))
-    # Always protocol version 1, for which the workload supplies the contracts: saved seeds and scenarios depend on the
-    # chain id.
-    genesis: Genesis = assemble_genesis("Simulated", Millis(WALL_START_MS - 1_000), parameters, cards, rules=1)
+    genesis: Genesis = assemble_genesis("Simulated", Millis(WALL_START_MS - 1_000), parameters, cards, rules=rules)
     signed = combine(genesis, {AccountKey(key.public): sign_genesis(genesis, key) for key in accounts[:n]})
     order = {card.account: i for i, card in enumerate(genesis.cards)}
     ranked = [*sorted(range(n), key=lambda i: order[AccountKey(accounts[i].public)]), *range(n, n + candidates)]

@@ -1,0 +1,74 @@
+"""Decide which points of a run lie on one curve of a plot: those that differ only in the quantity on its x axis."""
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+
+from bench.goals import EARLY
+from bench.series import Series, conditions_of, group, series_of
+from bench.summary import PointResult
+
+
+@dataclass(frozen=True, slots=True)
+class Curve:
+    """The points of one curve in the order in which they are joined, and the conditions that they share."""
+
+    points: Sequence[Series]
+    conditions: dict[str, str]
+
+
+def load_curves(points: Sequence[PointResult]) -> list[Curve]:
+    """Return the curves along which the load grows: a stage's open loops, or its closed loops if it has several."""
+
+    def offered(series: Series) -> float:
+        rate = series.estimate(lambda point: point.wanted_rate)
+        return rate.mean if rate else series.first.load or series.first.in_flight or 0
+
+    found = []
+    for alike in _alike(points, "load"):
+        for members in group(alike, lambda series: (series.first.stage, series.first.loop)):
+            is_open = members[0].first.loop == "open"
+            if is_open or len({series.first.in_flight for series in members}) > 1:
+                curve = _curve(sorted(members, key=offered), "load")
+                found.append(Curve(curve.points, curve.conditions | {"load": "" if is_open else "closed loops"}))
+    return found
+
+
+def sweeps(points: Sequence[PointResult], varied: str, x: Callable[[PointResult], int]) -> Iterator[Curve]:
+    """Yield the curves along which the condition `varied` changes. `x` gives its value.
+
+    Each stage that varies the condition has its own curve. Stages with a single value complete these curves, or form
+    one together, unless they ran on a long chain.
+    """
+    for alike in _alike(points, varied):
+        stages = group(alike, lambda series: series.first.stage)
+        swept = [members for members in stages if len({x(series.first) for series in members}) > 1]
+        single = [members[0] for members in stages if members not in swept and members[0].first.executed_before < EARLY]
+        for members in swept or [[]]:
+            by_x = {x(series.first): series for series in reversed([*members, *single])}
+            if len(by_x) > 1:
+                yield _curve([by_x[value] for value in sorted(by_x)], varied)
+
+
+def labels(curves: Sequence[Curve]) -> tuple[str, list[str]]:
+    """Return the conditions that all curves share, and for each curve a label with those that distinguish it."""
+    keys = [key for key in curves[0].conditions if key not in ("stage", "method")]
+    differing = [key for key in keys if len({curve.conditions[key] for curve in curves}) > 1]
+
+    def text(curve: Curve, chosen: Sequence[str]) -> str:
+        return ", ".join(curve.conditions[key] for key in chosen if curve.conditions[key])
+
+    if len({text(curve, differing) for curve in curves}) < len(curves):
+        differing.insert(0, "stage")
+    shared = text(curves[0], [key for key in keys if key not in differing])
+    return shared, [text(curve, differing) or curve.conditions["stage"] for curve in curves]
+
+
+def _alike(points: Sequence[PointResult], varied: str) -> list[list[Series]]:
+    """Group the points without faults by all their conditions except one."""
+    steady = series_of(point for point in points if not point.faults and point.catch_up is None)
+    return group(steady, lambda series: tuple((conditions_of(series.first) | {varied: ""}).values()))
+
+
+def _curve(members: Sequence[Series], varied: str) -> Curve:
+    stages = "/".join(dict.fromkeys(series.first.stage for series in members))
+    return Curve(members, conditions_of(members[0].first) | {varied: "", "stage": stages})
