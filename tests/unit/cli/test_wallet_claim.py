@@ -7,8 +7,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
 
 from p2pledger.cli.main import USAGE
+from p2pledger.client.ledger import open_ledger
+from p2pledger.client.links import Node
+from p2pledger.client.patients import patient_consents
+from p2pledger.health.enrolment.decisions import PatientConsents, consents_of
 from p2pledger.health.enrolment.merges import PatientMerge
 from p2pledger.health.enrolment.paper import PaperConsent
 from p2pledger.health.identity.credentials import CredentialIssue
@@ -137,6 +142,22 @@ def test_a_majority_of_members_changes_the_reach_of_paper_consents(hospital: Hos
 
     expected = [["custodian", [NAMES[1]]], ["custodian", list(NAMES[1:3])], ["consortium", []], ["consortium", []]]
     assert [vote(name) for name in (*NAMES[1:], NAMES[1])] == expected
+
+
+def test_a_member_reads_the_same_consents_as_the_contract(hospital: Hospital) -> None:
+    """The gateway's precheck and the chain give this value to the same function, so they cannot disagree."""
+    town, nurse = hospital.town, hospital.nurse
+    for pid in (ANN, TWIN):
+        hospital.sends(PaperConsent(objection(pid, hash32("scan"), 0), nurse.did, hash32("scan")), nurse.signing)
+    hospital.sends(PatientMerge(ANN, TWIN))
+
+    async def read() -> PatientConsents:
+        node = Node("127.0.0.1", town.port, town.homes[0].node)
+        async with open_ledger(town.founding, [node], hospital.keys.account) as ledger:
+            return await patient_consents(ledger, ANN)
+
+    held = trio.run(read)
+    assert held == consents_of(ANN, town.chain.state) and held.paper and held.merged
 
 
 def test_on_version_2_the_commands_name_the_upgrade(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
