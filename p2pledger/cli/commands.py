@@ -45,6 +45,9 @@ SECTIONS = {
     "People and access": (
         TopLevelCommand("wallet", "identities.wallet:wallet", "Create, use, back up and recover a person's wallet."),
         TopLevelCommand("identity", "identities.identity:identity", "Register people and manage their roles."),
+        TopLevelCommand(
+            "patient", "records.patient:patient", "Record paper forms, issue claim codes, merge duplicates."
+        ),
         TopLevelCommand("consent", "consents.consent:consent", "Grant, revoke and list consents."),
         TopLevelCommand(
             "access", "access_log.access:access", "Request access to records, and handle emergency access."

@@ -97,6 +97,10 @@ class Submitter(Asker):
         """Return a transaction signed with the next nonce, without submitting it."""
         return self._signed(await self.next_nonce(), operations, cosigners)
 
+    def sponsor(self, newcomer: SigningKey, operation: Record) -> bytes:
+        """Return a new account's first transaction, cosigned by this account, without submitting it."""
+        return sign(self.founding.chain, newcomer, Nonce(1), self.expiry(), [operation], [self._account])
+
     def _signed(self, nonce: Nonce, operations: Sequence[Record], cosigners: Sequence[SigningKey]) -> bytes:
         return sign(self.founding.chain, self._account, nonce, self.expiry(), operations, cosigners)
 

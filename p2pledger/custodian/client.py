@@ -1,12 +1,15 @@
 """The client with which gateways call a custodian service on its vault port (see `vault/custodian_wire.py`)."""
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
-from typing import Literal
+from dataclasses import dataclass, field, replace
+from typing import Literal, TypeVar
+
+import trio
 
 from p2pledger.client.drafts import Draft
 from p2pledger.health.consent.contracts import Consent, decode_consent
 from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.enrolment.decisions import PatientConsents
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.network.api import Question, Reply
 from p2pledger.primitives import limits
@@ -70,6 +73,22 @@ from p2pledger.vault.custodian_wire import (
     VersionsReply,
 )
 from p2pledger.vault.details_wire import AccessDetail, DetailsReply, KeepDetails, ListDetails
+from p2pledger.vault.enrolment_wire import (
+    ENTRIES_MAX,
+    WAIT_MS_MAX,
+    DescribePatient,
+    DescribePatientOf,
+    EnrolledPatient,
+    EnrolmentReply,
+    EnrolmentRequest,
+    EnrolPatients,
+    IdentityConsents,
+    ListWaitingPatients,
+    PatientEntry,
+    PatientReply,
+    PatientsReply,
+    WaitingReply,
+)
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.vault.wire import Done
 from p2pledger.wallet.consents import ConsentCard
@@ -77,6 +96,9 @@ from p2pledger.wallet.keyring import Persona
 
 _REPLY: Shape[Reply] = Shape(Reply)
 _FIRST = Nonce(1)
+_UPGRADE_S = 60.0
+"""How long to avoid newer requests before testing whether an old custodian service has been upgraded."""
+R = TypeVar("R", bound=EnrolmentReply)
 StaffKind = Literal["practitioner", "service"]
 """The kinds of staff: people, and programs that sign in on their own."""
 
@@ -114,6 +136,26 @@ class DescribedChart:
     """The patient id, or None if this is not one of the organisation's patients."""
     consents: Sequence[Consent]
     cards: Sequence[ConsentCard]
+    held: PatientConsents | None = None
+    """The same consents with those of merged identities, if the patient has paper consents or merges."""
+    is_waiting: bool = False
+    """Whether the chain has yet to confirm the patient's enrolment."""
+
+    @staticmethod
+    def of_patient(reply: PatientReply) -> "DescribedChart":
+        """Decode the custodian service's reply to `DescribePatient`."""
+        if reply.own is None:
+            return DescribedChart(None, (), ())
+
+        def decoded(one: IdentityConsents) -> PatientConsents:
+            consents = [decode_consent(data) for data in one.consents]
+            return PatientConsents(one.pid, consents, frozenset(one.paper), reply.paper_only_for)
+
+        held = replace(decoded(reply.own), merged=[(height, decoded(other)) for height, other in reply.merged])
+        cards = [ConsentCard.load(text) for text in reply.cards]
+        return DescribedChart(
+            held.pid, held.consents, cards, held if held.paper or held.merged else None, reply.is_waiting
+        )
 
     @staticmethod
     def of(reply: ChartReply) -> "DescribedChart":
@@ -131,6 +173,8 @@ class CustodianClient:
     address: VaultAddress
     organisation: bytes
     """The organisation that runs the service."""
+    _old_until_s: dict[VaultAddress, float] = field(default_factory=dict, kw_only=True, compare=False)
+    """For a service whose release has no enrolment: when to test that again."""
 
     async def allowed(self, reader: Persona, pid: bytes, purpose: Purpose) -> list[RequestableRecords]:
         """Return the groups of a chart's records that the reader would be allowed to read now.
@@ -163,11 +207,44 @@ class CustodianClient:
 
     async def chart(self, pid: bytes) -> DescribedChart:
         """Return the consents and consent cards of one of the organisation's patients, or nothing for anybody else."""
+        if (reply := await self._ask_if_supported(DescribePatient(Bytes16(pid)), PatientReply)) is not None:
+            return DescribedChart.of_patient(reply)
         return DescribedChart.of(await self.links.ask(self.address, DescribeChart(Bytes16(pid)), ChartReply))
 
     async def chart_of(self, system: str, value: str) -> DescribedChart:
         """Return the consents and consent cards of the patient with this hospital identifier, like `chart`."""
+        if (reply := await self._ask_if_supported(DescribePatientOf(system, value), PatientReply)) is not None:
+            return DescribedChart.of_patient(reply)
         return DescribedChart.of(await self.links.ask(self.address, DescribeChartOf(system, value), ChartReply))
+
+    async def enrol_patients(
+        self, system: str, entries: Sequence[PatientEntry], wait_s: float
+    ) -> Sequence[EnrolledPatient] | None:
+        """Enrol a FHIR server's patients, and follow their links. Return None if the service is too old for that."""
+        question = EnrolPatients(system, tuple(entries), min(int(wait_s * 1000), WAIT_MS_MAX))
+        reply = await self._ask_if_supported(question, PatientsReply)
+        return None if reply is None else reply.patients
+
+    async def waiting_patients(self, pids: Sequence[bytes]) -> set[bytes]:
+        """Return those of these patients whose enrolment the chain has yet to confirm."""
+        found = set[bytes]()
+        for start in range(0, len(pids), ENTRIES_MAX):
+            question = ListWaitingPatients(tuple(pids[start : start + ENTRIES_MAX]))
+            reply = await self._ask_if_supported(question, WaitingReply)
+            found.update(() if reply is None else reply.pids)
+        return found
+
+    async def _ask_if_supported(self, question: EnrolmentRequest, kind: type[R]) -> R | None:
+        """Send a request that releases up to 0.2.0 do not know. Return None if the service runs one of those."""
+        if trio.current_time() < self._old_until_s.get(self.address, float("-inf")):
+            return None
+        try:
+            return await self.links.ask(self.address, question, kind)
+        except Rejected as error:
+            if error.code is not Code.E_FORMAT:
+                raise
+            self._old_until_s[self.address] = trio.current_time() + _UPGRADE_S
+            return None
 
     async def propose(self, pid: bytes, patient: str, document: str, replaces: bytes | None = None) -> bytes:
         """Queue a FHIR Consent for the patient's signature and return its id. `patient` is its patient reference."""

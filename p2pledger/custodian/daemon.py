@@ -259,6 +259,7 @@ class VaultProcess:
                 nursery.start_soon(self._follow_members)
                 if self._briefers:
                     nursery.start_soon(self._update_failover_replicas)
+                nursery.start_soon(self._dispatcher.patients.send_always)
                 if self.home.config.vault.gateways:
                     nursery.start_soon(self._dispatcher.staff.check_always)
                     nursery.start_soon(self._dispatcher.staff.enter_always)

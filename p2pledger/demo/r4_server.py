@@ -112,7 +112,7 @@ class R4Server:
         return self._stored(request, json.loads(await request.body()), None, None)
 
     async def _update(self, request: Request) -> Response:
-        """Update a resource if If-Match names its current version."""
+        """Update a resource if If-Match names its current version, or create one with this id."""
         self._note(request)
         match = request.headers.get("if-match", "")
         return self._stored(request, json.loads(await request.body()), request.path_params["id"], match)
@@ -144,12 +144,12 @@ class R4Server:
         """Create a resource if `identifier` is None, and otherwise store its next version."""
         found = None if identifier is None else self.records.get((resource["resourceType"], identifier))
         version = 0 if found is None else int(found.resource.get("meta", {}).get("versionId", 1))
-        if identifier is not None and match != f'W/"{version}"':
+        if (found is not None or match) and match != f'W/"{version}"':
             return _response(b'{"resourceType":"OperationOutcome","issue":[]}', 412)
         name = identifier or f"new-{len(self.records)}"
         self.put({**resource, "id": name, "meta": {**resource.get("meta", {}), "versionId": str(version + 1)}})
         where = f"{str(request.base_url).rstrip('/')}{BASE}/{resource['resourceType']}/{name}/_history/{version + 1}"
-        status = 201 if identifier is None else 200
+        status = 201 if found is None else 200
         return Response(status_code=status, headers={"Location": where, "ETag": f'W/"{version + 1}"'})
 
     async def _search(self, request: Request) -> Response:

@@ -96,6 +96,10 @@ class OverlaySection(_Section, frozen=True):
     seconds and after a 401, so another program can renew the token.
     """
     oauth: OAuthSection | None = None
+    enrol: bool = True
+    """Whether the gateway enrols the upstream server's patients at first sight and follows `Patient.link`. If not, it
+    serves only the patients in your identifier table.
+    """
     test_patient: str = ""
     """The upstream id of a test patient. `gateway check` reads this chart, and `/readyz` its Patient resource; neither
     shows or logs the records. Empty: they search for an id that does not exist.

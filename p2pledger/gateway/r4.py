@@ -28,7 +28,7 @@ class Type:
 
 
 _DIRECTORY = ("Location", "Medication", "Organization", "Practitioner", "PractitionerRole")
-_READ_ONLY = ("Patient", "Group", "Person", "Provenance", "Schedule")
+_READ_ONLY = ("Group", "Person", "Provenance", "Schedule")
 """Chart types that cannot be written, because they link people or vouch for other records."""
 _FEDERATED = (
     "Patient", "AllergyIntolerance", "CarePlan", "CareTeam", "Claim", "Condition", "Coverage", "Device",
@@ -192,7 +192,7 @@ OVERLAY = Interface(
 """In front of an upstream server: R4's Patient compartment, Device, Task, Binary and the directory."""
 VAULT = Interface(
     {
-        name: Type((*ALL, *(one for one in served.interactions if one not in ALL)), _evaluated(name))
+        name: Type(ALL if name == "Patient" else tuple(dict.fromkeys((*ALL, *served.interactions))), _evaluated(name))
         for name, served in _OVERLAY.items()
         if name != "Provenance"
     }

@@ -84,6 +84,8 @@ class ResultPage:
     next_url: str | None
     urls: frozenset[str]
     """The URLs of the pages so far, to notice links that go in a circle."""
+    total: int | None = None
+    """The number of results on all pages, if the server says."""
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -182,8 +184,9 @@ class Upstream:
         page = await _parsed(data)
         if page.end is None:
             raise Ended(NO_UPSTREAM)
-        following = self._next_url(url, page.end)
-        return ResultPage(resource_type, page.items, len(data), page.is_incomplete, following, earlier | {url})
+        following, stated = self._next_url(url, page.end), page.end.head.get("total")
+        total = stated if isinstance(stated, int) else None
+        return ResultPage(resource_type, page.items, len(data), page.is_incomplete, following, earlier | {url}, total)
 
     async def records_of(
         self, resource_types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]] = ()

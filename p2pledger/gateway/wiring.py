@@ -26,6 +26,7 @@ from p2pledger.gateway.access.chart_labels import Labeller
 from p2pledger.gateway.access.coalescing import SharedAccesses
 from p2pledger.gateway.access.decisions import SIGNED_FOR_S, Decisions
 from p2pledger.gateway.access.detail_queue import DetailQueue
+from p2pledger.gateway.access.enrolment import UpstreamPatients
 from p2pledger.gateway.access.handles import CompartmentHandles
 from p2pledger.gateway.access.journal import Journal
 from p2pledger.gateway.access.ledgers import Ledgers
@@ -117,6 +118,21 @@ class GatewaySetup:
             links.add_services(address, others)
         return links
 
+    @property
+    def people(self) -> str:
+        """The identifier system of the FHIR ids of our own patients."""
+        overlay = self.config.overlay
+        if self.config.mode != "overlay" or overlay is None:
+            return self.config.vault.people
+        return overlay.people or overlay.upstream.rstrip("/")
+
+    def patients(self, upstream: Upstream | None, office: CustodianClient) -> UpstreamPatients | None:
+        """Return what enrols the upstream server's patients at first sight, or None if that is not wanted."""
+        overlay, limits = self.config.overlay, self.config.limits
+        if self.config.mode != "overlay" or overlay is None or upstream is None or not overlay.enrol:
+            return None
+        return UpstreamPatients(upstream, office, self.people, min(limits.decision_s, limits.request_s / 3))
+
     def staff_keys(self) -> StaffKeys:
         """Raises ConfigError."""
         return StaffKeys(load_seed(self.folder / STAFF), self.card.organisation)
@@ -180,11 +196,9 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
     ):
         links = house.vault_links(nursery)
         office = CachingCustodianClient(links, house.office, house.card.organisation)
-        people = config.vault.people
-        if config.mode == "overlay" and config.overlay is not None and upstream is not None:
-            people = config.overlay.people or upstream.base
         marking = CompartmentHandles(office.organisation, office.handles)
-        desk = MemberDirectory(office, house.card.account, ledger, staff_keys, marking, people)
+        enrolment = house.patients(upstream, office)
+        desk = MemberDirectory(office, house.card.account, ledger, staff_keys, marking, house.people, enrolment)
         tried, details = trio.Event(), DetailQueue(house.folder / "journal", staff_keys.details_key(), office)
         nursery.start_soon(_enter, desk, staff_keys, tried)
         ledgers = Ledgers(ledger)
@@ -271,10 +285,27 @@ def _elsewhere(fhir: Fhir, other: RemoteGateway, records: RemoteGatewayReader) -
 
 @asynccontextmanager
 async def office_of(house: GatewaySetup) -> AsyncIterator[CustodianClient]:
-    """The house's office, asked in the gateway's name."""
+    """Connect to our custodian service as the gateway. Exceptions from the block propagate unwrapped."""
+    failure: Exception | None = None
     async with trio.open_nursery() as nursery:
-        yield CustodianClient(house.vault_links(nursery), house.office, house.card.organisation)
+        try:
+            yield CustodianClient(house.vault_links(nursery), house.office, house.card.organisation)
+        except Exception as error:  # A nursery would wrap it in a group.
+            failure = error
         nursery.cancel_scope.cancel()
+    if failure is not None:
+        raise failure
+
+
+@asynccontextmanager
+async def upstream_patients(house: GatewaySetup) -> AsyncIterator[UpstreamPatients | None]:
+    """Connect to the upstream server and the custodian service for a command. Yield None if nobody is enrolled."""
+    async with (
+        client(house.config.limits.upstream_s) as http,
+        house.upstream(http) as upstream,
+        office_of(house) as office,
+    ):
+        yield house.patients(upstream, office)
 
 
 async def hand_over(house: GatewaySetup, cards: Sequence[ConsentCard]) -> None:

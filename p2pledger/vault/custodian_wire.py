@@ -20,6 +20,7 @@ from p2pledger.health.vocabulary import Handle, Month, Role
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis, Signature
 from p2pledger.vault.details_wire import DetailsReply, KeepDetails, ListDetails
+from p2pledger.vault.enrolment_wire import EnrolmentReply, EnrolmentRequest
 
 CARDS_MAX = 64
 """The most consent cards kept for one patient."""
@@ -334,6 +335,7 @@ CustodianRequest: TypeAlias = (
     | CheckStaffList
     | KeepDetails
     | ListDetails
+    | EnrolmentRequest
 )
 
 
@@ -548,4 +550,5 @@ CustodianReply: TypeAlias = (
     | ChartReply
     | IdentifiersReply
     | DetailsReply
+    | EnrolmentReply
 )

@@ -163,7 +163,7 @@ def grant(
         raise InvalidInput("use either --label or --nothing-sensitive")
     owner = connection.persona()
     patient = _grantor(owner, pid, capacity, connection.at)
-    kind, reader = _reader(connection, actor)
+    kind, reader = actor_of(connection, actor)
     now = connection.time_ms(owner.signing)
     # Backdate the start, because our clock may be ahead of the chain's by up to the tolerated drift. The consent cannot
     # take effect before its block anyway.
@@ -381,7 +381,7 @@ def purpose_of(text: str) -> Any:
     return code
 
 
-def _reader(connection: Connection, text: str) -> tuple[Any, bytes]:
+def actor_of(connection: Connection, text: str) -> tuple[Any, bytes]:
     """Parse `person:HEX`, `organisation:NAME`, `role:physician` or `group:HEX` into a kind and a handle."""
     from p2pledger.cli.identities.identity import ROLES
     from p2pledger.health.consent.contracts import role_handle

@@ -197,7 +197,7 @@ def receipt_row(executed: "Executed", form: str) -> dict[str, Any]:
 def make_draft(
     connection: Connection,
     author: "SigningKey",
-    operation: "Record",
+    operation: "Record | list[Record]",
     cosigners: "Sequence[bytes | NamedMember]",
     target: Path | None,
     valid_ms: int = 10 * 60_000,
@@ -215,8 +215,9 @@ def make_draft(
     async def work(ledger: "LedgerClient") -> "Draft":
         others = [AccountKey(one) if isinstance(one, bytes) else await account_of(ledger, one) for one in cosigners]
         chain, nonce = ledger.founding.chain, Nonce(await ledger.next_nonce() + skipped)
-        return Draft.new(chain, ledger.account, nonce, Millis(ledger.time.now_ms() + valid_ms), [operation], others)
+        return Draft.new(chain, ledger.account, nonce, Millis(ledger.time.now_ms() + valid_ms), operations, others)
 
+    operations = operation if isinstance(operation, list) else [operation]
     skipped = room if room is not None else 0 if valid_ms <= 10 * 60_000 else draft_nonce_offsets(1)[0]
     draft = connection.ask(author, work)
     for key in (author, *also):

@@ -10,6 +10,7 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
+from p2pledger.cli.services.gateway_enrol import enrol
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
@@ -39,6 +40,9 @@ def require_gateway_libraries() -> None:
     missing = [name for name in _LIBRARIES if find_spec(name) is None]
     if missing:
         raise ConfigError(f"the gateway needs {', '.join(missing)}: pip install 'p2pledger[gateway]'")
+
+
+gateway.add_command(enrol)
 
 
 @gateway.command("init")

@@ -7,6 +7,7 @@ from typing import TypeAlias, assert_never
 import trio
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.patients import patient_consents
 from p2pledger.custodian.ingest.seal import Handles
 from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.chart_lists import ChartLists
@@ -14,12 +15,14 @@ from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.emergency_summaries import Summaries
+from p2pledger.custodian.service.enrolment import PatientRegistry
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.intake import RecordIntake
 from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.custodian.service.pending_consents import Proposals
 from p2pledger.custodian.service.staff import Staff
 from p2pledger.health import state_keys
+from p2pledger.health.enrolment.decisions import PatientConsents
 from p2pledger.health.identity.directory import Identity
 from p2pledger.network.api import ConsentsReply, GetAlerts, GetConsents, GetErasures, GetGuardians, GetLine, GetLog
 from p2pledger.primitives import limits
@@ -68,6 +71,18 @@ from p2pledger.vault.custodian_wire import (
     TakeIn,
 )
 from p2pledger.vault.details_wire import KeepDetails, ListDetails
+from p2pledger.vault.enrolment_wire import (
+    DescribePatient,
+    DescribePatientOf,
+    EnrolmentReply,
+    EnrolmentRequest,
+    EnrolPatients,
+    IdentityConsents,
+    ListWaitingPatients,
+    PatientReply,
+    PatientsReply,
+    WaitingReply,
+)
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.service import Caller
 from p2pledger.vault.wire import Answer, Done
@@ -104,6 +119,7 @@ class CustodianDispatcher:
         tables, custodian = Tables(tables_file, self._wallet.custodian), self._wallet.custodian
         self._people, self._cards, self._slips = PeopleTable(tables), Cards(tables, ledger), EmergencyReasons(tables)
         self.staff = Staff(ledger, wallet, tables, staff_list)
+        self.patients = PatientRegistry(tables, ledger, custodian)
         self._intake = RecordIntake(ledger, vault, replicas, custodian, self._people, labels)
         self._proposals = Proposals(tables, self._cards, ledger, vault, custodian)
         self._lists = ChartLists(ledger, vault, self._cards)
@@ -116,6 +132,8 @@ class CustodianDispatcher:
         is_for_readers = isinstance(question, ListAllowed | ListVersions | KeepSlip)
         if caller.gateway not in self._own and not (caller.gateway is not None and is_for_readers):
             await self._require_own(caller.key, question)
+        if isinstance(question, EnrolmentRequest):
+            return await self._about_enrolment(question)
         match question:
             case ListAllowed():
                 await self._proposals.settle(question.pid)
@@ -174,6 +192,30 @@ class CustodianDispatcher:
                 return await self._proposed(question)
         assert_never(question)
 
+    async def _about_enrolment(self, question: EnrolmentRequest) -> EnrolmentReply:
+        match question:
+            case EnrolPatients():
+                found = await self.patients.enrol_entries(question.system, question.entries, question.wait_ms / 1000)
+                return PatientsReply(tuple(found))
+            case ListWaitingPatients():
+                return WaitingReply(tuple(await self.patients.waiting(question.pids)))
+            case DescribePatient():
+                return await self._describe(question.pid)
+            case DescribePatientOf():
+                person = await trio.to_thread.run_sync(self._people.find, question.system, question.value)
+                return await self._describe(_NOBODY if person is None else person.pid)
+        assert_never(question)
+
+    async def _describe(self, pid: Bytes16) -> PatientReply:
+        """Describe a patient. An unknown pid takes the same steps, so that timing does not reveal who is a patient."""
+        # This order matters: an enrolment stops waiting only after the chain has it.
+        is_waiting, is_ours = bool(await self.patients.waiting([pid])), await self._is_ours(pid)
+        held, cards = await patient_consents(self._ledger(), pid), await self._cards_of(pid)
+        if not is_ours and not is_waiting:
+            return PatientReply(None)
+        merged = tuple((height, _encoded(other)) for height, other in held.merged)
+        return PatientReply(_encoded(held), cards, merged, held.paper_only_for, is_waiting=not is_ours)
+
     async def _chart(self, pid: Bytes16) -> ChartReply:
         """Describe a chart. An unknown pid takes the same steps, so that timing does not reveal who is a patient."""
         is_ours = await self._is_ours(pid)
@@ -225,6 +267,10 @@ class CustodianDispatcher:
         return identity if is_ours and identity is not None and identity.kind == "patient" else None
 
 
+def _encoded(held: PatientConsents) -> IdentityConsents:
+    return IdentityConsents(held.pid, tuple(map(encode, held.consents)), tuple(sorted(held.paper)))
+
+
 def _asked_of_node(question: AskNode) -> _AboutPatients:
     return decode(_ABOUT_PATIENTS, question.question, limits.CLIENT_FRAME_BYTES_MAX)
 
@@ -232,7 +278,9 @@ def _asked_of_node(question: AskNode) -> _AboutPatients:
 def _patient_in(question: CustodianRequest) -> Bytes16 | None:
     """Return the pid that a request is about, or None if patients may not make this kind of request."""
     match question:
-        case ListAllowed() | ListVersions() | DescribeChart() | ListCards() | ListSlips() | ListDetails():
+        case ListAllowed() | ListVersions() | DescribeChart() | DescribePatient():
+            return question.pid
+        case ListCards() | ListSlips() | ListDetails():
             return question.pid
         case ListProposed() | ProposeConsent() | ProposeEnd():
             return question.pid

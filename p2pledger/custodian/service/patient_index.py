@@ -2,15 +2,18 @@
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
+from typing import TypeAlias
 
-from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
+from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows, Tables
 from p2pledger.primitives.codec import Record, Shape, decode, encode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.primitives.table import SURPLUS, read_headed
 
+Identifier: TypeAlias = tuple[str, str]
+"""A system and a value."""
 TABLE, NAMES = "people", "people by pid"
 _COLUMNS = ("system", "value", "pid")
 _ROUNDED = re.compile(r"\d([.,]\d+)?E\+\d+")
@@ -27,47 +30,74 @@ class Person(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class PeopleTable:
-    """The index of patient identifiers. All calls block, so run them in a thread."""
+    """The index of patient identifiers. All calls block, so run them in a thread, and all raise StoreError."""
 
     tables: Tables
 
     def find(self, system: str, value: str) -> Person | None:
-        """Return the patient with this identifier, or None.
+        """Return the patient with this identifier, or None. A trailing slash on the system is ignored."""
+        with self.tables.reading() as rows:
+            return IndexRows(rows).find((system, value))
 
-        A trailing slash on the system is ignored. Raises StoreError.
-        """
-        names = [encode((one, value)) for one in _spellings(system)]
-        rows = self.tables.several(TABLE, names)
-        return next((decode(Person, rows[name], 64) for name in names if name in rows), None)
+    def called(self, system: str, value: str) -> list[Identifier]:
+        """Given one identifier of a patient, return all of that patient's identifiers, oldest first."""
+        with self.tables.reading() as rows:
+            person = IndexRows(rows).find((system, value))
+            return [] if person is None else IndexRows(rows).identifiers(person.pid)
 
-    def called(self, system: str, value: str) -> list[tuple[str, str]]:
-        """Given one identifier of a patient, return all of that patient's identifiers, oldest first.
-
-        Raises StoreError.
-        """
-        person = self.find(system, value)
-        names = [] if person is None else self._names(person.pid)
-        return [name for name in names if self.find(*name) == person]  # some may have been reassigned
-
-    def enter(self, people: Mapping[tuple[str, str], Person]) -> None:
-        """Add identifiers, replacing any existing entries for them. Raises StoreError."""
-        if not people:
-            return
-        names = defaultdict[bytes, list[tuple[str, str]]](list)
-        for name, person in people.items():
-            names[person.pid].append(name)
-        for pid, before in self.tables.several(NAMES, names).items():
-            names[pid] = [one for one in decode(_NAMES, before, ROW_BYTES_MAX) if one not in people] + names[pid]
-        self.tables.put(TABLE, {encode(name): encode(person) for name, person in people.items()})
-        self.tables.put(NAMES, {pid: encode(tuple(own)) for pid, own in names.items()})
+    def enter(self, people: Mapping[Identifier, Person]) -> None:
+        """Add identifiers, replacing any existing entries for them."""
+        if people:
+            with self.tables.transaction() as rows:
+                IndexRows(rows).enter(people)
 
     def name(self, system: str, pid: bytes) -> str | None:
-        """Return a patient's newest identifier in a system, or None. Raises StoreError."""
+        """Return a patient's newest identifier in a system, or None."""
+        with self.tables.reading() as rows:
+            return IndexRows(rows).name(system, pid)
+
+
+@dataclass(frozen=True, slots=True)
+class IndexRows:
+    """The index of patient identifiers, inside one database transaction."""
+
+    rows: Rows
+
+    def find(self, identifier: Identifier) -> Person | None:
+        """Return the patient with this identifier, or None. A trailing slash on the system is ignored."""
+        system, value = identifier
+        for spelling in _spellings(system):
+            row = self.rows.get(TABLE, encode((spelling, value)))
+            if row is not None:
+                return decode(Person, row, 64)
+        return None
+
+    def identifiers(self, pid: bytes) -> list[Identifier]:
+        """Return a patient's identifiers, oldest first, without those that have since been given to somebody else."""
+        return [name for name in self._names(pid) if (person := self.find(name)) is not None and person.pid == pid]
+
+    def name(self, system: str, pid: bytes) -> str | None:
+        """Return a patient's newest identifier in a system, or None."""
         return next((value for known, value in reversed(self._names(pid)) if known in _spellings(system)), None)
 
-    def _names(self, pid: bytes) -> list[tuple[str, str]]:
+    def enter(self, people: Mapping[Identifier, Person]) -> None:
+        """Add identifiers, replacing any existing entries for them."""
+        added = defaultdict[bytes, list[Identifier]](list)
+        for name, person in people.items():
+            added[person.pid].append(name)
+        self.rows.put(TABLE, {encode(name): encode(person) for name, person in people.items()})
+        for pid, names in added.items():
+            earlier = [one for one in self._names(pid) if one not in people]
+            self.rows.put(NAMES, {pid: encode((*earlier, *names))})
+
+    def remove(self, pid: bytes, identifiers: Collection[Identifier]) -> None:
+        """Take identifiers away from a patient. Those that have since been given to somebody else stay with them."""
+        self.rows.delete(TABLE, [encode(one) for one in self.identifiers(pid) if one in identifiers])
+        self.rows.put(NAMES, {pid: encode(tuple(one for one in self._names(pid) if one not in identifiers))})
+
+    def _names(self, pid: bytes) -> list[Identifier]:
         """Return all identifiers ever entered for a pid, oldest first."""
-        found = self.tables.get(NAMES, pid)
+        found = self.rows.get(NAMES, pid)
         return [] if found is None else [*decode(_NAMES, found, ROW_BYTES_MAX)]
 
 

@@ -15,6 +15,7 @@ import trio
 from p2pledger.custodian.client import CustodianClient, DescribedChart
 from p2pledger.primitives.errors import PeerFault, Unavailable
 from p2pledger.vault.custodian_wire import HandleKind
+from p2pledger.vault.enrolment_wire import EnrolledPatient, PatientEntry
 
 T = TypeVar("T")
 KEPT_S = 3600.0
@@ -70,6 +71,12 @@ class CachingCustodianClient(CustodianClient):
 
     async def person(self, system: str, value: str) -> tuple[bytes, bytes] | None:
         return await self.said.ask(("person", system, value), partial(CustodianClient.person, self, system, value))
+
+    async def enrol_patients(
+        self, system: str, entries: Sequence[PatientEntry], wait_s: float
+    ) -> Sequence[EnrolledPatient] | None:
+        ask = partial(CustodianClient.enrol_patients, self, system, entries, wait_s)
+        return await self.said.ask(("enrol", system, *entries), ask)
 
     async def handles(self, pid: bytes, names: Sequence[tuple[HandleKind, str]]) -> tuple[bytes, ...]:
         ask = partial(CustodianClient.handles, self, pid, names)

@@ -77,7 +77,7 @@ class Decisions:
         ledger = self._ledgers.of(asker.persona.signing)
         if self.is_degraded and may_wait:
             await self._catch_up(ledger)
-        is_outage = self.is_degraded or asker.is_waiting
+        is_outage = self.is_degraded or asker.is_waiting or any(one.is_early for one in requests)
         if is_outage:
             requests = [_shown_in_outage(one, asker, ledger) if one.is_foreseen else one for one in requests]
         signed = await self._signed(ledger, asker, requests)

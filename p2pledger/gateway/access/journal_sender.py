@@ -61,6 +61,7 @@ async def send_once(
     gone, and `reports` the accesses that the log would otherwise lack.
     """
     everything, now_ms = await trio.to_thread.run_sync(journal.waiting), ledger.time.now_ms()
+    everything = await _of_enrolled(office, everything)
     old = [one for one in everything if one.body.expires_ms < now_ms]
     is_done = await _send(old, _Settlement(office, ledger, journal, reports), decisions)
     if not all(map(journal.has, old)):  # Their replacements go first, or later nonces could be too far ahead.
@@ -88,6 +89,14 @@ async def _send(waiting: Sequence[Transaction], settlement: "_Settlement", decis
                 except Rejected as error:  # One patient or reader must not hold up all the others.
                     _log.warning("journal_not_sent", waiting=journal.shown, code=error.code.name)
     return is_done
+
+
+async def _of_enrolled(office: CustodianClient, waiting: Sequence[Transaction]) -> list[Transaction]:
+    """Leave out the accesses to patients whose enrolment has yet to reach the chain, which would refuse them."""
+    requests = [decode_operations(one.envelope.operations)[0] for one in waiting]
+    pids = [one.pid if isinstance(one, AccessRequest) else None for one in requests]
+    early = await office.waiting_patients([pid for pid in {*pids} if pid is not None])
+    return [one for one, pid in zip(waiting, pids, strict=True) if pid not in early]
 
 
 async def _entered(

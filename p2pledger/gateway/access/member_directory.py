@@ -21,6 +21,7 @@ from p2pledger.custodian.client import CustodianClient, DescribedChart, StaffKin
 from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.cached_directory import ANSWER_S
+from p2pledger.gateway.access.enrolment import UpstreamPatients, is_fhir_id
 from p2pledger.gateway.access.handles import CompartmentHandles
 from p2pledger.gateway.access.precheck import Chart, Colleague
 from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
@@ -93,9 +94,10 @@ class MemberDirectory:
         staff_keys: StaffKeys,
         marking: CompartmentHandles,
         people: str,
+        enrolment: UpstreamPatients | None = None,
     ) -> None:
         """`house`: an account key that it has had; `people`: the system of the ids that the server behind has."""
-        self.office, self.ledger = office, ledger
+        self.office, self.ledger, self.enrolment = office, ledger, enrolment
         self._house, self._staff_keys, self._marking, self.people = house, staff_keys, marking, people
         self._staff: _Kept[str, Practitioner] = _Kept()
         self._enrolments: dict[str, EnrolledReply] = {}
@@ -178,8 +180,17 @@ class MemberDirectory:
     # Patients
 
     async def pid(self, patient: str) -> bytes | None:
-        """Of a patient of the server behind; None for whom the house does not know on the chain."""
-        return await self.pid_at(self.office.organisation, self.people, patient)
+        """Return the pid for one of our FHIR ids, enrolling the patient at first sight. None if there is nobody."""
+        known = await self.pid_at(self.office.organisation, self.people, patient)
+        if known is not None or self.enrolment is None:
+            return known
+        enrolled = await self.enrolment.enrol(patient)
+        return None if enrolled is None else enrolled.pid
+
+    async def merged(self, patient: str) -> tuple[str, ...]:
+        """Follow a patient's links on the upstream server, and return the FHIR ids of their other records."""
+        enrolled = None if self.enrolment is None else await self.enrolment.enrol(patient)
+        return () if enrolled is None else enrolled.merged
 
     async def pid_at(self, custodian: bytes, system: str, patient: str) -> bytes | None:
         """Of a patient whom this custodian knows by an id of this system."""
@@ -187,7 +198,9 @@ class MemberDirectory:
 
         async def ask() -> tuple[int, tuple[bytes | None]]:
             found = await self.office.person(system, patient)
-            return now_ms + _KEPT_MS, (found[1] if found is not None and found[0] == custodian else None,)
+            if found is None or found[0] != custodian:
+                return now_ms, (None,)  # This is not cached, because the patient may be enrolled at any moment.
+            return now_ms + _KEPT_MS, (found[1],)
 
         return (await self._patients.get((custodian, system, patient), now_ms, ask))[0]
 
@@ -208,8 +221,11 @@ class MemberDirectory:
         return deciding(await self.office.chart(pid), self.ledger)
 
     async def chart_of(self, patient: str) -> tuple[bytes | None, Chart]:
-        """`pid` and `chart` in one question, always."""
+        """Return `pid` and `chart` in one request, unless the patient has to be enrolled first."""
         found = await self.office.chart_of(self.people, patient)
+        if found.pid is None and self.enrolment is not None and is_fhir_id(patient):
+            await self.enrolment.enrol(patient)
+            found = await self.office.chart_of(self.people, patient)
         return found.pid, deciding(found, self.ledger)
 
     async def index(
@@ -239,4 +255,5 @@ class MemberDirectory:
 def deciding(found: DescribedChart, ledger: LedgerClient) -> Chart:
     """What decides about a patient now, by what the house's office says."""
     policy = ledger.epochs.charters.newest.parameters.default_policy
-    return Chart(ledger.founding.chain, found.consents, found.cards, EvaluationContext(policy, ledger.time.now_ms()))
+    setting = EvaluationContext(policy, ledger.time.now_ms())
+    return Chart(ledger.founding.chain, found.consents, found.cards, setting, found.held, found.is_waiting)

@@ -16,6 +16,8 @@ from p2pledger.health.consent import evaluator
 from p2pledger.health.consent.contracts import AccessRequest, Consent
 from p2pledger.health.consent.evaluator import EvaluationContext, Reader
 from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.enrolment import decisions
+from p2pledger.health.enrolment.decisions import PatientConsents
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, ChainId
 from p2pledger.primitives.limits import BREAK_GLASS_RECORDS_MAX
@@ -71,6 +73,8 @@ class Request:
     """Whether the chain should allow it."""
     slip: AccessStatement | None = None
     """What opens the reason for it."""
+    is_early: bool = False
+    """Whether the chain would refuse it, because the patient's enrolment has to be sent first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +95,10 @@ class Chart:
     cards: Sequence[ConsentCard]
     """Those that the house has been given: without its card, nobody can show that a consent means them."""
     setting: EvaluationContext
+    held: PatientConsents | None = None
+    """The same consents with those of merged identities, if the patient has paper consents or merges."""
+    is_waiting: bool = False
+    """Whether the chain has yet to confirm the patient's enrolment."""
 
     def is_open_to(self, asker: Requester, ordinary: ChartIndex) -> bool:
         """Whether there may be anything to see. Depends on reader, patient and purpose, and on no record.
@@ -103,14 +111,31 @@ class Chart:
         request, _ = self._operation(asker, ordinary, _Basis(card, declared=False))
         if asker.purpose == "BTG":  # for which no consent is needed
             return self._allows(asker, request)
+        if self._is_objected_to(asker, ordinary, card):
+            return False
         actor, time_ms = evaluator.presented_actor(request.actor_opening, asker.reader), self.setting.time_ms
         if card is None:
-            meant = [consent for consent in self.consents if not consent.terms.actor_commits]
+            meant = [consent for consent in self._candidates(asker) if not consent.terms.actor_commits]
         else:
-            meant = [consent for consent in self.consents if consent.terms.consent_id == card.consent_id]
+            meant = [consent for consent in self._candidates(asker) if consent.terms.consent_id == card.consent_id]
         if not meant:
             return self._allows(asker, request)
         return any(evaluator.judge(consent, request, actor, time_ms) in _PARTLY for consent in meant)
+
+    def _is_objected_to(self, asker: Requester, ordinary: ChartIndex, card: ConsentCard | None) -> bool:
+        """Return whether a paper objection, or one under a merged identity, denies even an ordinary record."""
+        if self.held is None:
+            return False
+        request, _ = self._operation(asker, ordinary, _Basis(card, declared=True))
+        return self._decide(asker, request) is Code.E_OBJECTION
+
+    def _candidates(self, asker: Requester) -> Sequence[Consent]:
+        """Return the consents that can permit something to this reader."""
+        held = self.held
+        if held is None:
+            return self.consents
+        paper_counts = held.paper_only_for in (None, asker.reader.organisation)
+        return [one for one in held.candidates if paper_counts or not held.is_paper(one)]
 
     def plan(self, asker: Requester, index: ChartIndex) -> list[Request]:
         """Requests for all that is allowed; where nothing is, one that will be denied, for the patient's log."""
@@ -160,7 +185,7 @@ class Chart:
         part = ChartIndex(index.pid, index.custodian, tuple(index.entries[place] for place in sorted(places)))
         operation, ticket = self._operation(asker, part, basis)
         slip = slip_of(ticket, asker.reason, with_records=False)  # which have names for this answer only
-        return Request(operation, places, self._allows(asker, operation), slip)
+        return Request(operation, places, self._allows(asker, operation), slip, self.is_waiting)
 
     def _operation(self, asker: Requester, part: ChartIndex, basis: _Basis) -> tuple[AccessRequest, Ticket]:
         return ask_for(
@@ -176,7 +201,12 @@ class Chart:
         )
 
     def _allows(self, asker: Requester, operation: AccessRequest) -> bool:
-        return evaluator.decide(operation, asker.reader, self.consents, self.setting).code is Code.OK
+        return self._decide(asker, operation) is Code.OK
+
+    def _decide(self, asker: Requester, operation: AccessRequest) -> Code:
+        if self.held is None:
+            return evaluator.decide(operation, asker.reader, self.consents, self.setting).code
+        return decisions.decide(operation, asker.reader, self.held, self.setting).code
 
 
 def _kinds(index: ChartIndex, places: frozenset[int], basis: _Basis) -> list[frozenset[int]]:

@@ -20,13 +20,20 @@ from p2pledger.gateway.access.precheck import Chart, Requester
 from p2pledger.gateway.access.query import WHOLE, RecordQuery, Slice, Visible, name_of
 from p2pledger.gateway.access.timing import DecisionTiming
 from p2pledger.gateway.access.visible import ChartSelection, PatientChart, decidable, deciding_consents
-from p2pledger.gateway.backends.overlay_records import BinaryDocuments, ChartRecord, in_charts, patient_records
+from p2pledger.gateway.backends.overlay_records import (
+    BinaryDocuments,
+    ChartRecord,
+    in_charts,
+    in_search_order,
+    patient_records,
+)
 from p2pledger.gateway.bundles import PAGE, remarks_of
 from p2pledger.gateway.http.errors import NEEDS_PATIENT, NOT_FOUND, STRANGERS, Ended
 from p2pledger.gateway.r4 import OVERLAY, finds
 from p2pledger.gateway.requests import NOBODY
 from p2pledger.gateway.upstream import FORBIDDEN_UPSTREAM, Upstream, UpstreamResult
 
+_MERGED = "This patient is merged with another Patient, whose records this token does not cover."
 _PATIENTS_AT_ONCE = 16
 _ACCESS_MS = 60_000
 """An access lasts only as long as its answer needs."""
@@ -112,6 +119,8 @@ class OverlayReading:
             lookup = await self.labeller.begin(patient, items, asker.purpose)
             # Refuse a record that its own labels hide before any lookup, which would take time and so reveal it.
             await self._planned(chart, asker, pid, items, lookup.own)
+            if await self.desk.merged(patient):  # A link that is new brings a duplicate's objections.
+                chart = await self.desk.chart(pid)
             asked = await self._planned(chart, asker, pid, items, await lookup.complete(range(len(items))))
         decided = await self._decided(enquiry, asker, chart, asked)
         shown = tuple(items[place] for place in sorted(decided.places))
@@ -222,10 +231,63 @@ class OverlayReading:
         part: Slice,
         fetched: UpstreamResult | None = None,
     ) -> Visible:
-        """Search one patient's records. An unknown patient is refused like one who has not consented.
+        """Search one patient's records, including those under the ids that the patient is merged with.
 
         An export fetches a chart in batches, and passes each as `fetched` in place of the search's results.
         """
+        await self._member(enquiry, resource_types[0])
+        others = await self.desk.merged(patient) if enquiry.is_about(patient) else ()
+        if not others or fetched is not None or tuple(resource_types) == ("Patient",):
+            return await self._search_chart(enquiry, resource_types, patient, parameters, part, fetched)
+        if enquiry.caller.patient is not None:  # A merge must not widen a token that names one patient.
+            shown = await self._search_chart(enquiry, resource_types, patient, parameters, part)
+            return replace(shown, remarks=(*shown.remarks, *remarks_of([_MERGED])))
+        if not await self.is_open(enquiry, patient, resource_types[0]):
+            return await self._search_chart(enquiry, resource_types, patient, parameters, part)
+        charts = [patient, *[one for one in others if await self.is_open(enquiry, one, resource_types[0])]]
+        return await self._search_merged(enquiry, resource_types, charts, parameters, part)
+
+    async def _search_merged(
+        self,
+        enquiry: RecordQuery,
+        resource_types: Sequence[str],
+        patients: Sequence[str],
+        parameters: Sequence[tuple[str, str]],
+        part: Slice,
+    ) -> Visible:
+        """Return one page of several charts. Each record is decided, and logged, under its own patient's identity."""
+        fetched, visible = dict[str, UpstreamResult](), list[ChartRecord]()
+        for patient in patients:
+            records, warnings = await patient_records(self.upstream, resource_types, patient, parameters)
+            fetched[patient] = UpstreamResult([one.item for one in records], warnings)
+            foreseen = await self.allowed_now(enquiry, patient, fetched[patient].items)
+            visible += [ChartRecord(item, patient) for item in foreseen.items]
+        visible, remarks = in_search_order(visible, resource_types, parameters)
+        page, decisions = part.of(visible, lambda one: name_of(one.item)), list[Visible]()
+        for patient, own in fetched.items():
+            names = Slice(order=[name_of(one.item) for one in page if one.patient == patient])
+            decisions.append(await self._search_chart(enquiry, resource_types, patient, parameters, names, own))
+        decided = {name_of(item): item for one in decisions for item in one.items}
+        shown = [one for one in page if name_of(one.item) in decided]
+        return Visible(
+            tuple(decided[name_of(one.item)] for one in shown),
+            len(visible) - len(page) + len(shown),
+            any(one.is_journalled for one in decisions),
+            remarks=(*remarks_of(remarks), *(remark for one in decisions for remark in one.remarks)),
+            order=tuple(name_of(one.item) for one in visible),
+            patients=tuple(one.patient for one in shown),
+        )
+
+    async def _search_chart(
+        self,
+        enquiry: RecordQuery,
+        resource_types: Sequence[str],
+        patient: str,
+        parameters: Sequence[tuple[str, str]],
+        part: Slice,
+        fetched: UpstreamResult | None = None,
+    ) -> Visible:
+        """Search the records under one id. An unknown patient is refused like one who has not consented."""
         member = await self._member(enquiry, resource_types[0])
         pid = await self.desk.pid(patient)
         if not enquiry.is_about(patient) or (pid is None and member is not None):

@@ -14,6 +14,7 @@ from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.http.errors import NOT_FOUND, STRANGERS, Ended
 from p2pledger.gateway.r4 import OVERLAY, finds
 from p2pledger.gateway.search.definitions import values_at
+from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.references import binaries_in, comma_lists, target_of
 from p2pledger.gateway.upstream import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream, UpstreamResult
 
@@ -63,6 +64,18 @@ async def in_charts(upstream: Upstream, items: Sequence[ExtractedResource]) -> l
         if len(owners) == 1 and len(described) == len(names):
             found.append(ChartRecord(item, next(iter(owners)), described))
     return found
+
+
+def in_search_order(
+    records: Sequence[ChartRecord], resource_types: Sequence[str], parameters: Sequence[tuple[str, str]]
+) -> tuple[list[ChartRecord], tuple[str, ...]]:
+    """Sort the results of several searches as one search would, and return them with a warning if that fails."""
+    by_type = sorted(records, key=lambda one: resource_types.index(one.item.resource_type))
+    try:
+        search = LocalSearch.of(resource_types[0], [(name, value) for name, value in parameters if name == "_sort"])
+    except Ended:
+        return by_type, ("The records of each merged Patient are sorted separately.",)
+    return search.results(by_type, lambda one: one.item.resource), ()
 
 
 def _name(item: ExtractedResource) -> _Name:

@@ -1,4 +1,4 @@
-"""Write to the upstream server. Each record must be about one registered patient; the chain is not asked about a write.
+"""Write to the upstream server. Each record must be about one of its patients; the chain is not asked about a write.
 
 No write reveals a hidden record: the writer must be allowed to read any record that it changes or refers to, and the
 server's response bodies are not passed on.
@@ -6,11 +6,12 @@ server's response bodies are not passed on.
 
 import json
 import re
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, urlencode
 from weakref import WeakValueDictionary
 
 import httpx2
@@ -18,16 +19,18 @@ import msgspec
 import trio
 
 from p2pledger.fhir.inheritance import identifiers_of, sources
+from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.access.member_directory import MemberDirectory
-from p2pledger.gateway.access.query import WHOLE, RecordQuery, name_of
+from p2pledger.gateway.access.query import WHOLE, RecordQuery, Visible, name_of
 from p2pledger.gateway.access.trail import Change, versioned
 from p2pledger.gateway.auth.scopes import Deed
 from p2pledger.gateway.backends.overlay import OverlayReading
+from p2pledger.gateway.backends.overlay_patients import PatientWriting, without_id
 from p2pledger.gateway.http.client import post
 from p2pledger.gateway.http.errors import DENIED, FHIR_JSON, NO_METHOD, NO_SCOPE, NO_UPSTREAM, NOT_FOUND, Ended, Fault
 from p2pledger.gateway.r4 import OVERLAY, Interface
-from p2pledger.gateway.requests import name_in, parse, require, unsupported
+from p2pledger.gateway.requests import NOBODY, name_in, parse, require, unsupported
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.references import binaries_in
 from p2pledger.gateway.sent_bundles import MALFORMED_BUNDLE, EntryRequest, SentBundle, SentEntry, answered
@@ -67,6 +70,7 @@ class Stored:
     """Its ETag."""
     is_new: bool = True
     """False if a conditional create found that the record exists."""
+    is_created_by_put: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +85,10 @@ class OverlayWriting:
     _creating: WeakValueDictionary[str, trio.Lock] = field(default_factory=WeakValueDictionary)
     """By patient, so that a retry that overlaps the first attempt does not create a second record."""
 
+    @property
+    def _patients(self) -> PatientWriting:
+        return PatientWriting(self.upstream, self.desk)
+
     async def offered(self, interface: Interface) -> Interface:
         """Return the part of the interface that the upstream server supports; all of it while that is unknown."""
         with suppress(Ended):
@@ -94,6 +102,8 @@ class OverlayWriting:
     async def create(self, enquiry: RecordQuery, resource_type: str, data: bytes) -> Stored:
         item = self._parsed(data, resource_type)
         await self._require_visible(enquiry, await self._referred(enquiry, "c", item), _REFERENCES_MAX)
+        if resource_type == "Patient":
+            return await self._create_patient(enquiry, item)
         return await self._write(enquiry, item, None)
 
     async def create_unless_exists(self, enquiry: RecordQuery, resource_type: str, data: bytes, query: str) -> Stored:
@@ -103,8 +113,11 @@ class OverlayWriting:
         """
         item = self._parsed(data, resource_type)
         referred = await self._referred(enquiry, "c", item)
-        (patient,) = self.upstream.owners(item)
         given = parse_qsl(query.removeprefix(self.base).lstrip("/").removeprefix(f"{resource_type}?").lstrip("?"))
+        if resource_type == "Patient":
+            await self._require_visible(enquiry, referred, _REFERENCES_MAX)
+            return await self._create_patient_unless_exists(enquiry, item, given)
+        (patient,) = self.upstream.owners(item)
         search = parse(await self.offered(OVERLAY), resource_type, given, is_strict=True, patient=patient)
         if not search.parameters or search.identifier is not None or search.patient != patient:
             raise unsupported("If-None-Exist")
@@ -113,15 +126,30 @@ class OverlayWriting:
         await self._require_readable(enquiry, patient, item)
         async with self._creating.setdefault(patient, trio.Lock()):
             found = await self.records.search(enquiry, (resource_type,), patient, search.parameters, WHOLE)
-            if len(found.items) > 1:
-                raise Ended(_AMBIGUOUS)
-            if found.items:
-                await enquiry.trail.shown("search-type", found.items, f"If-None-Exist: {query}")
-                version = _meta_version(found.items[0])
-                return Stored(str(found.items[0].resource.get("id")), version and f'W/"{version}"', is_new=False)
-            if found.remarks:
-                raise Ended(NO_UPSTREAM)
-            return await self._write(enquiry, item, None)
+            return await _existing(enquiry, found, query) or await self._write(enquiry, item, None)
+
+    async def _create_patient_unless_exists(
+        self, enquiry: RecordQuery, item: ExtractedResource, given: Sequence[tuple[str, str]]
+    ) -> Stored:
+        """Create a Patient unless the writer can see one with the identifier in an `If-None-Exist` query."""
+        if [name for name, _ in given] != ["identifier"]:
+            raise unsupported("If-None-Exist")
+        if not enquiry.caller.scopes.cover("Patient", "s") or not await self._patients.can_read_new(enquiry):
+            raise Ended(_UNREADABLE)
+        async with self._creating.setdefault(NOBODY, trio.Lock()):
+            found = await self.records.across_charts(enquiry, "Patient", given, WHOLE)
+            return await _existing(enquiry, found, urlencode(given)) or await self._create_patient(enquiry, item)
+
+    async def _create_patient(self, enquiry: RecordQuery, item: ExtractedResource, chosen: str | None = None) -> Stored:
+        """Create and enrol a patient, under an id of the client's choice or else of the server's."""
+        if chosen is None:
+            stored = await self._send("POST", ("Patient",), without_id(item.data), {})
+        else:
+            stored = replace(await self._send("PUT", ("Patient", chosen), item.data, {}), identifier=chosen)
+        if stored.identifier is not None:
+            name = _with_version(f"Patient/{stored.identifier}", stored.tag)
+            await self._patients.enrol(enquiry, stored.identifier, [name])
+        return replace(stored, is_created_by_put=chosen is not None)
 
     async def _require_readable(self, enquiry: RecordQuery, patient: str, item: ExtractedResource) -> None:
         """Refuse a record that its writer could not read back, since every retry would then create another one."""
@@ -142,23 +170,32 @@ class OverlayWriting:
         item = self._parsed(data, resource_type)
         if item.resource.get("id") != identifier:
             raise Ended(MALFORMED)
+        if resource_type == "Patient" and match is None and await self._patients.is_free(enquiry, identifier):
+            await self._require_visible(enquiry, await self._referred(enquiry, "c", item), _REFERENCES_MAX)
+            return await self._create_patient(enquiry, item, identifier)
         earlier = (await self.records.read(enquiry, resource_type, identifier)).items[0]
         await self._require_visible(enquiry, await self._referred(enquiry, "u", item, earlier), _REFERENCES_MAX)
         tag = self._replaced(earlier, item, match)
-        return await self._write(enquiry, item, tag)
+        stored = await self._write(enquiry, item, tag)
+        if resource_type == "Patient":
+            await self._patients.enrol(enquiry, identifier, [])  # Its identifiers or links may have changed.
+        return stored
 
     async def transact(self, enquiry: RecordQuery, data: bytes) -> bytes:
         """Pass a transaction upstream, and return a transaction-response that contains no records."""
         if not await self.can_transact():
             raise Ended(NO_METHOD)
         entries, named, changes = list[dict[str, object]](), set[tuple[str, str]](), list[Change]()
-        for entry in SentBundle.parse(self._translated(data)).entry:
-            request, referred = await self._request(enquiry, entry)
+        sent = SentBundle.parse(self._translated(data)).entry
+        new = {_temporary_id(one) for one in sent if _creates_patient(one.request)} - {""}
+        for entry in sent:
+            request, referred = await self._request(enquiry, entry, new)
             named |= referred
             item = parsed(bytes(entry.resource), request.url.partition("/")[0])
             changes.append(await self._change(item, is_update=request.method == "PUT"))
             url = {"fullUrl": entry.full_url} if entry.full_url else {}
-            entries.append({**url, "resource": entry.resource, "request": request})
+            resource = msgspec.Raw(without_id(bytes(entry.resource))) if _creates_patient(request) else entry.resource
+            entries.append({**url, "resource": resource, "request": request})
         await self._require_visible(enquiry, named, _REFERENCES_OF_BUNDLE_MAX)
         bundle = msgspec.json.encode({"resourceType": "Bundle", "type": "transaction", "entry": entries})
         async with enquiry.trail.writing(changes):
@@ -168,9 +205,24 @@ class OverlayWriting:
             responses = _responses(body, len(entries))
             for change, response in zip(changes, responses, strict=True):
                 change.name = _with_version(response.get("location", change.name), response.get("etag"))
+        await self._enrol_created(enquiry, sent, changes)
         return answered("transaction-response", responses)
 
-    async def _request(self, enquiry: RecordQuery, entry: SentEntry) -> tuple[EntryRequest, set[tuple[str, str]]]:
+    async def _enrol_created(self, enquiry: RecordQuery, sent: Sequence[SentEntry], changes: Sequence[Change]) -> None:
+        """Enrol the patients that a transaction has created, and log their new records."""
+        records = defaultdict[str, list[str]](list)
+        for entry, change in zip(sent, changes, strict=True):
+            if change.pid is None and not _creates_patient(entry.request):
+                (patient,) = self.upstream.owners(parsed(bytes(entry.resource), change.name.partition("/")[0]))
+                records[patient].append(change.name)
+        for entry, change in zip(sent, changes, strict=True):
+            if _creates_patient(entry.request) and "/" in change.name:
+                names = [change.name, *records[_temporary_id(entry)]]
+                await self._patients.enrol(enquiry, change.name.split("/")[1], names)
+
+    async def _request(
+        self, enquiry: RecordQuery, entry: SentEntry, new_patients: Collection[str]
+    ) -> tuple[EntryRequest, set[tuple[str, str]]]:
         """Check one entry, and return its upstream request and the records that it refers to."""
         asked = entry.request
         kind, _, identifier = asked.url.removeprefix(f"{self.upstream.base}/").strip("/").partition("/")
@@ -183,7 +235,7 @@ class OverlayWriting:
         if asked.method == "POST":
             if identifier:
                 raise Ended(MALFORMED_BUNDLE)
-            return EntryRequest("POST", kind), await self._referred(enquiry, "c", item)
+            return EntryRequest("POST", kind), await self._referred(enquiry, "c", item, None, new_patients)
         if item.resource.get("id") != name_in(identifier):
             raise Ended(MALFORMED)
         earlier = (await self.records.read(enquiry, kind, identifier)).items[0]
@@ -207,26 +259,45 @@ class OverlayWriting:
         return data.replace(f'"{self.base}/'.encode(), f'"{self.upstream.base}/'.encode())
 
     async def _referred(
-        self, enquiry: RecordQuery, deed: Deed, item: ExtractedResource, earlier: ExtractedResource | None = None
+        self,
+        enquiry: RecordQuery,
+        deed: Deed,
+        item: ExtractedResource,
+        earlier: ExtractedResource | None = None,
+        new_patients: Collection[str] = (),
     ) -> set[tuple[str, str]]:
-        """Check the record's scope and patient, and return the records that it refers to."""
+        """Check the record's scope and patient, and return the records that it refers to.
+
+        `new_patients` has the temporary ids of the patients that the same transaction creates.
+        """
         if not enquiry.caller.scopes.let(deed, item.resource):
             raise Ended(NO_SCOPE)
         is_staff = not enquiry.caller.is_patient
         if is_staff:
             await self.desk.member(enquiry.caller)
-        owners = self.upstream.owners(item)
+        is_new_patient = item.resource_type == "Patient" and earlier is None
+        owners = frozenset({NOBODY}) if is_new_patient else self.upstream.owners(item)
         if len(owners) != 1:
             raise Ended(_ONE_PATIENT)
         (patient,) = owners
-        if not enquiry.is_about(patient) or (is_staff and await self.desk.pid(patient) is None):
+        if item.resource_type == "Patient":
+            await self._patients.check(enquiry, item, earlier)
+        elif not enquiry.is_about(patient) or (
+            is_staff and patient not in new_patients and await self.desk.pid(patient) is None
+        ):
             raise Ended(DENIED)
         new = sources(item) - (frozenset() if earlier is None else sources(earlier))
         await self._require_identified(enquiry, patient, [one for one in new if "|" in one[1]])
         # An attachment opens its Binary to the document's readers, so the writer must be able to read that already.
         binaries = binaries_in(item.resource, self.upstream.base)
         binaries -= set() if earlier is None else binaries_in(earlier.resource, self.upstream.base)
-        return {*_references(item.resource), *(("Binary", one) for one in binaries)} - {("Patient", patient)}
+        named = {*_references(item.resource), *(("Binary", one) for one in binaries)} - {("Patient", patient)}
+        # A patient's address must stay editable although a linked record is hidden. The caller has read these links.
+        return (
+            named - {*_references(earlier.resource.get("link"))}
+            if earlier and item.resource_type == "Patient"
+            else named
+        )
 
     async def _require_identified(
         self, enquiry: RecordQuery, patient: str, named: Sequence[tuple[str | None, str]]
@@ -277,6 +348,8 @@ class OverlayWriting:
         return stored
 
     async def _change(self, item: ExtractedResource, *, is_update: bool) -> Change:
+        if item.resource_type == "Patient" and not is_update:
+            return Change(None, "create", "Patient")
         (patient,) = self.upstream.owners(item)
         pid = await self.desk.pid(patient)
         return Change(pid, "update", name_of(item)) if is_update else Change(pid, "create", item.resource_type)
@@ -320,6 +393,28 @@ def _responses(data: bytes, most: int) -> Sequence[dict[str, str]]:
         which = {"etag": tag} if _VERSION.fullmatch(tag) else {}
         responses.append({"status": "201 Created" if status.startswith("201") else "200 OK", **where, **which})
     return responses
+
+
+async def _existing(enquiry: RecordQuery, found: Visible, query: str) -> Stored | None:
+    """Return the record that a conditional create has found, or None if it may create one. Raises Ended."""
+    if len(found.items) > 1:
+        raise Ended(_AMBIGUOUS)
+    if found.items:
+        await enquiry.trail.shown("search-type", found.items, f"If-None-Exist: {query}")
+        version = _meta_version(found.items[0])
+        return Stored(str(found.items[0].resource.get("id")), version and f'W/"{version}"', is_new=False)
+    if found.remarks:
+        raise Ended(NO_UPSTREAM)
+    return None
+
+
+def _temporary_id(entry: SentEntry) -> str:
+    """Return the id by which other entries of a transaction refer to a new resource, or an empty string."""
+    return local_id(entry.full_url) if entry.full_url.startswith("urn:uuid:") else ""
+
+
+def _creates_patient(request: EntryRequest) -> bool:
+    return request.method == "POST" and request.url.strip("/").rpartition("/")[2] == "Patient"
 
 
 def parsed(data: bytes, resource_type: str) -> ExtractedResource:

@@ -155,9 +155,10 @@ class Writing:
         enquiry, match = await self.enquire(request, kind, "u"), request.headers.get("if-match")
         data = await body_of(request, RESOURCE_BYTES_MAX)
         stored = await self.records.update(enquiry, kind, identifier, data, match)
-        return HttpReply(
-            await self._preferred(request, enquiry, kind, data, replace(stored, identifier=identifier)), _tag(stored)
-        )
+        body = await self._preferred(request, enquiry, kind, data, replace(stored, identifier=identifier))
+        if stored.is_created_by_put:
+            return HttpReply(body, {"Location": self.writer.url((kind, identifier)), **_tag(stored)}, status=201)
+        return HttpReply(body, _tag(stored))
 
     async def delete(self, request: Request) -> HttpReply:
         require(self.interface, request.path_params["type"], "delete")

@@ -176,7 +176,7 @@ class Place:
 
     @property
     def tables(self) -> Tables:
-        return Tables(self.folder / "office.db", self.organisation.custodian)
+        return Tables(self.home.layout.office_tables, self.organisation.custodian)
 
     def submit(self, who: Persona, *operations: Any, cosigned: bool = False) -> None:
         """In a block of its own."""
@@ -240,13 +240,15 @@ def _settings(base: str, issuer: str, upstream: str, told_at: int) -> GatewayCon
 
 
 @asynccontextmanager
-async def place_in(folder: Path, other: str | None = None, provider: str | None = None) -> AsyncIterator[Place]:
+async def place_in(
+    folder: Path, other: str | None = None, provider: str | None = None, **genesis: Any
+) -> AsyncIterator[Place]:
     """The hospital, while the block lasts; everybody's clock is the chain's.
 
-    `other` and `provider`: its real FHIR server and identity provider.
+    `other` and `provider`: its real FHIR server and identity provider. `genesis` can give `rules` and `parameters`.
     """
     members = [(NAMES[0], "hospital"), (NAMES[1], "hospital"), (NAMES[2], "insurer"), (NAMES[3], "agency")]
-    made = create_consortium(folder / "homes", members, name="Town", created_ms=GENESIS_MS, base_port=0, parameters={})
+    made = create_consortium(folder / "homes", members, name="Town", created_ms=GENESIS_MS, base_port=0, **genesis)
     homes = [Home.load(one.home, {}) for one in made]
     home, chain = homes[0], HomesChain(homes)
     chain.tick()
@@ -268,7 +270,9 @@ async def place_in(folder: Path, other: str | None = None, provider: str | None 
         office_port, name = await free_port(), home.card.name
         where = Addresses(base, upstream, issuer.url, f"127.0.0.1:{port}={name}", f"127.0.0.1:{office_port}={name}")
         account = create(own, where, home.layout.genesis.read_bytes(), wallet.organisation)
-        office = await office_of(nursery, home, chain, nodes, own, account, now_s, office_port, node.asked)
+        office = await office_of(
+            nursery, home, chain, nodes, own, account, now_s, office_port, node.asked, home.layout.office_tables
+        )
         told_at = await free_port()
         settings = _settings(base, issuer.url, upstream, told_at)
         welcome = frozenset({homes[1].card.organisation})
@@ -294,8 +298,9 @@ async def office_of(
     now_s: Callable[[], float],
     place: int,
     asked: Counter[str],
+    database: Path | None = None,
 ) -> VaultAddress:
-    """The hospital's vault service, which answers gateways; its tables lie in the gateway's folder."""
+    """The hospital's vault service, which answers gateways; its database is in `folder` by default."""
     wallet = OrganisationWallet.load(home.card.organisation, home.layout.office)
     vault = Vault(MemoryStore(), wallet.custodian.box)
     replicas = Replicas(vault.store, [], home.keys.node, chain.chain, 1, vault.can_open)
@@ -305,7 +310,7 @@ async def office_of(
         lambda: wallet,
         vault,
         replicas,
-        folder / "office.db",
+        database or folder / "office.db",
         folder / "labels",
         folder / "staff.csv",
         {gateway},

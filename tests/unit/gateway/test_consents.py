@@ -134,8 +134,8 @@ async def test_what_the_interface_lists_can_be_written_and_nothing_else(place: P
     changing = {"create", "update", "delete"}
     deeds = {one["type"]: changing & {deed["code"] for deed in one["interaction"]} for one in stated}
     listed = {name: found for name, found in deeds.items() if found}
-    assert {"Consent", "Observation"} <= listed.keys()
-    assert listed.keys().isdisjoint({"AuditEvent", "Patient", "Organization"})
+    assert {"Consent", "Observation", "Patient"} <= listed.keys()
+    assert listed.keys().isdisjoint({"AuditEvent", "Organization"})
     for name, found in listed.items():
         sent = [await asked(place, *one, {}) for one in (("POST", name), ("PUT", f"{name}/x"))]
         assert [one.status_code for one in sent] == [400, 400 if "update" in found else 405], name

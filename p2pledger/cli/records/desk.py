@@ -1,0 +1,163 @@
+"""The options that all `p2pledger patient` commands share: which patient, and which clerk."""
+
+import functools
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, ask_passphrase, with_connection
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient
+    from p2pledger.custodian.service.patient_desk import PatientDesk
+    from p2pledger.gateway.wiring import GatewaySetup
+    from p2pledger.wallet.keyring import Persona
+
+T = TypeVar("T")
+_SIGNED_FOR_MS = 600_000
+
+
+@dataclass(frozen=True, slots=True)
+class NamedPatient:
+    """The patient whom a command's argument names."""
+
+    pid: bytes
+    resource: Mapping[str, Any]
+    """The Patient resource if the argument was `Patient/ID`; otherwise empty."""
+
+
+@dataclass(frozen=True, slots=True)
+class DeskOptions:
+    """The organisation's home, and its gateway's folder if one was given."""
+
+    connection: Connection
+    gateway: Path | None
+
+    def run(self, work: "Callable[[PatientDesk], Awaitable[T]]") -> T:
+        """Run `work` with the organisation's desk."""
+        from p2pledger.custodian.service.database import Tables
+        from p2pledger.custodian.service.patient_desk import PatientDesk
+
+        wallet = self.connection.organisation()
+        tables = Tables(self.connection.home().layout.office_tables, wallet.custodian)
+
+        async def opened(ledger: "LedgerClient") -> T:
+            await ledger.update_epochs()
+            return await work(PatientDesk(tables, ledger, wallet.custodian))
+
+        return self.connection.ask(wallet.account, opened)
+
+    def patient(self, text: str) -> NamedPatient:
+        """Look up `Patient/ID`, `SYSTEM|VALUE` or a pid. Raise InvalidInput if there is no such patient."""
+        system, bar, value = text.rpartition("|")
+        if text.startswith("Patient/") and not bar:
+            return self._upstream_patient(text.removeprefix("Patient/"))
+        if not bar and not re.fullmatch(r"[0-9a-fA-F]{32}", text):
+            raise InvalidInput(f"patient {text!r} must be Patient/ID, SYSTEM|VALUE, or a pid of 32 hexadecimal digits")
+        pid = self.run(lambda desk: desk.find((system, value) if bar else bytes.fromhex(text)))
+        if pid is None:
+            raise InvalidInput(
+                f"{text!r} is not enrolled at this organisation. Check the spelling, or give Patient/ID and --gateway"
+            )
+        return NamedPatient(pid, {})
+
+    def _upstream_patient(self, patient: str) -> NamedPatient:
+        """Find a patient by FHIR id, enrolling them if the gateway has not seen them yet."""
+        import trio
+
+        from p2pledger.gateway.http.errors import Ended
+        from p2pledger.gateway.wiring import upstream_patients
+
+        setup = self._setup(f"Patient/{patient}")
+
+        async def look() -> Mapping[str, Any]:
+            async with upstream_patients(setup) as patients:
+                found = None if patients is None else await patients.read(patient)
+                if patients is not None and found is not None:
+                    await patients.enrol(patient)
+            return {} if found is None else found.resource
+
+        try:
+            resource = trio.run(look)
+        except Ended as ended:
+            raise Unavailable(f"cannot read Patient/{patient}: {ended.reason or ended.fault.text}") from ended
+        pid = self.run(lambda desk: desk.find((setup.people, patient)))
+        if pid is None:
+            raise InvalidInput(f"neither the upstream server nor the identifier table has Patient/{patient}")
+        return NamedPatient(pid, resource)
+
+    def clerk(self, subject: str | None, wallet: Path | None) -> "Persona | None":
+        """Return the keys of the clerk in --clerk or --clerk-wallet, or None if neither was given."""
+        from p2pledger.wallet.keyring import Wallet
+
+        if subject is not None and wallet is not None:
+            raise InvalidInput("use either --clerk or --clerk-wallet")
+        if wallet is not None:
+            return Wallet.load(wallet, ask_passphrase).at(self.connection.home().card.organisation)
+        return None if subject is None else self._listed_clerk(subject)
+
+    def _listed_clerk(self, subject: str) -> "Persona":
+        """Return the keys that the gateway uses for somebody on the staff list, registering them if necessary."""
+        from p2pledger.gateway.wiring import office_of
+
+        setup = self._setup("--clerk")
+        keys, named = setup.staff_keys(), (setup.config.tokens.issuer, subject)
+        persona = keys.persona(*named)
+
+        async def register(desk: "PatientDesk") -> None:
+            ledger = desk.ledger
+            chain, expires_ms = ledger.founding.chain, ledger.time.now_ms() + _SIGNED_FOR_MS
+            async with office_of(setup) as office:
+                reply = await office.enrol(
+                    subject, persona, keys.attestation(*named), ledger.account, chain, expires_ms
+                )
+            if reply.is_waiting:
+                raise Unavailable("the chain has not registered the clerk yet; try again, or run 'p2pledger doctor'")
+
+        try:
+            self.run(register)
+        except Rejected as error:
+            if error.code is Code.E_ROLE:
+                raise InvalidInput(f"--clerk {subject!r}: {error.detail}") from error
+            raise
+        return persona
+
+    def _setup(self, needed_for: str) -> "GatewaySetup":
+        from p2pledger.cli.services.gateway import load_gateway_setup
+
+        if self.gateway is None:
+            raise InvalidInput(f"{needed_for} needs the gateway's folder: add --gateway FOLDER")
+        setup = load_gateway_setup(self.connection.session, self.gateway)
+        if setup.card.organisation != self.connection.home().card.organisation:
+            raise InvalidInput(f"{self.gateway} is a gateway of {setup.card.name}, not of this home's organisation")
+        return setup
+
+
+def with_desk(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --gateway and the connection options, and pass `DeskOptions` as the first argument."""
+
+    @click.option(
+        "--gateway",
+        type=click.Path(file_okay=False, path_type=Path),
+        envvar="P2PLEDGER_GATEWAY",
+        metavar="FOLDER",
+        help="The gateway's folder, which Patient/ID and --clerk need. [env: P2PLEDGER_GATEWAY]",
+    )
+    @with_connection
+    @functools.wraps(command)
+    def wrapped(connection: Connection, *args: Any, gateway: Path | None, **options: Any) -> Any:
+        return command(DeskOptions(connection, gateway), *args, **options)
+
+    return wrapped
+
+
+def clerk_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add --clerk and --clerk-wallet."""
+    listed = click.option("--clerk", metavar="SUBJECT", help="The clerk, as the staff list names them.")
+    wallet = click.option("--clerk-wallet", type=FILE, help="The clerk's own wallet, instead of --clerk.")
+    return listed(wallet(command))

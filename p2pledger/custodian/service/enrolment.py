@@ -1,0 +1,218 @@
+"""Enrol an organisation's patients without their help, merge their duplicates, and note their deaths.
+
+Every change is durable in the custodian's database before the chain hears of it, so neither an outage nor a crash
+loses one, and repeating a call changes nothing. Any number of processes can do this on the same database.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import TypeVar
+
+import structlog
+import trio
+from msgspec.structs import replace
+
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.patients import patient_status
+from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
+from p2pledger.custodian.service.enrolment_rows import WAITING, EnrolmentRows
+from p2pledger.custodian.service.enrolment_sender import EnrolmentSender
+from p2pledger.custodian.service.patient_index import Identifier
+from p2pledger.custodian.service.patient_merges import MergeRows
+from p2pledger.health.consent.proxies import DeceasedMark
+from p2pledger.health.records.commitments import commit
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, StoreError, Unavailable
+from p2pledger.primitives.ids import Bytes16, Bytes32
+from p2pledger.vault.custodian_wire import IDENTIFIER_MAX
+from p2pledger.vault.enrolment_wire import IDENTIFIERS_MAX, EnrolledPatient, PatientEntry
+from p2pledger.wallet.keyring import Custodian
+
+T = TypeVar("T")
+DEATHS = "deaths"
+"""By pid, the DeceasedMark that a second organisation must cosign."""
+WAIT_S = 2.0
+"""How long a change waits for the chain. After that it is sent in the background."""
+SEND_EVERY_S = 2.0
+
+log = structlog.get_logger()
+
+
+class PatientRegistry:
+    """One organisation's patients. Every call may raise StoreError; none fails because the chain is unavailable."""
+
+    def __init__(
+        self, tables: Tables, ledger: Callable[[], LedgerClient], custodian: Custodian, wait_s: float = WAIT_S
+    ) -> None:
+        """`ledger` returns a client that acts as the organisation."""
+        self._tables, self._custodian, self._wait_s = tables, custodian, wait_s
+        self._ledger = ledger
+        self.sender = EnrolmentSender(tables, ledger, custodian)
+        self._sending: dict[bytes, trio.Event] = {}
+        """The patients whom a request is enrolling just now. Other requests about them wait for its result."""
+
+    # By identifier, as in admission messages
+
+    async def enrol(self, identifiers: Sequence[Identifier]) -> bytes:
+        """Return the pid of the patient with these identifiers, enrolling the patient if none of them is known.
+
+        Each identifier must name exactly one person. Raises InvalidInput if they belong to different patients.
+        """
+        _require_usable(identifiers)
+        pid = await self._change(lambda patients: patients.admit(identifiers))
+        await self._try_sending(await self.waiting([pid]), [], self._wait_s)
+        return pid
+
+    async def merge(self, survivor: Sequence[Identifier], duplicate: Sequence[Identifier]) -> None:
+        """Record that two patients are the same person, enrolling either if necessary. Raises InvalidInput."""
+        await self.decide(*await self._admit_both(survivor, duplicate), is_merged=True)
+
+    async def separate(self, survivor: Sequence[Identifier], duplicate: Sequence[Identifier]) -> None:
+        """Record that two patients were merged by mistake. Raises InvalidInput."""
+        await self.decide(*await self._admit_both(survivor, duplicate), is_merged=False)
+
+    async def _admit_both(self, survivor: Sequence[Identifier], duplicate: Sequence[Identifier]) -> tuple[bytes, bytes]:
+        """Return both pids. Senders often list the duplicate's number among the survivor's identifiers as well."""
+        own = [one for one in survivor if one not in duplicate] or survivor
+        other = [one for one in duplicate if one not in own] or duplicate
+        _require_usable(own)
+        _require_usable(other)
+        return await self._change(lambda patients: (patients.admit(own), patients.admit(other)))
+
+    async def decide(self, pid: bytes, other: bytes, *, is_merged: bool) -> None:
+        """Merge or separate two identities. Raises InvalidInput if that would merge too many."""
+        if pid != other:
+            await self._change(lambda patients: MergeRows(patients.rows).decide(pid, other, is_merged=is_merged))
+        await self._try_sending(await self.waiting([pid, other]), [pid], self._wait_s)
+
+    async def record_death(
+        self, identifiers: Sequence[Identifier], evidence: bytes, *, is_deceased: bool = True
+    ) -> None:
+        """Note a death, or that it was reported by mistake. Raises InvalidInput.
+
+        The chain accepts a death only from two organisations, so the note waits for `p2pledger patient deaths`.
+        """
+        pid = await self.enrol(identifiers)
+        salt = b"".join(self._custodian.derived(encode(("death", pid, half))) for half in (0, 1))
+        commitment = Bytes32(commit(salt, "application/octet-stream", evidence))
+
+        def note(patients: EnrolmentRows) -> None:
+            for one in (pid, *MergeRows(patients.rows).group(pid)):
+                before = patients.rows.get(DEATHS, one)
+                was_deceased = before is not None and decode(DeceasedMark, before, ROW_BYTES_MAX).is_deceased
+                if was_deceased != is_deceased:
+                    patients.rows.put(DEATHS, {one: encode(DeceasedMark(Bytes16(one), is_deceased, commitment))})
+
+        await self._change(note)
+
+    # By Patient resource
+
+    async def enrol_entries(self, system: str, entries: Sequence[PatientEntry], wait_s: float) -> list[EnrolledPatient]:
+        """Enrol the patients of a FHIR server that are new, and follow the others' identifiers and links."""
+
+        def unchanged(patients: EnrolmentRows) -> list[EnrolledPatient] | None:
+            is_current = all(patients.is_current(system, one) for one in entries)
+            return [patients.describe(system, one) for one in entries] if is_current else None
+
+        found = await self._read(unchanged)  # Most requests change nothing, and need not wait for the write lock.
+        if found is None:
+            found = await self._change(lambda patients: patients.enrol(system, entries))
+            pids = [one.pid for one in found if one.pid is not None]
+            await self._try_sending([one.pid for one in found if one.pid and one.is_waiting], pids, wait_s)
+        else:
+            with trio.move_on_after(wait_s):
+                await self._wait_for_others([one.pid for one in found if one.pid and one.is_waiting])
+        waiting = {*await self.waiting([one.pid for one in found if one.pid and one.is_waiting])}
+        return [
+            replace(one, is_waiting=one.pid in waiting, merged=await self._still_merged(system, one)) for one in found
+        ]
+
+    async def _still_merged(self, system: str, patient: EnrolledPatient) -> tuple[str, ...]:
+        """Return the FHIR ids of a patient's other records, without those that she has separated with her own key."""
+        pid = patient.pid
+        if pid is None or not patient.merged or not self.sender.has_enrolment:
+            return patient.merged
+        try:
+            on_chain = [one.pid for one in (await patient_status(self._ledger(), pid)).merged]
+        except Unavailable:
+            return patient.merged
+
+        def names(patients: EnrolmentRows) -> tuple[str, ...]:
+            merges = MergeRows(patients.rows)
+            if any(merges.unsent(one) for one in (pid, *merges.group(pid))):
+                return patient.merged
+            confirmed = {patients.index.name(system, one) for one in on_chain}
+            return tuple(name for name in patient.merged if name in confirmed)
+
+        return await self._read(names)
+
+    async def waiting(self, pids: Sequence[bytes]) -> list[bytes]:
+        """Return those of these patients whose enrolment the chain has yet to confirm."""
+        return [*await trio.to_thread.run_sync(self._tables.several, WAITING, pids)] if pids else []
+
+    async def group(self, pid: bytes) -> list[bytes]:
+        """Return the other identities that the organisation has merged with this one."""
+        return await self._read(lambda patients: MergeRows(patients.rows).group(pid))
+
+    # Telling the chain
+
+    async def send_always(self) -> None:
+        """Keep sending what the chain has not confirmed yet, until cancelled."""
+        while True:
+            await trio.sleep(SEND_EVERY_S)
+            try:
+                await self.sender.send_all(skip=self._sending)
+            except P2PLedgerError as error:
+                log.warning("enrolment_waits", reason=str(error))
+
+    async def _try_sending(self, new: Sequence[bytes], changed: Sequence[bytes], wait_s: float) -> None:
+        """Send the enrolments of `new` and the merges of `changed`, leaving to `send_always` what takes too long."""
+        with trio.move_on_after(wait_s):
+            try:
+                with self._sending_now(new) as ours:
+                    await self.sender.enrol(ours)
+                await self._wait_for_others(new)
+                await self.sender.send_merges_of(changed)
+            except StoreError:
+                raise
+            except P2PLedgerError as error:
+                log.warning("enrolment_waits", reason=str(error))
+
+    @contextmanager
+    def _sending_now(self, pids: Sequence[bytes]) -> Iterator[list[bytes]]:
+        """Yield those of these patients whom no other request is enrolling, and make others wait for this one."""
+        ours, done = [pid for pid in dict.fromkeys(pids) if pid not in self._sending], trio.Event()
+        self._sending.update(dict.fromkeys(ours, done))
+        try:
+            yield ours
+        finally:
+            for pid in ours:
+                del self._sending[pid]
+            done.set()
+
+    async def _wait_for_others(self, pids: Sequence[bytes]) -> None:
+        for done in {self._sending[pid] for pid in pids if pid in self._sending}:
+            await done.wait()
+
+    # The database
+
+    async def _read(self, work: Callable[[EnrolmentRows], T]) -> T:
+        def read() -> T:
+            with self._tables.reading() as rows:
+                return work(EnrolmentRows(rows, self._custodian))
+
+        return await trio.to_thread.run_sync(read)
+
+    async def _change(self, work: Callable[[EnrolmentRows], T]) -> T:
+        def change() -> T:
+            with self._tables.transaction() as rows:
+                return work(EnrolmentRows(rows, self._custodian))
+
+        return await trio.to_thread.run_sync(change)
+
+
+def _require_usable(identifiers: Sequence[Identifier]) -> None:
+    if not 1 <= len(identifiers) <= IDENTIFIERS_MAX:
+        raise InvalidInput(f"a patient needs 1 to {IDENTIFIERS_MAX} identifiers, and this one has {len(identifiers)}")
+    if not all(0 < len(value) <= IDENTIFIER_MAX and len(system) <= IDENTIFIER_MAX for system, value in identifiers):
+        raise InvalidInput(f"a patient identifier is empty, or longer than {IDENTIFIER_MAX} characters")

@@ -1,0 +1,200 @@
+"""Enrol all patients of the upstream server, page by page, and continue after an interruption.
+
+The position is the link to the next page. Servers let such links expire; a run then starts from the first page again,
+which is harmless because enrolment is idempotent.
+"""
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import msgspec
+import trio
+
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.access.enrolment import UpstreamPatients, entry_of, is_fhir_id
+from p2pledger.gateway.http.errors import Ended
+from p2pledger.gateway.search.references import comma_lists
+from p2pledger.gateway.upstream import ResultPage
+from p2pledger.node.home.home import read_bounded, replace_file
+from p2pledger.primitives.errors import ConfigError, P2PLedgerError, Unavailable
+from p2pledger.records.vault import Progress
+from p2pledger.vault.enrolment_wire import ENTRIES_MAX, EnrolledPatient, PatientEntry
+
+POSITION = "enrolment.json"
+_POSITION_BYTES_MAX = 1024 * 1024
+_PAGES_AT_ONCE = 4
+"""Pages that wait for the chain together, so that the run is not paced by the time of a block."""
+_WAIT_S = 4.0
+_CONFIRM_TRIES = 30
+_CONFIRM_EVERY_S = 2.0
+
+
+class Position(msgspec.Struct, kw_only=True):
+    """How far a run has got. It is stored in the gateway's folder after each page."""
+
+    format: str = "p2pledger/enrolment-position/1"
+    upstream: str
+    next_url: str | None = None
+    seen: int = 0
+    """The number of results so far."""
+    new: int = 0
+    failed: int = 0
+    """The results that could not be enrolled, and the pages that the server says are incomplete."""
+    noted: int = 0
+    """The patients who are enrolled, but have a problem that somebody should look into."""
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """A record that could not be enrolled, or that needs attention."""
+
+    record: str
+    """Its type and id, or its position among the results if it has no usable id."""
+    is_enrolled: bool
+    problem: str
+
+
+@dataclass(slots=True)
+class _PageResult:
+    page: ResultPage
+    done: trio.Event = field(default_factory=trio.Event)
+    patients: dict[str, EnrolledPatient] = field(default_factory=dict)
+    failure: Exception | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class BulkEnrolment:
+    """One run. It holds only a few pages at a time, however many patients there are."""
+
+    patients: UpstreamPatients
+    folder: Path
+    progress: Progress
+    report: Callable[[Finding], None]
+
+    async def run(self) -> Position:
+        """Enrol everybody from the stored position on, and return the totals once the chain has confirmed them.
+
+        Raises Unavailable if the upstream server, the custodian service or the chain fails; the position is kept.
+        """
+        try:
+            position, page = await self._resumed()
+            await self._enrol_from(page, position, await self._total())
+        except Ended as ended:
+            said = ended.reason or ended.fault.text
+            raise Unavailable(f"cannot list the upstream server's patients: {said}") from ended
+        (self.folder / POSITION).unlink(missing_ok=True)
+        return position
+
+    async def _resumed(self) -> tuple[Position, ResultPage]:
+        upstream, path = self.patients.upstream, self.folder / POSITION
+        with suppress(FileNotFoundError, msgspec.DecodeError, Ended):  # There is no position, or it has expired.
+            position = msgspec.json.decode(read_bounded(path, _POSITION_BYTES_MAX), type=Position)
+            if position.upstream == upstream.base:
+                page = await upstream.next_page(ResultPage("Patient", [], 0, False, position.next_url, frozenset()))
+                if page is not None:
+                    return position, page
+        return Position(upstream=upstream.base), await upstream.first_page(("Patient",))
+
+    async def _total(self) -> int | None:
+        """Return the number of patients, or None if the server does not count them."""
+        with suppress(Ended):
+            return (await self.patients.upstream.first_page(("Patient",), [("_summary", "count")])).total
+        return None
+
+    async def _enrol_from(self, first: ResultPage, position: Position, total: int | None) -> None:
+        """Enrol several pages concurrently, but move the position strictly in their order."""
+        started, results = trio.open_memory_channel[_PageResult](_PAGES_AT_ONCE - 2)
+        failures = list[Exception]()
+
+        async def fetch() -> None:
+            page: ResultPage | None = first
+            with started:
+                try:
+                    while page is not None:
+                        result = _PageResult(page)
+                        nursery.start_soon(self._enrol_page, result)
+                        await started.send(result)
+                        page = await self.patients.upstream.next_page(page)
+                except Ended as ended:
+                    failures.append(ended)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(fetch)
+            async for result in results:
+                await result.done.wait()
+                try:
+                    await self._advance(position, result)
+                except (Ended, P2PLedgerError) as error:
+                    failures.insert(0, error)
+                    break
+                self.progress(position.seen, max(total or 0, position.seen + (result.page.next_url is not None)))
+            nursery.cancel_scope.cancel()
+        if failures:
+            raise failures[0]
+        if total is not None and position.seen < total:
+            position.failed += 1
+            self.report(Finding("Patient", False, f"the server counts {total} patients but listed {position.seen}"))
+
+    async def _enrol_page(self, result: _PageResult) -> None:
+        try:
+            entries = self._entries(result.page.items)
+            linked = await self._linked(entries)
+            # A link is followed once both patients are enrolled, so those with links go last.
+            ordered = sorted([*linked, *entries], key=lambda one: bool(one.replaces or one.replaced_by))
+            for start in range(0, len(ordered), ENTRIES_MAX):
+                part = ordered[start : start + ENTRIES_MAX]
+                result.patients.update(zip((one.id for one in part), await self._confirmed(part), strict=True))
+        except (Ended, P2PLedgerError) as error:
+            result.failure = error
+        result.done.set()
+
+    def _entries(self, items: Sequence[ExtractedResource]) -> list[PatientEntry]:
+        base = self.patients.upstream.base
+        return [*{one.resource["id"]: entry_of(one, base) for one in items if _is_enrollable(one)}.values()]
+
+    async def _linked(self, entries: Sequence[PatientEntry]) -> list[PatientEntry]:
+        """Fetch the patients on other pages whom these entries link to."""
+        wanted = {other for one in entries for other in (*one.replaces, *one.replaced_by)} - {one.id for one in entries}
+        found = list[PatientEntry]()
+        for ids in comma_lists(wanted):
+            items = (await self.patients.upstream.find(("Patient",), [("_id", ids)])).items
+            found += [one for one in self._entries(items) if one.id in wanted]
+        return found
+
+    async def _confirmed(self, entries: Sequence[PatientEntry]) -> Sequence[EnrolledPatient]:
+        """Enrol patients, and wait until the chain has them. Raises Unavailable."""
+        office = self.patients.office
+        enrolled = await office.enrol_patients(self.patients.system, entries, _WAIT_S)
+        if enrolled is None:
+            raise ConfigError("the vault service runs a release that cannot enrol patients; upgrade it first")
+        waiting = {one.pid for one in enrolled if one.pid is not None and one.is_waiting}
+        for _ in range(_CONFIRM_TRIES):
+            if not waiting:
+                return enrolled
+            await trio.sleep(_CONFIRM_EVERY_S)
+            waiting = await office.waiting_patients([*waiting])
+        raise Unavailable(f"the chain has not confirmed {len(waiting)} enrolments; run 'p2pledger doctor'")
+
+    async def _advance(self, position: Position, result: _PageResult) -> None:
+        """Report a finished page's findings, and store the position after it."""
+        if result.failure is not None:
+            raise result.failure
+        findings = [Finding("Patient", False, warning) for warning in result.page.warnings]
+        for number, item in enumerate(result.page.items, start=position.seen + 1):
+            if not _is_enrollable(item):
+                findings.append(Finding(f"result {number}", False, "this is not a Patient with a valid id"))
+            elif (patient := result.patients[item.resource["id"]]).problem:
+                findings.append(Finding(f"Patient/{item.resource['id']}", patient.pid is not None, patient.problem))
+        for finding in findings:
+            self.report(finding)
+        position.next_url, position.seen = result.page.next_url, position.seen + len(result.page.items)
+        position.new += sum(one.is_new for one in result.patients.values())
+        position.failed += sum(not one.is_enrolled for one in findings)
+        position.noted += sum(one.is_enrolled for one in findings)
+        await trio.to_thread.run_sync(replace_file, self.folder / POSITION, msgspec.json.encode(position))
+
+
+def _is_enrollable(item: ExtractedResource) -> bool:
+    return item.resource_type == "Patient" and is_fhir_id(item.resource.get("id"))

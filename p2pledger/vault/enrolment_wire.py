@@ -1,0 +1,117 @@
+"""The messages with which a gateway has its custodian service enrol patients, and learns what decides about them."""
+
+from typing import Annotated, TypeAlias
+
+from msgspec import Meta
+
+from p2pledger.primitives.codec import Record
+from p2pledger.primitives.ids import Bytes16, Height
+
+ENTRIES_MAX = 2_048
+"""The most patients in one request."""
+IDENTIFIERS_MAX = 64
+"""The most identifiers that are taken from one Patient resource or admission."""
+LINKS_MAX = 32
+"""The most records that one Patient resource can be linked with."""
+WAIT_MS_MAX = 8_000
+"""The longest that a reply waits for the chain. A gateway waits 10 s for the reply."""
+_Text = Annotated[str, Meta(max_length=512)]
+_Ids = Annotated[tuple[_Text, ...], Meta(max_length=LINKS_MAX)]
+
+
+class PatientEntry(Record, frozen=True):
+    """What enrolment needs to know of one Patient resource."""
+
+    id: _Text
+    identifiers: Annotated[tuple[tuple[_Text, _Text], ...], Meta(max_length=IDENTIFIERS_MAX)] = ()
+    """Pairs of system and value."""
+    replaces: _Ids = ()
+    """The ids in its links of type `replaces`."""
+    replaced_by: _Ids = ()
+    """The ids in its links of type `replaced-by`."""
+
+
+class EnrolPatients(Record, frozen=True, tag=90):
+    """Enrol the patients that are new, and follow changes to the others' identifiers and links. Reply: PatientsReply.
+
+    The request is idempotent. The reply comes once everything is durable, even if the chain is unavailable.
+    """
+
+    system: _Text
+    """The identifier system of the FHIR server's ids."""
+    entries: Annotated[tuple[PatientEntry, ...], Meta(max_length=ENTRIES_MAX)]
+    wait_ms: Annotated[int, Meta(ge=0, le=WAIT_MS_MAX)]
+    """How long to wait for the chain. What it has not confirmed by then is sent later."""
+
+
+class ListWaitingPatients(Record, frozen=True, tag=91):
+    """Ask which of these patients are enrolled at the organisation, but not on the chain yet. Reply: WaitingReply."""
+
+    pids: Annotated[tuple[Bytes16, ...], Meta(max_length=ENTRIES_MAX)]
+
+
+class DescribePatient(Record, frozen=True, tag=94):
+    """Fetch what `DescribeChart` does, and also the paper consents and merged identities. Reply: PatientReply."""
+
+    pid: Bytes16
+
+
+class DescribePatientOf(Record, frozen=True, tag=95):
+    """Like `DescribePatient`, but find the patient by identifier. An unknown one causes the node the same work."""
+
+    system: _Text
+    value: _Text
+
+
+class EnrolledPatient(Record, frozen=True):
+    """The result for one `PatientEntry`."""
+
+    pid: Bytes16 | None
+    """None if the identifier table gives this id to a patient of another organisation."""
+    is_new: bool = False
+    is_waiting: bool = False
+    """Whether the chain has yet to confirm the enrolment."""
+    merged: tuple[str, ...] = ()
+    """The FHIR ids of the patient's other records."""
+    problem: str = ""
+    """What somebody should look into. It contains no personal data."""
+
+
+class PatientsReply(Record, frozen=True, tag=92):
+    """The results of `EnrolPatients`, in the order of its entries."""
+
+    patients: tuple[EnrolledPatient, ...]
+
+
+class WaitingReply(Record, frozen=True, tag=93):
+    """The patients whose enrolment the chain has yet to confirm."""
+
+    pids: tuple[Bytes16, ...]
+
+
+class IdentityConsents(Record, frozen=True):
+    """The consents of one identity."""
+
+    pid: Bytes16
+    consents: tuple[bytes, ...]
+    """The encoded state values."""
+    paper: tuple[Bytes16, ...]
+    """The ids of those that the hospital recorded."""
+
+
+class PatientReply(Record, frozen=True, tag=96):
+    """Everything that decides about a patient's records."""
+
+    own: IdentityConsents | None
+    """None if this is not one of the organisation's patients."""
+    cards: tuple[str, ...] = ()
+    merged: tuple[tuple[Height, IdentityConsents], ...] = ()
+    """The consents of each merged identity, with the height of the merge."""
+    paper_only_for: Bytes16 | None = None
+    """The custodian, if paper consents open records only to its staff."""
+    is_waiting: bool = False
+    """Whether the chain has yet to confirm the patient's enrolment."""
+
+
+EnrolmentRequest: TypeAlias = EnrolPatients | ListWaitingPatients | DescribePatient | DescribePatientOf
+EnrolmentReply: TypeAlias = PatientsReply | WaitingReply | PatientReply

@@ -1,0 +1,190 @@
+"""A hospital whose patients have no wallets, with its desk's commands and the story that two tests tell about it."""
+
+import json
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import httpx2
+import pytest
+import trio
+from click.testing import Result
+from structlog.testing import capture_logs
+
+from p2pledger.cli.common import clock
+from p2pledger.client.ledger import open_ledger
+from p2pledger.custodian.service.enrolment import PatientRegistry
+from p2pledger.custodian.service.patient_index import PeopleTable
+from p2pledger.gateway.access.journal_sender import send_once
+from p2pledger.health.access import log
+from p2pledger.health.enrolment.status import PatientStatus, status_of
+from p2pledger.primitives.errors import Code
+from tests.unit.cli.town import run
+from tests.unit.gateway.place import PATIENT, Place, ids, observation, place_in
+
+MRN = "urn:example:enrolment:mrn"
+Store = Callable[[Sequence[dict[str, Any]]], Awaitable[None]]
+"""Puts resources on the upstream server, behind the gateway's back."""
+
+
+def person(name: str, /, **more: Any) -> dict[str, Any]:
+    """Return a Patient whose record number is its id."""
+    return {"resourceType": "Patient", "id": name, "identifier": [{"system": MRN, "value": name}], **more}
+
+
+def pulse(patient: str, **more: Any) -> dict[str, Any]:
+    return observation(f"pulse-{patient}", subject={"reference": f"Patient/{patient}"}, **more)
+
+
+def link(kind: str, other: str) -> dict[str, Any]:
+    return {"type": kind, "other": {"reference": f"Patient/{other}"}}
+
+
+@dataclass
+class Hospital:
+    """A gateway, and a second process's view of the custodian's database."""
+
+    place: Place
+    registry: PatientRegistry
+
+    def has(self, *names: str) -> None:
+        """Put patients with one observation each on the upstream server."""
+        for name in names:
+            self.place.behind.put(person(name, meta={"versionId": "1"}))
+            self.place.behind.put(pulse(name))
+
+    def pid(self, name: str) -> bytes:
+        found = PeopleTable(self.place.tables).find(self.place.running.desk.people, name)
+        assert found is not None, f"{name} is not enrolled"
+        return found.pid
+
+    def status(self, name: str) -> PatientStatus:
+        return status_of(self.pid(name), self.place.chain.state)
+
+    def log(self, name: str) -> list[tuple[str, int]]:
+        lines = map(log.decode_line, log.lines(self.pid(name), self.place.chain.state))
+        return [(line.purpose, line.decision) for line in lines]
+
+    async def pulses(self, name: str, **headers: str) -> httpx2.Response:
+        return await self.place.get(f"Observation?patient={name}", **headers)
+
+    async def in_emergency(self, path: str) -> httpx2.Response:
+        token = self.place.token(amr=["pwd", "otp"], auth_time=self.place.chain.now_ms // 1000)
+        return await self.place.get(path, **token, **{"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious"})
+
+    async def send(self, method: str, path: str, body: dict[str, Any], **headers: str) -> httpx2.Response:
+        given = self.place.token(scope="user/*.cruds") | headers
+        return await self.place.http.request(method, f"{self.place.url}/{path}", headers=given, json=body)
+
+    async def send_journal(self) -> None:
+        running = self.place.running
+        await send_once(running.desk.office, running.ledger, running.journal)
+
+    async def command(self, *arguments: object, expect: int = 0) -> Result:
+        with capture_logs():  # The servers in this process would otherwise log to the command's stdout.
+            return await trio.to_thread.run_sync(partial(run, *arguments, expect=expect))
+
+    @property
+    def node(self) -> list[str]:
+        assert self.place.setup is not None
+        return ["--node", f"127.0.0.1:{self.place.setup.nodes[0].port}={self.place.home.card.name}"]
+
+    async def desk(self, *arguments: object, expect: int = 0) -> Result:
+        """Run a `p2pledger patient` command."""
+        where = ["--home", self.place.home.layout.root, "--gateway", self.place.folder, *self.node]
+        return await self.command("patient", *arguments, *where, "--output", "json", expect=expect)
+
+    def form(self, clerk: str = "clerk") -> list[object]:
+        """Return the options for a scanned form."""
+        scan = self.place.folder / "scan.pdf"
+        scan.write_bytes(b"%PDF signed")
+        return ["--document", scan, "--clerk", clerk]
+
+
+@asynccontextmanager
+async def hospital_in(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, upstream: str | None = None, rules: int = 3
+) -> AsyncIterator[Hospital]:
+    """Start a hospital in a consortium whose default policy allows treatment."""
+    async with place_in(folder, upstream, rules=rules, parameters={"default_policy": "basic-normal"}) as place:
+        assert place.setup is not None
+        monkeypatch.setattr(clock, "machine_ms", lambda: place.chain.now_ms)
+        rows = ["subject,role,until,emergency", "gateway,clerk,,", "dr-weber,physician,,er", "clerk,clerk,,"]
+        (place.folder / "staff.csv").write_text("\n".join(rows) + "\n")
+        wallet, setup = place.organisation, place.setup
+        async with open_ledger(setup.founding, setup.nodes, wallet.account, PATIENT, setup.now_s) as ledger:
+            yield Hospital(place, PatientRegistry(place.tables, lambda: ledger, wallet.custodian, wait_s=60))
+
+
+async def first_day(hospital: Hospital, store: Store, patients: int) -> None:
+    """Switch the gateway on, read, write, break the glass, merge two patients, and let one claim her record."""
+    ann, twin, ben = (f"enrolled-{number}" for number in range(3))
+    address = [{"line": ["1 <High> Street"], "city": "Town"}]
+    await store([person(f"enrolled-{number}") for number in range(1, patients)])
+    await store([person(ann, name=[{"given": ["Ann"], "family": "Ott"}], address=address)])
+    await store([pulse(name) for name in (ann, twin, ben)])
+
+    assert ids(await hospital.pulses(ann)) == [f"pulse-{ann}"]
+    written = await hospital.send("POST", "Observation", pulse(twin))
+    assert written.status_code == 201
+    new = written.headers["location"].rpartition("/")[2]
+    assert ids(await hospital.in_emergency(f"Observation?patient={ben}")) == [f"pulse-{ben}"]
+    assert hospital.log(ben) == [("BTG", Code.OK)]
+    await _treat_unidentified_arrival(hospital)
+
+    done = await hospital.command("gateway", "enrol", hospital.place.folder)
+    assert int(re.findall(r"(\d+) newly enrolled, 0 not enrolled", done.stderr)[0]) >= patients - 3
+    assert all(hospital.status(f"enrolled-{number}").is_unclaimed for number in range(patients))
+
+    await hospital.desk("merge", f"Patient/{ann}", f"{MRN}|{twin}")
+    assert {*ids(await hospital.pulses(ann))} == {f"pulse-{ann}", f"pulse-{twin}", new}
+    await hospital.desk("object", f"Patient/{twin}", *hospital.form())
+    assert [(await hospital.pulses(name)).status_code for name in (ann, twin)] == [403, 403]
+    assert len(ids(await hospital.in_emergency(f"Observation?patient={ann}"))) == 3
+    assert hospital.log(ann) == [("TREAT", 0), ("TREAT", 0), ("TREAT", Code.E_OBJECTION), ("BTG", 0)]
+    await _claim(hospital, ann, twin)
+
+
+async def _treat_unidentified_arrival(hospital: Hospital) -> None:
+    created = await hospital.send("POST", "Patient", {"resourceType": "Patient"})
+    assert created.status_code == 201, created.text
+    name = created.headers["location"].rpartition("/")[2]
+    unknown = (await hospital.in_emergency(f"Patient/{name}")).json()
+    assert (await hospital.send("PUT", f"Patient/{name}", unknown | {"gender": "male"})).status_code == 200
+    assert ("BTG", Code.OK) in hospital.log(name)
+
+
+async def _claim(hospital: Hospital, ann: str, twin: str) -> None:
+    place = hospital.place
+    letter, wallet = place.folder / "letter.html", place.folder / "ann" / "wallet"
+    await hospital.desk("claim-code", f"Patient/{ann}", "--letter", letter)
+    page = letter.read_text()
+    assert "Ann Ott\n1 &lt;High&gt; Street\nTown" in page
+    codes = re.findall(r'class="code">([^<]+)', page)
+    assert len(codes) == 2
+    own = ["--wallet", wallet, "--genesis", place.home.layout.genesis, *hospital.node]
+    await hospital.command("wallet", "init", wallet, "--no-passphrase")
+    for code in codes:
+        place.chain.tick()
+        place.chain.tick()
+        await hospital.command("wallet", "claim", code, *own)
+    refused = await hospital.desk("consent", f"Patient/{ann}", "--purpose", "research", *hospital.form(), expect=4)
+    assert "her own key" in str(refused.exception)
+    place.chain.tick()
+    place.chain.tick()
+    shown = json.loads((await hospital.command("wallet", "log", *own, "--output", "json")).stdout)
+    history = {row["answer"] for row in shown if row["why"] == "enrolment"}
+    assert {"MERGED", "OBJECTION", "CODE-ISSUED", "CLAIMED"} <= history
+    accesses = [row for row in shown if row["why"] != "enrolment"]
+    assert len(accesses) == len(hospital.log(ann)) + len(hospital.log(twin))
+    assert all(row["proven"] for row in shown)
+    for name in (ann, twin):
+        proof = place.folder / f"{name}.json"
+        where = ["--at", place.home.card.name, "--pid", hospital.pid(name).hex()]
+        await hospital.command("audit", "export", proof, *own, *where)
+        verified = await hospital.command("verify", proof, "--genesis", place.home.layout.genesis, "--output", "json")
+        assert json.loads(verified.stdout)["lines"] == len(hospital.log(name))
