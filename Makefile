@@ -37,6 +37,10 @@ $(VENV)/.runtime: requirements/runtime.txt
 	@test -x $(PY) || $(PYTHON) -m venv $(VENV)
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/runtime.txt
 	@echo "$(CURDIR)" > $$($(PY) -c 'import sysconfig; print(sysconfig.get_path("purelib"))')/p2pledger-checkout.pth
+	@# pytest finds the simulator's plugin by an entry point, which only an installed package would otherwise have.
+	@d=$$($(PY) -c 'import sysconfig; print(sysconfig.get_path("purelib"))')/p2pledger_checkout-0.dist-info && mkdir -p "$$d" && \
+		printf 'Metadata-Version: 2.1\nName: p2pledger-checkout\nVersion: 0\n' > "$$d/METADATA" && \
+		printf '[pytest11]\np2pledger.sim.pytest_plugin = p2pledger.sim.pytest_plugin\n' > "$$d/entry_points.txt"
 	@printf '#!/bin/sh\nexec "$(CURDIR)/$(PY)" -m p2pledger "$$@"\n' > $(BIN)/p2pledger && chmod +x $(BIN)/p2pledger
 	@touch $@
 

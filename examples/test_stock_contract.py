@@ -14,16 +14,15 @@ from msgspec.structs import replace
 from p2pledger.chain.block import Header
 from p2pledger.chain.genesis import Parameters
 from p2pledger.execution.contract import Call, Outcome
-from p2pledger.execution.evidence import ValidatorEvidence
-from p2pledger.primitives.codec import Record, decode
+from p2pledger.execution.plain import PlainApplication
+from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.sim import Plan, Result, Rewriter, Workload, World, run_plan
-from p2pledger.sim.application import RegisterApplication
 from p2pledger.sim.campaign import demand_progress, go_through_faults
 from p2pledger.sim.strategies import fault_plans
 from p2pledger.state.view import StateView
 
-pytest_plugins = ["p2pledger.sim.pytest_plugin"]  # Needed only if p2pledger was not installed with pip.
+pytest_plugins = ["p2pledger.sim.pytest_plugin"]  # Needed only if p2pledger was set up by neither pip nor make.
 
 
 class Take(Record, frozen=True, tag=1):
@@ -32,17 +31,19 @@ class Take(Record, frozen=True, tag=1):
     units: int
 
 
-class StockApplication(RegisterApplication):
+def take(operation: Take, call: Call, state: StateView) -> Outcome:
     """The contract, which every node executes."""
+    left = int(state.get(b"stock") or b"20") - operation.units
+    if left < 0:
+        raise Refused(Code.E_STATE)
+    return Outcome({b"stock": b"%d" % left})
 
-    def decode(self, operations: bytes) -> Sequence[Record]:
-        return decode(tuple[Take | ValidatorEvidence, ...], operations, 1_000)
 
-    def execute(self, operation: Take, call: Call, state: StateView) -> Outcome:
-        left = int(state.get(b"stock") or b"20") - operation.units
-        if left < 0:
-            raise Refused(Code.E_STATE)
-        return Outcome({b"stock": b"%d" % left})
+class StockApplication(PlainApplication):
+    """The application: the contract for each type of operation."""
+
+    def __init__(self) -> None:
+        super().__init__("stock 1", {Take: take})
 
 
 class Stock(Workload):
@@ -55,15 +56,15 @@ class Stock(Workload):
         assert int(state.get(b"stock") or b"20") >= 0
 
 
-@settings(max_examples=15, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(max_examples=10, derandomize=True, deadline=None, suppress_health_check=list(HealthCheck))
 @given(fault_plans(nodes=4, heights=5))
 def test_stock_never_runs_below_zero(plan: Plan) -> None:
-    """Hypothesis generates the fault plans, and shrinks one that fails."""
+    """Hypothesis generates the faults and operations, and shrinks both if a run fails."""
     run_plan(plan, Stock(StockApplication()))
 
 
 def test_stock_in_drawn_worlds(fault_plan: Plan, run_world: Callable[[Plan, Workload], Result]) -> None:
-    """p2pledger's pytest plugin draws one plan for each seed. After a failure it saves the event log and the plan."""
+    """p2pledger's pytest plugin draws one plan for each seed. After a failure it saves the trace, diagram and plan."""
     assert max(run_world(fault_plan, Stock(StockApplication())).heights) >= 20
 
 

@@ -3,6 +3,8 @@
 import json
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import replace
+from functools import wraps
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -15,8 +17,10 @@ from p2pledger.primitives.errors import InvalidInput
 if TYPE_CHECKING:
     from rich.progress import Progress
 
+    from p2pledger.sim.failure import Failure
     from p2pledger.sim.plan import Plan
     from p2pledger.sim.runs import Kind, Tally
+    from p2pledger.sim.world import World
 
 GROUPS = {
     "agreement": ("view", "new view", "tip", "primary_unfair", "proposal", "blocks_synced", "sync_", "equivocation"),
@@ -38,9 +42,14 @@ def sim() -> None:
 
 
 def _simulation_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options that determine which simulation a seed generates."""
+    """Add the options that determine which simulation a seed generates, and pass them on as the argument `kind`."""
+    from p2pledger.chain.block import PROTOCOL_VERSION
     from p2pledger.sim.plan import PROFILES
     from p2pledger.sim.runs import LAYERS
+
+    @wraps(command)
+    def with_kind(**arguments: Any) -> Any:
+        return command(kind=_kind(arguments), **arguments)
 
     options = [
         click.option("--nodes", default=4, show_default=True, type=click.IntRange(1, 50), help="Number of validators."),
@@ -66,10 +75,44 @@ def _simulation_options(command: Callable[..., Any]) -> Callable[..., Any]:
         click.option(
             "--heights", default=20, show_default=True, type=click.IntRange(1), help="Number of blocks to commit."
         ),
+        click.option(
+            "--workload",
+            metavar="FILE.py:NAME",
+            help="Your own workload, which brings its application; module:NAME works too. [default: the one that "
+            "the scenario names, or else a built-in key-value store]",
+        ),
+        click.option(
+            "--rules",
+            type=click.IntRange(1, PROTOCOL_VERSION),
+            help="The protocol version with which the chain starts. [default: the scenario's, or else the newest]",
+        ),
     ]
     for option in reversed(options):
-        command = option(command)
-    return command
+        with_kind = option(with_kind)
+    return with_kind
+
+
+def _kind(arguments: dict[str, Any]) -> "Kind":
+    """Take the simulation options out of a command's arguments. Refuse those that the chosen layer would ignore."""
+    from p2pledger.sim.runs import Kind
+
+    given = {name: arguments.pop(name) for name in ("nodes", "profile", "byzantine", "heights", "layer", "rules")}
+    kind = Kind(**given, workload=arguments.pop("workload") or "")
+    if kind.layer != "engine" and kind != Kind(kind.nodes, heights=kind.heights, layer=kind.layer):
+        raise InvalidInput(
+            f"--byzantine, --profile, --workload and --rules apply only to --layer engine; layer {kind.layer!r} "
+            "chooses its own Byzantine validators, faults and transactions"
+        )
+    return kind
+
+
+_out_option = click.option(
+    "--out",
+    type=click.Path(file_okay=False, path_type=Path),
+    default="sim-failures",
+    show_default=True,
+    help="The folder below which a failure's event log, diagram and scenario are saved.",
+)
 
 
 @sim.command()
@@ -82,24 +125,22 @@ def _simulation_options(command: Callable[..., Any]) -> Callable[..., Any]:
     "--journal", type=click.Path(path_type=Path), help="Record progress in this file, and resume from it if it exists."
 )
 @click.option("--report", type=click.Path(path_type=Path), help="Also write the summary to this JSON file.")
+@_out_option
 @with_session
 def run(
     session: CommandContext,
-    nodes: int,
-    byzantine: int | None,
-    profile: str,
-    layer: str,
-    heights: int,
+    kind: "Kind",
     seeds: int,
     first: int,
     jobs: int,
     messages: int | None,
     journal: Path | None,
     report: Path | None,
+    out: Path,
 ) -> None:
     """Run many seeds, and show which situations they reached.
 
-    Exits with status 1 if a seed violates an invariant. The layers are:
+    Exits with status 1 if a seed violates an invariant, and saves the first such seed. The layers are:
 
     \b
       engine  everything except sockets, disks and tasks
@@ -112,22 +153,20 @@ def run(
     Example:
       p2pledger sim run --seeds 200 --nodes 7 --jobs 2
     """
-    from p2pledger.sim.plan import draw
-    from p2pledger.sim.runs import Kind, Tally, run_many
+    from p2pledger.sim.references import build_workload
+    from p2pledger.sim.runs import Tally, run_many
 
-    if layer != "engine" and (byzantine is not None or profile != "swarm"):
-        raise InvalidInput(
-            f"--byzantine and --profile apply only to --layer engine; layer {layer!r} chooses its own Byzantine "
-            "validators and faults"
-        )
-    draw(first, nodes, profile, heights, byzantine)  # Reject invalid options before any worker starts.
-    kind = Kind(nodes, profile, byzantine, heights, layer)
+    kind.plan(first)  # Reject invalid options before any worker starts.
+    build_workload(kind.workload)
+    headlines: set[str] = set()
     with _progress(seeds) as bar:
 
         def advance(tally: Tally) -> None:
             bar.update(bar.task_ids[0], advance=tally.seeds)
-            for text in tally.failed.values():
-                say(text)
+            for seed, text in tally.failed.items():
+                headline = text.partition("\n")[0]
+                say(f"seed {seed}: {headline if headline in headlines else text}")  # In full only the first time.
+                headlines.add(headline)
 
         tally = run_many(
             kind,
@@ -139,7 +178,27 @@ def run(
         )
     _show_tally(session, kind, tally, report)
     if tally.failed:
+        if kind.layer == "engine":  # A worker returns only the message, so run the seed again for its timeline.
+            _save_if_it_fails(kind.plan(min(tally.failed)), out)
         raise click.exceptions.Exit(1)
+
+
+def _save_if_it_fails(plan: "Plan", out: Path) -> None:
+    from p2pledger.sim import Failure, run_plan
+
+    try:
+        run_plan(plan)
+    except Failure as failure:
+        _save(failure, out / f"seed-{plan.seed}")
+    else:
+        say(f"seed {plan.seed} passed when it ran again: the contract or the workload is not deterministic")
+
+
+def _save(failure: "Failure", folder: Path) -> None:
+    try:
+        say(failure.save(folder))
+    except OSError as error:
+        say(f"cannot save the failure in {folder}: {error}. Choose another folder with --out")
 
 
 def _show_tally(session: CommandContext, kind: "Kind", tally: "Tally", report: Path | None) -> None:
@@ -166,15 +225,15 @@ def _show_tally(session: CommandContext, kind: "Kind", tally: "Tally", report: P
         session.show(summary | {"situations": dict(sorted(tally.reached.items()))})
 
 
-def _progress(total: int) -> "Progress":
+def _progress(total: int, unit: str = "seeds") -> "Progress":
     """Return a progress bar for stderr, which is disabled unless stderr is a terminal."""
     from rich.console import Console
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
     console = Console(stderr=True)
-    columns = (TextColumn("seeds"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
+    columns = (TextColumn(unit), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
     progress = Progress(*columns, console=console, disable=not console.is_terminal)
-    progress.add_task("seeds", total=total)
+    progress.add_task(unit, total=total)
     return progress
 
 
@@ -191,48 +250,51 @@ def _situations(reached: Counter[str]) -> list[dict[str, object]]:
 @click.argument("seed")
 @_simulation_options
 @click.option("--trace", is_flag=True, help="Print every event (only for the layers 'engine' and 'node').")
+@click.option(
+    "--diagram",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Write the space-time diagram to this HTML file, even if the run passes.",
+)
+@_out_option
 @with_session
-def replay(
-    session: CommandContext,
-    seed: str,
-    nodes: int,
-    byzantine: int | None,
-    profile: str,
-    layer: str,
-    heights: int,
-    trace: bool,
-) -> None:
+def replay(session: CommandContext, seed: str, kind: "Kind", trace: bool, diagram: Path | None, out: Path) -> None:
     """Run one seed or scenario file again.
 
-    SEED is a number or the path of a scenario file. Exits with status 1 if the run violates an invariant.
+    SEED is a number or the path of a scenario file. A scenario names its workload, whose code is imported and run.
+    Exits with status 1 if the run violates an invariant.
 
     \b
     Example:
       p2pledger sim replay 42 --trace
     """
-    from p2pledger.sim.campaign import run_plan
-    from p2pledger.sim.checker import InvariantBroken
-    from p2pledger.sim.runs import Kind
+    from p2pledger.sim import Failure, run_plan
+    from p2pledger.sim.diagram import render_diagram
 
-    if layer != "engine":
+    if kind.layer != "engine":
         if not seed.isdecimal():
             raise InvalidInput(
                 f"{seed!r} is not a seed (a number). Scenario files can be replayed only with --layer engine"
             )
-        _replay_layer(session, Kind(nodes, profile, byzantine, heights, layer), int(seed), trace)
+        if diagram is not None:
+            raise InvalidInput(f"cannot draw a run of layer {kind.layer!r}: --diagram needs --layer engine")
+        _replay_layer(session, kind, int(seed), trace)
         return
-    plan = _plan(seed, nodes, byzantine, profile, heights)
+    plan = _plan(seed, kind)
     log: list[str] | None = [] if trace else None
-    failure = None
+    worlds: list[World] = []
     try:
-        result = run_plan(plan, log=log)
-    except InvariantBroken as broken:
-        failure = broken
-    for line in log or ():
-        click.echo(line)
-    if failure is not None:
+        try:
+            result = run_plan(plan, log=log, demands=worlds.append)
+        finally:
+            for line in log or ():
+                click.echo(line)
+    except Failure as failure:
         say(str(failure))
-        raise click.exceptions.Exit(1)
+        _write(diagram, failure.diagram)
+        _save(failure, out / (f"seed-{seed}" if seed.isdecimal() else "replay"))
+        raise click.exceptions.Exit(1) from None
+    timeline, nodes = worlds[0].timeline, len(worlds[0].nodes)
+    _write(diagram, lambda: render_diagram(timeline, nodes, "The run passed", result.plan.describe()))
     session.show(
         {
             "seed": plan.seed,
@@ -241,8 +303,18 @@ def replay(
             "simulated s": result.simulated_ms / 1_000,
             "liars": ", ".join(f"{index}: {name}" for index, name in sorted(plan.liars.items())),
             "trace": result.trace,
+            "workload": plan.workload or "built-in",
         }
     )
+
+
+def _write(path: Path | None, text: Callable[[], str]) -> None:
+    """Write a file if the user has asked for it."""
+    if path is not None:
+        try:
+            path.write_text(text(), encoding="utf-8", errors="backslashreplace")
+        except OSError as error:
+            raise InvalidInput(f"cannot write {path}: {error.strerror}") from error
 
 
 def _replay_layer(session: CommandContext, kind: "Kind", seed: int, trace: bool) -> None:
@@ -263,13 +335,14 @@ def _replay_layer(session: CommandContext, kind: "Kind", seed: int, trace: bool)
 def _replay_node(kind: "Kind", seed: int, tally: "Tally") -> None:
     """Replay a seed with whole nodes and print every event, even if the run fails."""
     from p2pledger.sim.checker import InvariantBroken
+    from p2pledger.sim.invariants import in_words
     from p2pledger.sim.runs import run_node
 
     events: list[str] = []
     try:
         run_node(kind, seed, tally, events)
     except InvariantBroken as broken:
-        tally.failed[seed] = str(broken)
+        tally.failed[seed] = in_words(str(broken))
     click.echo("\n".join(events))
 
 
@@ -299,6 +372,7 @@ def twins(session: CommandContext, nodes: int, views: int, phases: int, first: i
     from itertools import islice
 
     from p2pledger.sim.checker import InvariantBroken
+    from p2pledger.sim.invariants import in_words
     from p2pledger.sim.runs import Tally, run_twins
     from p2pledger.sim.twins import count, enumerate_scenarios
 
@@ -313,7 +387,7 @@ def twins(session: CommandContext, nodes: int, views: int, phases: int, first: i
                 run_twins(scenario, tally)
             except InvariantBroken as broken:
                 same = f"--nodes {nodes} --views {views} --phases {phases} --first {place} --scenarios 1"
-                say(f"{broken}\nreplay with: p2pledger sim twins {same}")
+                say(f"{in_words(str(broken))}\nreplay with: p2pledger sim twins {same}")
                 raise click.exceptions.Exit(1) from broken
             bar.update(bar.task_ids[0], advance=1)
     session.show({"scenarios": wanted, "of": left + first, "failed": 0, "messages": tally.messages})
@@ -328,40 +402,44 @@ def twins(session: CommandContext, nodes: int, views: int, phases: int, first: i
 @click.option(
     "--to", "target", type=click.Path(path_type=Path), help="Write the scenario to this file. [default: stdout]"
 )
+@_out_option
 @with_session
-def shrink(
-    session: CommandContext,
-    seed: str,
-    nodes: int,
-    byzantine: int | None,
-    profile: str,
-    layer: str,
-    heights: int,
-    attempts: int,
-    target: Path | None,
-) -> None:
-    """Find a smaller scenario that fails in the same way as SEED, and save it."""
-    from p2pledger.sim.shrink import shrunk
+def shrink(session: CommandContext, seed: str, kind: "Kind", attempts: int, target: Path | None, out: Path) -> None:
+    """Find a smaller scenario that fails in the same way as SEED, explain it and save it.
 
-    if layer != "engine":
+    SEED is a number or the path of a scenario file. The smaller scenario has fewer faults, and fewer and simpler
+    operations.
+    """
+    from p2pledger.sim.shrink import shrink as shrink_plan
+
+    if kind.layer != "engine":
         raise InvalidInput(
-            f"cannot shrink a run of layer {layer!r}: only --layer engine has scenarios that can be shrunk"
+            f"cannot shrink a run of layer {kind.layer!r}: only --layer engine has scenarios that can be shrunk"
         )
-    smaller = shrunk(_plan(seed, nodes, byzantine, profile, heights), attempts)
+    with _progress(attempts, "runs") as bar:
+        failure = shrink_plan(_plan(seed, kind), None, attempts, lambda: bar.update(bar.task_ids[0], advance=1))
+    assert failure.plan is not None
+    say(f"{failure}\n{failure.summary()}")
+    _save(failure, out / "shrunk")
     if target is None:
-        click.echo(smaller.to_json(), nl=False)
+        click.echo(failure.plan.to_json(), nl=False)
     else:
-        target.write_text(smaller.to_json(), encoding="utf-8")
-        say(f"written to {target}. Run it with: p2pledger sim replay {target}")
+        _write(target, failure.plan.to_json)
+        say(f"written to {target}. Run it with: p2pledger sim replay {failure.plan.arguments(target)}")
 
 
-def _plan(seed: str, nodes: int, byzantine: int | None, profile: str, heights: int) -> "Plan":
+def _plan(seed: str, kind: "Kind") -> "Plan":
     """Return the plan that a seed generates, or the one in a scenario file."""
-    from p2pledger.sim.plan import Plan, draw
+    from p2pledger.sim.plan import Plan
+    from p2pledger.sim.references import located
 
     if seed.isdecimal():
-        return draw(int(seed), nodes, profile, heights, byzantine)
+        return kind.plan(int(seed))
     try:
-        return Plan.from_json(Path(seed).read_text(encoding="utf-8"))
-    except OSError as error:
+        plan = Plan.from_json(Path(seed).read_text(encoding="utf-8"))
+    except (OSError, UnicodeDecodeError) as error:
         raise InvalidInput(f"{seed!r} is neither a seed (a number) nor a readable scenario file: {error}") from error
+    plan = replace(plan, rules=kind.rules or plan.rules)
+    if kind.workload:
+        return replace(plan, workload=kind.workload, application="")
+    return replace(plan, workload=located(plan.workload, Path(seed)), application=located(plan.application, Path(seed)))

@@ -78,11 +78,19 @@ def load_object(reference: str, folder: Path = Path()) -> object:
 
     A relative path starts at `folder`. Raise InvalidInput if the reference is malformed or its code raises.
     """
+    found = load_class_or_object(reference, folder)
+    try:
+        return found() if callable(found) else found
+    except Exception as error:
+        raise InvalidInput(f"cannot load {reference!r}: {type(error).__name__}: {error}") from error
+
+
+def load_class_or_object(reference: str, folder: Path = Path()) -> object:
+    """Load a reference like `load_object`, but without calling it."""
     source, name = _split(reference)
     try:
         module = _import_file(folder / source) if source.endswith(".py") else importlib.import_module(source)
-        found = reduce(getattr, name.split("."), module)
-        return found() if callable(found) else found
+        return reduce(getattr, name.split("."), module)
     except Exception as error:
         is_missing = isinstance(error, ModuleNotFoundError) and error.name == source.partition(".")[0]
         advice = "; install it, add its folder to PYTHONPATH, or write path/to/file.py:NAME" if is_missing else ""

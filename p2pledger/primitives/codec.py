@@ -57,6 +57,9 @@ class Shape(Generic[T]):
     def __str__(self) -> str:
         return str(self.kind)
 
+    def __deepcopy__(self, memo: object) -> "Shape[T]":
+        return self  # A shape never changes, and each copy would keep a decoder of its own alive.
+
 
 def _decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
     with _preparing:

@@ -7,8 +7,9 @@
 
 `World` is the simulated consortium, and a `Plan` says what will happen to it. `run_plan` injects the plan's faults,
 then heals the world (stops all faults) and checks that the chain makes progress. `Faults` and `adversaries.BY_NAME`
-list what can go wrong. For tests, there are `p2pledger.sim.strategies` (Hypothesis) and `p2pledger.sim.pytest_plugin`.
-docs/testing.md has worked examples.
+list what can go wrong at random, and `p2pledger.sim.script` places faults at chosen moments. A run that fails raises a
+`Failure`, which `p2pledger.sim.shrink` makes smaller. For tests, there are `p2pledger.sim.strategies` (Hypothesis) and
+`p2pledger.sim.pytest_plugin`. docs/guides/test-your-contract.md is the guide.
 """
 
 from importlib import import_module
@@ -19,7 +20,9 @@ if TYPE_CHECKING:
     from p2pledger.sim.adversaries import Adversary, Rewriter
     from p2pledger.sim.campaign import Result, run_plan, run_seed
     from p2pledger.sim.checker import InvariantBroken
+    from p2pledger.sim.failure import Failure
     from p2pledger.sim.faults import Faults
+    from p2pledger.sim.history import History, Request
     from p2pledger.sim.plan import PROFILES, Plan, draw
     from p2pledger.sim.runs import Kind, Tally, run_many
     from p2pledger.sim.workload import Registers, Workload
@@ -31,7 +34,10 @@ _MODULES = {
     "Result": "campaign",
     "run_plan": "campaign",
     "run_seed": "campaign",
+    "Failure": "failure",
     "Faults": "faults",
+    "History": "history",
+    "Request": "history",
     "InvariantBroken": "checker",
     "PROFILES": "plan",
     "Plan": "plan",
@@ -50,11 +56,14 @@ project.
 __all__ = [
     "PROFILES",
     "Adversary",
+    "Failure",
     "Faults",
+    "History",
     "InvariantBroken",
     "Kind",
     "Plan",
     "Registers",
+    "Request",
     "Result",
     "Rewriter",
     "Tally",

@@ -1,19 +1,28 @@
 """Run a simulation: inject the faults, heal the world, and check that the chain makes progress."""
 
+import shlex
 from collections import Counter
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from itertools import chain, repeat
 
 from p2pledger.primitives import signatures
-from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.primitives.ids import TransactionId
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.checker.violations import liveness_bound_ms
+from p2pledger.sim.explain import explain
+from p2pledger.sim.failure import Failure
 from p2pledger.sim.machine_faults import MachineFaultInjector
 from p2pledger.sim.members import Members, adopt
 from p2pledger.sim.network import HEALED_DELAY_MS
 from p2pledger.sim.plan import Plan, draw
-from p2pledger.sim.workload import Workload
-from p2pledger.sim.world import World
+from p2pledger.sim.references import build_workload, fingerprint, name_workload
+from p2pledger.sim.script import AtTime, timed
+from p2pledger.sim.script_runner import ScriptError
+from p2pledger.sim.steps import Choices, Step
+from p2pledger.sim.workload import Workload, first_rules_of
+from p2pledger.sim.world import SHIFT_MS, World
 
 CHANGE_ROUNDS = 10
 """While faults are active, the next validator set is proposed once in this many rounds of submissions."""
@@ -46,13 +55,20 @@ class Result:
 
 
 def run_seed(seed: int, n: int, heights: int = 20, profile: str = "swarm", byzantine: int | None = None) -> Result:
-    """Draw the plan for a seed and run it. Raises InvariantBroken, with the command that replays the failure."""
+    """Draw the plan for a seed and run it. Raises a Failure, with the command that replays it."""
+    return run_drawn(draw(seed, n, profile, heights, byzantine), profile, byzantine)
+
+
+def run_drawn(plan: Plan, profile: str, byzantine: int | None) -> Result:
+    """Run a plan that was drawn with these arguments. Raises a Failure, with the command that replays it."""
     try:
-        return run_plan(draw(seed, n, profile, heights, byzantine))
-    except InvariantBroken as broken:
-        liars = "" if byzantine is None else f" --byzantine {byzantine}"
-        replay = f"p2pledger sim replay {seed} --nodes {n} --heights {heights} --profile {profile}{liars}"
-        raise InvariantBroken(f"{broken}\nreplay with: {replay}") from broken
+        return run_plan(plan)
+    except Failure as failure:
+        words = [plan.seed, "--nodes", plan.nodes, "--heights", plan.heights, "--profile", profile]
+        words += [] if byzantine is None else ["--byzantine", byzantine]
+        words += ["--rules", (failure.plan or plan).rules, *(("--workload", plan.workload) if plan.workload else ())]
+        failure.add_line(f"replay with: p2pledger sim replay {shlex.join(map(str, words))}")
+        raise
 
 
 def run_plan(
@@ -63,44 +79,107 @@ def run_plan(
 ) -> Result:
     """Run a plan: inject its faults, heal the world, and check that the chain makes progress.
 
-    The event log is appended to `log`, line by line. `demands` makes further checks on the healed world. Raises
-    InvariantBroken if an invariant is violated or the code under test raises an error.
+    Without a `workload`, the one that the plan names is used. The event log is appended to `log`, line by line.
+    `demands` makes further checks on the healed world. Raises a `Failure`, which is an InvariantBroken, if an invariant
+    is violated, a check of the workload fails or the code under test raises an error. Raises InvalidInput if the plan
+    cannot be performed as it is written.
     """
+    __tracebackhide__ = True  # pytest should show the failure's own report, not the simulator's source code.
+    plan.check()
     signatures.remember_verifications()
-    world = plan.world(log, workload)
+    used = workload or build_workload(plan.workload, plan.application)
+    unused = None if workload is None else fingerprint(lambda: workload)
+    plan = replace(plan, rules=plan.rules or first_rules_of(used))
+    world = None
     try:
-        MachineFaultInjector(world).live(plan.mishaps)
-        go_through_faults(world, plan.rounds, plan.heights, plan.changes)
-        world.heal()
-        demand_progress(world, plan.heights)
+        world = plan.world(log, used)
+        _run(world, plan)
         demands(world)
-    except InvariantBroken:
+        world.check_history()
+    except ScriptError:
         raise
-    except (AssertionError, P2PLedgerError, LookupError, TypeError, ValueError) as error:
-        raise InvariantBroken(f"12: {type(error).__name__}: {error}") from error
-    if plan.nodes == 7 and len(plan.liars) == 2:
-        world.observer.reached["two liars among seven"] += 1
-    return Result(plan, world.heights(), world.messages, world.now, world.trace.hexdigest(), world.observer.reached)
+    except Exception as error:
+        failure = explain(world, error)
+        failure.__cause__ = failure.__cause__ if failure is error else error
+    else:
+        if plan.nodes == 7 and len(plan.liars) == 2:
+            world.observer.reached["two liars among seven"] += 1
+        return Result(plan, world.heights(), world.messages, world.now, world.trace.hexdigest(), world.observer.reached)
+    if workload is not None:
+        name, application = name_workload(workload, unused)
+        plan = replace(plan, workload=name, application=application)
+    failure.plan = plan
+    failure.recorded = [] if world is None else _spelt_out(plan, world)
+    raise failure.with_traceback(None)
+
+
+def _run(world: World, plan: Plan) -> None:
+    MachineFaultInjector(world).live(plan.mishaps)
+    if plan.steps is None:
+        go_through_faults(world, plan.rounds, plan.heights, plan.changes)
+    else:
+        _replay_steps(world, plan.steps, plan.changes)
+    world.heal()
+    demand_progress(world, plan.heights, None if plan.steps is None else plan.probes)
+
+
+def _spelt_out(plan: Plan, world: World) -> list[Plan]:
+    """Return a failed plan with its submissions as steps, and with its crashes and partitions as a script too.
+
+    The first usually repeats the run. The second only resembles it, because the faults draw no random numbers.
+    """
+    recording = world.recording
+    end = AtTime(world.now + SHIFT_MS if recording.healed_ms is None else recording.healed_ms)
+    if plan.steps is None:
+        plan = replace(plan, steps=tuple(recording.steps), probes=tuple(recording.probes), script=(*plan.script, end))
+    calm = replace(plan.faults, crash=0.0, crash_aimed=0.0, disk=0.0, disk_full=0.0, partition=0.0, isolate=0.0)
+    if calm == plan.faults or plan.mishaps:
+        return [plan]
+    return [plan, replace(plan, faults=calm, script=(*timed(recording.actions), end))]
 
 
 def go_through_faults(world: World, rounds: int = 400, heights: int = 20, changes: Sequence[Members] = ()) -> None:
     """Submit transactions to random nodes while faults are active, until the chain reaches `heights`.
 
-    `changes` are the validator sets to adopt in the meantime, in order.
+    `changes` are the validator sets to adopt in the meantime, in order. With a script, the faults end with the script
+    instead, because it may have stalled the chain on purpose.
     """
-    wanted = list(changes)
+    wanted, steps = list(changes), world.recording.steps
     for round_ in range(rounds):
-        if wanted and round_ % CHANGE_ROUNDS == 0:
-            if world.seated == list(wanted[0]):
-                del wanted[0]
-            else:  # the previous proposal may have been lost or come too early
-                adopt(world, wanted[0], world.random.choice(world.seated))
-        world.workload.submit(world, round_)
+        _propose_change(world, wanted, round_)
+        keep = partial(_keep_step, steps, world.now, round_)
+        world.random.record(partial(world.workload.submit, world, round_), keep)
         world.run_until(world.now + world.random.randint(5, 120))
         if round_ % 20 == 0:
             world.bound_memory()
-        if round_ >= min(rounds, 3 * heights) and max(world.heights()) >= heights:
+        is_enough = world.runner.is_done if world.script else max(world.heights()) >= heights
+        if round_ >= min(rounds, 3 * heights) and is_enough:
             break
+    world.runner.finish()
+
+
+def _keep_step(steps: list[Step], at_ms: int, round_: int, choices: Choices) -> None:
+    steps.append(Step(at_ms, round_, choices))
+
+
+def _replay_steps(world: World, steps: Sequence[Step], changes: Sequence[Members]) -> None:
+    """Like `go_through_faults`, but with the given submissions."""
+    wanted = list(changes)
+    for step in steps:
+        world.run_until(step.at_ms)
+        _propose_change(world, wanted, step.round)
+        world.random.replay(partial(world.workload.submit, world, step.round), step)
+        if step.round % 20 == 0:
+            world.bound_memory()
+    world.runner.finish()
+
+
+def _propose_change(world: World, wanted: list[Members], round_: int) -> None:
+    if wanted and round_ % CHANGE_ROUNDS == 0:
+        if world.seated == list(wanted[0]):
+            del wanted[0]
+        else:  # the previous proposal may have been lost or come too early
+            adopt(world, wanted[0], world.random.choice(world.seated))
 
 
 def _end_epoch(world: World) -> None:
@@ -114,15 +193,26 @@ def _end_epoch(world: World) -> None:
         world.run_until(world.now + 100)
 
 
-def demand_progress(world: World, heights: int = 0) -> None:
+def _probe(world: World, index: int, choices: Iterator[Choices] | None) -> TransactionId | None:
+    """Submit a transaction that tests progress. Its random numbers are the next `choices`, or else are recorded."""
+    submit = partial(world.submit_fresh, index)
+    if choices is None:
+        return world.random.record(submit, world.recording.probes.append)
+    return world.random.replay(submit, Step(world.now, -len(world.history), next(choices)))
+
+
+def demand_progress(world: World, heights: int = 0, probes: Sequence[Choices] | None = None) -> None:
     """Check that, once all faults have ended, the chain executes new transactions in time and reaches `heights`.
 
     A new transaction is submitted at every honest node. This is invariant 7 (liveness). Raises InvariantBroken.
+    `probes` are the numbers from which the workload draws those transactions; by default they are random.
     """
+    choices = None if probes is None else chain(probes, repeat(()))
     world.run_until(world.now + LEFTOVERS_MS)
     _end_epoch(world)
     honest = [index for index in world.seated if world.nodes[index].is_honest]
-    fresh = [key for index in honest if (key := world.submit_fresh(index)) is not None]
+    world.timeline.add(world.now, "note", None, "each honest validator gets a new transaction, to test progress")
+    fresh = [key for index in honest if (key := _probe(world, index, choices)) is not None]
     bound_ms = healed_bound_ms(world)
     limit = world.now + bound_ms
     while world.now < limit:
@@ -138,7 +228,7 @@ def demand_progress(world: World, heights: int = 0) -> None:
         )
     while max(world.heights()) < heights:
         before = max(world.heights())
-        world.submit_fresh(honest[0])
+        _probe(world, honest[0], choices)
         world.run_until(world.now + 500)
         if max(world.heights()) == before and world.now > limit + bound_ms:
             raise InvariantBroken(f"7: the chain stalled at height {before} after healing, and should reach {heights}")

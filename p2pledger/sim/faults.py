@@ -2,19 +2,26 @@
 
 import hashlib
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.sim.spelling import unknown
 from p2pledger.sim.wan import Wan
 
 AIMS = ["PrePrepare", "Prepare", "Commit", "ViewChange", "NewView", "ViewRecord", "LockRecord", "AppendBlock"]
 """The kinds of write that faults can target, one for each protocol phase. A validator writes `LockRecord` when it
 locks.
 """
+_RARE_AIMS = ["BlockRecord", "EvidenceRecord", "PutBody", "KeepCertificate", "KeepCharter", "LetGo", "ReserveSerials"]
+"""The other kinds of write that faults can target. Drawn plans never do."""
 
 
 @dataclass(frozen=True, slots=True)
 class Faults:
-    """The faults to inject until the world heals. Probabilities range from 0 to 1, and times are in milliseconds."""
+    """The faults to inject until the world heals. Probabilities range from 0 to 1, and times are in milliseconds.
+
+    Raises InvalidInput for a fault that could not happen as it is written.
+    """
 
     loss: float = 0.0
     """The fraction of messages that are lost."""
@@ -64,6 +71,25 @@ class Faults:
     """The probability that a submitted transaction is followed by fifty more at once."""
     wan: Wan | None = None
     """A wide-area network, whose delays replace `delay_ms`. Distance is not a fault, so it remains after healing."""
+
+    def __post_init__(self) -> None:
+        for item in fields(self):
+            value = getattr(self, item.name)
+            if item.type is float and not (isinstance(value, int | float) and 0 <= value <= 1):
+                raise InvalidInput(f"the fault {item.name} is a probability from 0 to 1, but is {value!r}")
+            if item.type is int and not (isinstance(value, int) and value >= int(item.name == "stall_ms")):
+                raise InvalidInput(f"the fault setting {item.name} must be a positive whole number, but is {value!r}")
+        match self.delay_ms:
+            case [int(low), int(high)] if 0 <= low <= high:
+                pass
+            case _:
+                raise InvalidInput(f"delay_ms must be a pair (shortest, longest) of whole ms, but is {self.delay_ms!r}")
+        for aim, probability in (("crash_at", "crash_aimed"), ("isolate_at", "isolate")):
+            kind = getattr(self, aim)
+            if kind and kind not in (*AIMS, *_RARE_AIMS):
+                raise InvalidInput(f"{aim}: {unknown('kind of write', kind, [*AIMS, *_RARE_AIMS])}")
+            if getattr(self, probability) and not kind:
+                raise InvalidInput(f"the fault {probability} needs {aim}, which is one of {', '.join(AIMS)}")
 
 
 class Chance:

@@ -34,6 +34,8 @@ FAMILIES = {
     "copies": ("copy",),
 }
 """The kinds of machine fault in each specialised profile."""
+KINDS = ("clock", "restart", "pause", "absence", "renewal", "copy", "gaps", "torn", "change")
+"""All kinds of machine fault. `Mishap.kind` describes them."""
 ALL = "mishaps"
 """The name of the simulation profile that mixes the kinds of machine fault in `FAMILIES`."""
 GAPS = "gaps"
@@ -189,7 +191,7 @@ class MachineFaultInjector:
             return
         self._commit_more(FIRST_HEIGHTS)
         for mishap in mishaps:
-            self._world.note(f"{mishap}")
+            self._world.note(f"{mishap}", f"machine fault: {mishap.kind}, on nodes {list(mishap.nodes)}", "fault")
             self._copies.append({node.index: node.copied() for node in self._world.nodes})
             for index in mishap.away:
                 self._world.crash(index)

@@ -26,6 +26,11 @@ class Network:
         """A node that receives messages but whose own messages are all dropped."""
         self.is_healed = False
 
+    @property
+    def cut(self) -> frozenset[tuple[int, int]]:
+        """The (source, target) pairs that the current partition separates."""
+        return frozenset(self._cut)
+
     def may_link(self, a: int, b: int) -> bool:
         """Return whether the topology has a link between two nodes."""
         return self._links is None or frozenset((a, b)) in self._links

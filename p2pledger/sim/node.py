@@ -44,9 +44,11 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Height, NodeId, ValidatorId
+from p2pledger.sim import explain
 from p2pledger.sim.byzantine_engine import disable_rollback_detection
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.home import FLOOR_EVERY_HEIGHTS, Copy, SignFloorState, last_in, make_archive
+from p2pledger.sim.instances import Instance
 from p2pledger.sim.situations import Situations
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore, together
 from p2pledger.storage.staging import MemoryStagingStore
@@ -121,7 +123,9 @@ class _WatchedLedger:
 
 
 class SimNode:
-    """A simulated node. Its stores survive a crash; its engine does not."""
+    """A simulated node. Its stores survive a crash; its engine and its copy of the application do not."""
+
+    instance: Instance
 
     def __init__(self, world: "World", index: int, adversary: "Adversary | None", is_amnesiac: bool) -> None:
         consortium = world.consortium
@@ -136,6 +140,8 @@ class SimNode:
         self.engine: Engine | None = None
         self.incarnation = 0
         """A counter of starts and crashes. Events addressed to an earlier incarnation are dropped."""
+        self.checked = 0
+        """The height at which the state last passed the workload's check."""
         self.skew_ms = 0
         self.busy_ms = 0
         self.stalled_until = 0
@@ -174,8 +180,9 @@ class SimNode:
         """Start a new engine on the node's stores."""
         self.incarnation += 1
         self._floor_at = 0
+        self.instance = Instance(self.index, self.incarnation > 1, self._world.rulebook, self._world.divergences)
         if self.state.is_new:
-            self.flush(genesis_flush(self._world.workload.rulebook, self._founding))
+            self.flush(genesis_flush(self.instance.rulebook, self._founding))
         if install_staged_state(self.shelf, _WatchedLedger(self), _WatchedState(self)) is not None:
             self._observer.reached["state taken"] += 1
         if self.ledger.journal():
@@ -183,7 +190,7 @@ class SimNode:
         self._observer.started(self.index, self._headers(), [encode(record) for record in self.ledger.journal()])
         self.engine = Engine(
             self._founding,
-            self._world.workload.rulebook,
+            self.instance.rulebook,
             self.key,
             self.validator,
             self.ledger,
@@ -321,6 +328,7 @@ class SimNode:
         engine = self.engine
         if engine is None:
             return
+        self._world.acting = self.index
         try:
             if isinstance(event, Flushed):
                 self.flush(self._flushes.pop(0))
@@ -329,8 +337,8 @@ class SimNode:
             self._perform(engine.handle(event, self.moment()))
         except _Crash:
             self.crash_for_a_while()
-            return
-        if self.busy_ms and not self._world.network.is_healed:
+        self._world.acting = None  # Not reached after an exception, whose report names this node.
+        if self.busy_ms and self.engine is engine and not self._world.network.is_healed:
             self.stalled_until = max(self.stalled_until, self._world.now + self.busy_ms)
 
     def _perform(self, effects: list[EngineEffect]) -> None:
@@ -343,9 +351,13 @@ class SimNode:
         events = 0
         while queue:
             turn = queue.popleft()
+            if self.instance.raised is not None:
+                raise explain.contract_raised(self._world, self, self.instance.raised) from self.instance.raised.error
             self.memory = self.memory.noting(engine.replica)
             for effect in filter(goes_ahead, turn):
                 self._perform_one(engine, effect)
+                if self.engine is not engine:  # The script has crashed this node.
+                    return
             writes = [effect.write for effect in turn if isinstance(effect, Write)]
             if writes:
                 self._write(writes)
@@ -354,6 +366,8 @@ class SimNode:
                     continue
                 self._maybe_crash(BOUNDARIES[type(effect)])
                 event = self._perform_one(engine, effect)
+                if self.engine is not engine:
+                    return
                 if event is not None:
                     events += 1
                     assert events < TURN_EVENTS_MAX, "the engine keeps producing events within one turn"
@@ -379,8 +393,7 @@ class SimNode:
         self._maybe_crash("after a write")
         if faults.isolate_at in kinds and self._may_fail() and self._chance.random() < faults.isolate:
             self._observer.reached[f"isolated at {faults.isolate_at}"] += 1
-            self._world.note(f"{self.index} isolated")
-            self._world.network.isolate(self.index, self._world.now + faults.isolate_ms)
+            self._world.isolate(self.index, faults.isolate_ms)
 
     def _apply(self, writes: list[LedgerWrite]) -> None:
         faults, now = self._world.faults, self._world.now
@@ -446,6 +459,7 @@ class SimNode:
             case Transmit():
                 for receiver in effect.transmission.nodes:
                     self._world.send(self, receiver, effect.transmission.body)
+                self._world.runner.sent(self.index, effect.transmission.body)
             case VerifyMessage():
                 self._situations.before_check(engine.replica, effect.signed)
                 return engine.checker.message(effect)
@@ -466,6 +480,7 @@ class SimNode:
                 raise _Crash
             case Note():
                 self._observer.noted(self.index, effect.name)
+                self._report(effect)
                 if effect.name in ACCUSATIONS:
                     said = dict(effect.values)
                     self._world.accused(self, str(said["node"]), str(said["reason"]))
@@ -479,6 +494,12 @@ class SimNode:
             case Write():
                 raise AssertionError("the engine returned a write after another effect, but writes must come first")
         return None
+
+    def _report(self, note: Note) -> None:
+        """Add an event that a real node would log to the timeline."""
+        values = ", ".join(f"{key} {value!s:.60}" for key, value in note.values)
+        words = f"node {self.index}: {note.name.replace('_', ' ')}{f' ({values})' if values else ''}"
+        self._world.timeline.add(self._world.now, "note", self.index, words)
 
     def _archive(self, asked: Archive) -> None:
         """Archive old blocks like `node/maintenance/archiver.py`. The node may crash after each durable step."""

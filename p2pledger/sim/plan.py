@@ -2,12 +2,15 @@
 
 import json
 import random
-from collections.abc import Mapping
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, fields, replace
+from pathlib import Path
 from typing import Any
 
 import msgspec
 
+from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.chain.genesis import Parameters
 from p2pledger.engine.retention import Retention
 from p2pledger.primitives import limits
@@ -16,14 +19,21 @@ from p2pledger.primitives.json_text import read_json
 from p2pledger.sim import members
 from p2pledger.sim.adversaries import BY_NAME
 from p2pledger.sim.faults import AIMS, Faults
-from p2pledger.sim.machine_faults import ALL, LIVES, RELAYS_REMEMBERED, Mishap, draw_changes, draw_mishaps
+from p2pledger.sim.machine_faults import ALL, KINDS, LIVES, RELAYS_REMEMBERED, Mishap, draw_changes, draw_mishaps
 from p2pledger.sim.members import Members
-from p2pledger.sim.workload import Registers, Workload
+from p2pledger.sim.references import build_workload
+from p2pledger.sim.script import Instruction, describe
+from p2pledger.sim.script_runner import check_script
+from p2pledger.sim.spelling import refuse_unknown_keys, unknown
+from p2pledger.sim.steps import Choices, Step
+from p2pledger.sim.workload import Workload
 from p2pledger.sim.world import World
 
 AMNESIAC = "Amnesiac"
 """The name of a faulty node that runs honest code but loses its disk in every crash."""
 PROFILES = ("calm", "lossy", "crashing", "byzantine", "swarm", "nasty", *LIVES, members.PROFILE)
+_NEWEST = "newest"
+"""How a scenario file says that it names no protocol version."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,17 +60,36 @@ class Plan:
     """The validator sets to adopt, in order, while `faults` are active."""
     tidy: tuple[int, ...] = ()
     """Nodes that archive old blocks as early as they can. Only scenario files set this; `draw` never does."""
+    rules: int | None = None
+    """The protocol version of the genesis. By default it is the newest, unless the workload needs an earlier one.
+
+    A scenario file without it is older than this field, and means version 1.
+    """
+    script: Sequence[Instruction] = ()
+    """Faults and submissions at chosen moments (`p2pledger.sim.script`)."""
+    steps: tuple[Step, ...] | None = None
+    """The workload's rounds, spelt out so that they can be shrunk. With None, `rounds` of them are drawn at random."""
+    probes: tuple[Choices, ...] = ()
+    """With `steps`: the numbers for the transactions that check progress after healing. The default is zeros."""
+    workload: str = ""
+    """The workload as `FILE.py:NAME` or `module:NAME`, unless `run_plan` is given one. The default is `Registers`."""
+    application: str = ""
+    """The application with which the class `workload` is called, if it takes one."""
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "script", tuple(self.script))
+
+    def check(self) -> None:
+        """Raise InvalidInput if any part of the plan could not happen as it is written."""
+        problem = next(_problems(self), None)
+        if problem is not None:
+            raise InvalidInput(problem)
+        _parameters_from(msgspec.structs.asdict(self.parameters))
+        check_script(self.script, self.nodes + self.candidates)
 
     def world(self, log: list[str] | None = None, workload: Workload | None = None) -> World:
-        """Create the world for this plan. Raises InvalidInput for an unknown adversary or an invalid number
-        of nodes.
-        """
-        unknown = sorted(set(self.liars.values()) - set(BY_NAME) - {AMNESIAC})
-        if unknown:
-            known = ", ".join([*sorted(BY_NAME), AMNESIAC])
-            raise InvalidInput(f"unknown adversary {unknown[0]}; choose from {known}")
-        if not 1 <= self.nodes <= limits.VALIDATORS_MAX:
-            raise InvalidInput(f"cannot simulate {self.nodes} nodes: a consortium has 1 to {limits.VALIDATORS_MAX}")
+        """Create the world for this plan. Raises InvalidInput if the plan is invalid."""
+        self.check()
         missing = {frozenset(pair) for pair in self.cut}
         pairs = {frozenset((a, b)) for a in range(self.nodes) for b in range(a)}
         return World(
@@ -70,13 +99,38 @@ class Plan:
             {index: BY_NAME[name]() for index, name in self.liars.items() if name != AMNESIAC},
             frozenset(index for index, name in self.liars.items() if name == AMNESIAC),
             self.parameters,
-            workload or Registers(),
+            workload or build_workload(self.workload, self.application),
             frozenset(pairs - missing) if missing else None,
             log,
             RELAYS_REMEMBERED if self.mishaps else None,
             self.candidates,
             dict.fromkeys(self.tidy, Retention(bytes_max=0)),
+            self.rules,
+            self.script,
         )
+
+    def describe(self) -> list[str]:
+        """Return the plan in words, a line for each part."""
+        version = "" if self.rules is None else f", protocol version {self.rules}"
+        rounds = f"up to {self.rounds}" if self.steps is None else f"{len(self.steps)} recorded"
+        faults = ", ".join(f"{name} {_rounded(value)}" for name, value in _changed(self.faults, Faults()).items())
+        parameters = _changed(self.parameters, Plan(0).parameters)
+        return [
+            f"seed {self.seed}, {self.nodes} nodes{version}",
+            f"rounds of submissions: {rounds}",
+            f"random faults: {faults or 'none'}",
+            *(f"parameter {name}: {value}" for name, value in parameters.items()),
+            *(f"node {index} is faulty: {name}" for index, name in sorted(self.liars.items())),
+            *(f"nodes {a} and {b} have no link" for a, b in self.cut),
+            *(f"machine fault: {mishap.kind}, on nodes {list(mishap.nodes)}" for mishap in self.mishaps),
+            *(f"the validators change to {list(change)}" for change in self.changes),
+            *(f"script: {line}" for line in describe(self.script)),
+        ]
+
+    def arguments(self, scenario: Path) -> str:
+        """Return the arguments with which `p2pledger sim replay` runs this plan from a scenario file."""
+        is_named = not self.workload or ":" in self.workload
+        return shlex.quote(str(scenario)) + ("" if is_named else " --workload FILE.py:NAME")
 
     def to_json(self) -> str:
         """Return the plan as a scenario file, with sorted keys and without most default values."""
@@ -87,14 +141,72 @@ class Plan:
         """Parse a scenario file. Raises InvalidInput, saying what is wrong with it."""
         try:
             content = read_json(text, "a scenario")
-            unknown = sorted(set(content) - {item.name for item in fields(cls)})
-            if unknown:
-                raise InvalidInput(f"not a scenario: unknown key {unknown[0]!r}")
-            given = {**msgspec.structs.asdict(cls(0).parameters), **content.pop("parameters", {})}
-            parameters = msgspec.convert([given[name] for name in Parameters.__struct_fields__], Parameters)
-            return replace(msgspec.convert(content, cls, strict=False), parameters=parameters)
+            if not isinstance(content, dict):
+                raise InvalidInput("not a scenario: expected a JSON object")
+            refuse_unknown_keys(content, cls)
+            parameters = _parameters_from(content.pop("parameters", {}))
+            rules = content.get("rules", 1)
+            content["rules"] = None if rules == _NEWEST else rules
+            plan = replace(msgspec.convert(content, cls, strict=False), parameters=parameters)
         except (ValueError, TypeError, AttributeError) as error:
             raise InvalidInput(f"not a scenario: {error}") from error
+        plan.check()
+        return plan
+
+
+def _problems(plan: Plan) -> Iterator[str]:
+    if not isinstance(plan.faults, Faults):
+        yield f"a plan's faults must be a Faults, not {plan.faults!r}"
+    if plan.nodes not in range(1, limits.VALIDATORS_MAX + 1):
+        yield f"cannot simulate {plan.nodes!r} nodes: a consortium has 1 to {limits.VALIDATORS_MAX}"
+    for name in ("heights", "rounds", "candidates"):
+        if not isinstance(value := getattr(plan, name), int) or value < 0:
+            yield f"a plan's {name} must be a whole number from 0, but is {value!r}"
+    if plan.rules is not None and plan.rules not in range(1, PROTOCOL_VERSION + 1):
+        yield f"cannot simulate protocol version {plan.rules!r}; choose from 1 to {PROTOCOL_VERSION}"
+    for name in plan.liars.values():
+        if name not in (*BY_NAME, AMNESIAC):
+            yield unknown("adversary", name, [*sorted(BY_NAME), AMNESIAC])
+    for mishap in plan.mishaps:
+        if mishap.kind not in KINDS:
+            yield unknown("kind of machine fault", mishap.kind, KINDS)
+    if any(a == b for a, b in plan.cut):
+        yield "cut: a node has no link to itself that could be cut"
+    count = plan.nodes + plan.candidates
+    for name, groups in (
+        ("liars", [plan.liars]),
+        ("cut", plan.cut),
+        ("mishaps", [(*mishap.nodes, *mishap.away) for mishap in plan.mishaps]),
+        ("changes", plan.changes),
+        ("tidy", [plan.tidy]),
+    ):
+        for index in (index for group in groups for index in group if index not in range(count)):
+            yield f"{name}: there is no node {index!r}; the nodes are 0 to {count - 1}"
+
+
+def _parameters_from(given: Mapping[str, object]) -> Parameters:
+    """Return the simulator's default parameters with these changes. Raises InvalidInput if one is out of range."""
+    values = {**msgspec.structs.asdict(Plan(0).parameters), **given}
+    for item in msgspec.structs.fields(Parameters):
+        try:
+            values[item.name] = msgspec.convert(values[item.name], item.type)
+        except msgspec.ValidationError as error:
+            raise InvalidInput(f"the parameter {item.name} cannot be {values[item.name]!r}: {error}") from error
+    parameters = Parameters(**values)
+    if parameters.timeout_cap_ms < parameters.timeout_ms:
+        raise InvalidInput(
+            f"timeout_cap_ms ({parameters.timeout_cap_ms}) is below timeout_ms ({parameters.timeout_ms})"
+        )
+    return parameters
+
+
+def _changed(value: Faults | Parameters, standard: Faults | Parameters) -> dict[str, object]:
+    names = value.__struct_fields__ if isinstance(value, Parameters) else [item.name for item in fields(value)]
+    return {name: getattr(value, name) for name in names if getattr(value, name) != getattr(standard, name)}
+
+
+def _rounded(value: object) -> str:
+    return f"{value:.2g}" if isinstance(value, float) else str(value)
 
 
 def _plain(plan: Plan) -> dict[str, Any]:
@@ -102,7 +214,10 @@ def _plain(plan: Plan) -> dict[str, Any]:
     standard = asdict(Plan(0))
     faults = {key: value for key, value in everything["faults"].items() if value != standard["faults"][key]}
     kept = {key: value for key, value in everything.items() if key in ("seed", "nodes") or value != standard[key]}
-    return kept | {"faults": faults, "liars": {str(index): name for index, name in plan.liars.items()}}
+    if plan.script:
+        kept["script"] = msgspec.to_builtins(plan.script)
+    liars = {str(index): name for index, name in plan.liars.items()}
+    return kept | {"faults": faults, "liars": liars, "rules": plan.rules or _NEWEST}
 
 
 def draw(seed: int, n: int, profile: str = "swarm", heights: int = 20, byzantine: int | None = None) -> Plan:
@@ -184,7 +299,8 @@ def _draw_members(chance: random.Random, seed: int, n: int, heights: int, byzant
     changes = tuple(members.draw_members(chance, everybody, liars) for _ in range(chance.randint(1, 3) * is_wild))
     mishaps = () if is_wild else draw_changes(chance, n, everybody, liars)
     plan = Plan(seed, n, heights, 400 if is_wild else 10, faults, liars, parameters, (), mishaps)
-    return replace(plan, candidates=members.CANDIDATES, changes=changes)
+    # Every second change upgrades the protocol, so these chains start with the first version.
+    return replace(plan, candidates=members.CANDIDATES, changes=changes, rules=1)
 
 
 class _FaultDrawer:

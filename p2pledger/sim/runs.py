@@ -5,7 +5,7 @@ import json
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ProcessPoolExecutor, as_completed
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from time import process_time
 from typing import Any
@@ -14,6 +14,8 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sim import campaign, core, twins, whole
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.core import standby
+from p2pledger.sim.invariants import in_words
+from p2pledger.sim.plan import Plan, draw
 
 CHUNK = 25
 LAYERS = ("engine", "core", "twins", "spares", "node")
@@ -24,13 +26,22 @@ duplicated keys (`twins`), replicas with a standby and a shared signer (`spares`
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """The kind of run to draw for each seed. `profile` and `byzantine` apply only to the engine layer."""
+    """The kind of run to draw for each seed. Only `nodes` and `layer` apply to layers other than the engine."""
 
     nodes: int = 4
     profile: str = "swarm"
     byzantine: int | None = None
     heights: int = 20
     layer: str = "engine"
+    workload: str = ""
+    """The workload as `FILE.py:NAME` or `module:NAME`. The default is `Registers`."""
+    rules: int | None = None
+    """The protocol version of the genesis, if not the default."""
+
+    def plan(self, seed: int) -> Plan:
+        """Draw the plan for a seed on the engine layer."""
+        plan = draw(seed, self.nodes, self.profile, self.heights, self.byzantine)
+        return replace(plan, workload=self.workload, rules=self.rules or plan.rules)
 
     @property
     def name(self) -> str:
@@ -38,7 +49,9 @@ class Kind:
         if self.layer != "engine":
             return f"{self.layer}, {self.nodes} nodes"
         liars = "up to f" if self.byzantine is None else self.byzantine
-        return f"{self.nodes} nodes, {self.profile}, {liars} liars, {self.heights} heights"
+        version = f"protocol version {self.rules}" if self.rules else ""
+        usual = f"{self.nodes} nodes, {self.profile}, {liars} liars, {self.heights} heights"
+        return ", ".join(filter(None, (usual, self.workload, version)))
 
 
 @dataclass(slots=True)
@@ -87,7 +100,7 @@ def run_chunk(kind: Kind, seeds: Sequence[int]) -> Tally:
         try:
             _run_one(kind, seed, tally)
         except InvariantBroken as broken:
-            tally.failed[seed] = str(broken)
+            tally.failed[seed] = in_words(str(broken))
     tally.cpu_s = process_time() - began
     return tally
 
@@ -123,7 +136,7 @@ def _run_one(kind: Kind, seed: int, tally: Tally) -> None:
     elif kind.layer == "spares":
         result = standby.run_seed(seed, kind.nodes)
     else:
-        result = campaign.run_seed(seed, kind.nodes, kind.heights, kind.profile, kind.byzantine)
+        result = campaign.run_drawn(kind.plan(seed), kind.profile, kind.byzantine)
     tally.messages += result.messages
     tally.simulated_ms += result.simulated_ms
     tally.heights += max(result.heights)

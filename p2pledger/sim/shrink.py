@@ -1,16 +1,76 @@
-"""Shrink a failing plan with Hypothesis, by removing faults, Byzantine nodes and rounds for as long as it
-still fails.
+"""Shrink a failing plan: remove faults and operations, and simplify the rest, for as long as the same bug shows.
+
+Hypothesis can shrink only the examples that it generated itself (`strategies.py`). This module starts from any plan,
+such as that of a seed or a saved scenario, and reduces it by delta debugging (Zeller and Hildebrandt, 2002).
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import fields, replace
+from itertools import pairwise
+from typing import Any, TypeVar
+
+import msgspec
 
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sim.campaign import run_plan
 from p2pledger.sim.checker import InvariantBroken
+from p2pledger.sim.failure import Failure
 from p2pledger.sim.faults import Faults
 from p2pledger.sim.plan import Plan
+from p2pledger.sim.script import AtTime, Instruction, Trigger
+from p2pledger.sim.script_runner import ScriptError
+from p2pledger.sim.steps import RANGE_MAX, Choices, Step
 from p2pledger.sim.workload import Workload
+
+T = TypeVar("T")
+
+ATTEMPTS = 150
+"""The default limit on the number of runs."""
+PAUSE_MS = 200
+"""The length to which idle periods are cut. It is enough to commit a block on a good network."""
+
+
+def shrink(
+    plan: Plan,
+    workload: Callable[[], Workload] | None = None,
+    attempts: int = ATTEMPTS,
+    progress: Callable[[], object] = lambda: None,
+) -> Failure:
+    """Return the failure of the smallest plan that shows the same bug as `plan`. Its `plan` attribute is that plan.
+
+    `workload` creates a new workload for each run; the default is the one that the plan names. `progress` is called
+    after each of at most `attempts` further runs. Raises InvalidInput if `plan` itself does not fail.
+    """
+    first = _failure_of(plan, workload)
+    if first is None or first.plan is None:
+        raise _nothing_to_shrink(plan)
+    smallest = first
+
+    def shows_the_bug(candidate: Plan) -> bool:
+        nonlocal smallest
+        progress()
+        with suppress(ScriptError):
+            failure = _failure_of(candidate, workload)
+            if failure is not None and failure.finding.cause == first.finding.cause:
+                smallest = failure
+                return True
+        return False
+
+    _Shrinker(first.plan, shows_the_bug, attempts, lambda: smallest.recorded).run()
+    return smallest
+
+
+def _failure_of(plan: Plan, workload: Callable[[], Workload] | None) -> Failure | None:
+    try:
+        run_plan(plan, workload() if workload else None)
+    except Failure as failure:
+        return failure
+    return None
+
+
+def _nothing_to_shrink(plan: Plan) -> InvalidInput:
+    return InvalidInput(f"the plan of seed {plan.seed} breaks no invariant: there is nothing to shrink")
 
 
 def fails(plan: Plan, workload: Callable[[], Workload] | None = None) -> bool:
@@ -22,50 +82,200 @@ def fails(plan: Plan, workload: Callable[[], Workload] | None = None) -> bool:
     return False
 
 
-def shrunk(plan: Plan, attempts: int = 150, still_fails: Callable[[Plan], bool] = fails) -> Plan:
+def shrunk(plan: Plan, attempts: int = ATTEMPTS, still_fails: Callable[[Plan], bool] = fails) -> Plan:
     """Return the smallest failing plan found in `attempts` tries. Raises InvalidInput if `plan` itself does not fail.
 
-    Requires Hypothesis (`pip install p2pledger[testing]`).
+    With your own `still_fails`, there is no record of what the runs submitted, so operations are not shrunk.
     """
-    from hypothesis import HealthCheck, Phase, find, settings
-    from hypothesis import strategies as st
-    from hypothesis.errors import NoSuchExample
-
+    if still_fails is fails:
+        return shrink(plan, attempts=attempts).plan or plan
     if not still_fails(plan):
-        raise InvalidInput(f"the plan of seed {plan.seed} breaks no invariant: there is nothing to shrink")
-    standard = Faults()
-    active = [item.name for item in fields(Faults) if getattr(plan.faults, item.name) != getattr(standard, item.name)]
-    liars = sorted(plan.liars)
+        raise _nothing_to_shrink(plan)
+    return _Shrinker(plan, still_fails, attempts, list).run()
 
-    def smaller(keep_faults: list[bool], keep_liars: list[bool], keep_cut: bool, rounds: int, heights: int) -> Plan:
-        kept = {name: getattr(plan.faults, name) for name, keep in zip(active, keep_faults, strict=True) if keep}
-        return replace(
-            plan,
-            faults=Faults(**kept),
-            liars={index: plan.liars[index] for index, keep in zip(liars, keep_liars, strict=True) if keep},
-            cut=plan.cut if keep_cut else (),
-            rounds=rounds,
-            heights=heights,
+
+class _OutOfAttempts(Exception):
+    pass
+
+
+class _Shrinker:
+    """A greedy search. Each pass tries simpler variants of the best plan so far, and keeps those that still fail."""
+
+    def __init__(
+        self, plan: Plan, fails: Callable[[Plan], bool], attempts: int, recorded: Callable[[], Sequence[Plan]]
+    ) -> None:
+        self._plan = plan
+        self._fails = fails
+        self._attempts = attempts
+        self._recorded = recorded
+        self._tried = {plan.to_json()}
+
+    def run(self) -> Plan:
+        with suppress(_OutOfAttempts):
+            before = None
+            while before != self._plan:
+                before = self._plan
+                self._spell_out()
+                self._remove_faults()
+                self._remove_rounds()
+                self._remove_instructions()
+                self._close_gaps()
+                self._simplify_operations()
+                self._shorten_faults()
+        return self._plan
+
+    def _try(self, **changes: Any) -> bool:
+        return self._accepts(replace(self._plan, **changes))
+
+    def _accepts(self, candidate: Plan) -> bool:
+        text = candidate.to_json()
+        if text in self._tried:
+            return False
+        if len(self._tried) > self._attempts:
+            raise _OutOfAttempts
+        self._tried.add(text)
+        if not self._fails(candidate):
+            return False
+        self._plan = candidate
+        return True
+
+    def _spell_out(self) -> None:
+        """Replace chance by lists of rounds and faults, from which single items can then be removed."""
+        recorded = [self._plan, *self._recorded()][-2:]
+        calm = [replace(plan, faults=Faults(), liars={}, cut=(), mishaps=(), changes=(), tidy=()) for plan in recorded]
+        for candidate in (*calm, *reversed(self._recorded())):
+            if self._accepts(candidate):
+                return
+
+    def _remove_faults(self) -> None:
+        self._try(heights=0)
+        self._try(parameters=Plan(0).parameters)
+        self._reduce(sorted(self._plan.liars.items()), lambda kept: self._try(liars=dict(kept)))
+        for name in ("cut", "mishaps", "changes", "tidy"):
+            self._reduce(getattr(self._plan, name), lambda kept, name=name: self._try(**{name: tuple(kept)}))  # type: ignore[misc]
+        self._reduce(_fault_groups(self._plan.faults), lambda kept: self._try(faults=_faults_of(kept)))
+
+    def _remove_rounds(self) -> None:
+        if self._plan.steps is None:
+            self._lower(self._plan.rounds, lambda rounds: self._try(rounds=rounds))
+            return
+        self._try(probes=())
+        self._reduce(self._plan.steps, lambda kept: self._try(steps=tuple(kept)))
+
+    def _remove_instructions(self) -> None:
+        self._reduce(_clauses(self._plan.script), lambda kept: self._try(script=sum(kept, ())))
+
+    def _close_gaps(self) -> None:
+        """Move everything after an idle period forward."""
+        times = sorted({0, *(step.at_ms for step in self._plan.steps or ()), *_times(self._plan.script)})
+        for before, after in reversed(list(pairwise(times))):
+            if after - before > PAUSE_MS:
+                self._accepts(_moved(self._plan, after, after - before - PAUSE_MS))
+
+    def _simplify_operations(self) -> None:
+        for position in range(len(self._plan.steps or ())):
+            self._simplify_step(position)
+        for position in range(len(self._plan.probes)):
+            self._simplify_probe(position)
+
+    def _simplify_step(self, position: int) -> None:
+        def step() -> Step:
+            return (self._plan.steps or ())[position]
+
+        def attempt(**changes: Any) -> bool:
+            return self._try(steps=_with(self._plan.steps or (), position, replace(step(), **changes)))
+
+        attempt(seed=0)
+        self._lower_choices(lambda: step().choices, lambda choices: attempt(choices=choices))
+
+    def _simplify_probe(self, position: int) -> None:
+        self._lower_choices(
+            lambda: self._plan.probes[position],
+            lambda choices: self._try(probes=_with(self._plan.probes, position, choices)),
         )
 
-    plans = st.builds(
-        smaller,
-        st.tuples(*(st.booleans() for _ in active)).map(list),
-        st.tuples(*(st.booleans() for _ in liars)).map(list),
-        st.booleans() if plan.cut else st.just(False),
-        st.integers(1, plan.rounds),
-        st.integers(0, plan.heights),
-    )
-    phases = (Phase.generate, Phase.shrink)
-    rules = settings(
-        max_examples=attempts,
-        phases=phases,
-        derandomize=True,
-        database=None,
-        deadline=None,
-        suppress_health_check=list(HealthCheck),
-    )
-    try:
-        return find(plans, still_fails, settings=rules)
-    except NoSuchExample:
-        return plan
+    def _lower_choices(self, current: Callable[[], Choices], attempt: Callable[[Choices], bool]) -> None:
+        if not any(current()) or attempt(()):
+            return
+        for at, choice in enumerate(current()):
+            if isinstance(choice, int) and choice <= RANGE_MAX:
+                self._lower(choice, lambda value, at=at: attempt(_with(current(), at, value)))  # type: ignore[misc]
+            else:
+                attempt(_with(current(), at, 0))
+
+    def _shorten_faults(self) -> None:
+        for at, instruction in enumerate(self._plan.script):
+            for_ms = getattr(instruction, "for_ms", None) or 0
+            while for_ms >= 2 * PAUSE_MS:
+                for_ms //= 2
+                if not self._try(
+                    script=_with(self._plan.script, at, msgspec.structs.replace(instruction, for_ms=for_ms))
+                ):
+                    break
+
+    @staticmethod
+    def _reduce(items: Sequence[T], attempt: Callable[[list[T]], bool]) -> None:
+        """Remove as many items as possible: first all of them, then halves, and so on down to single items."""
+        kept, size = list(items), len(items)
+        while size:
+            end = len(kept)
+            while end > 0:  # From the back, because what follows the failure is the least likely to matter.
+                start = max(0, end - size)
+                if attempt(kept[:start] + kept[end:]):
+                    del kept[start:end]
+                end = start
+            size = 0 if size == 1 else min(len(kept), (size + 1) // 2)
+
+    @staticmethod
+    def _lower(value: int, attempt: Callable[[int], bool]) -> None:
+        """Search for the smallest number below `value` that works, trying 0 and 1 before bisecting."""
+        low = 0
+        while low < value:
+            middle = low if low < 2 else (low + value) // 2
+            if attempt(middle):
+                value = middle
+            else:
+                low = middle + 1
+
+
+def _with(items: Sequence[T], position: int, item: T) -> tuple[T, ...]:
+    return (*items[:position], item, *items[position + 1 :])
+
+
+def _fault_groups(faults: Faults) -> list[dict[str, Any]]:
+    """Return the faults that differ from the defaults. A probability stays together with the write that it aims at."""
+    aims = {"crash_aimed": "crash_at", "isolate": "isolate_at"}
+    groups: dict[str, dict[str, Any]] = {}
+    for item in fields(faults):
+        if getattr(faults, item.name) != item.default:
+            groups.setdefault(aims.get(item.name, item.name), {})[item.name] = getattr(faults, item.name)
+    return list(groups.values())
+
+
+def _faults_of(groups: Sequence[dict[str, Any]]) -> Faults:
+    return Faults(**{name: value for group in groups for name, value in group.items()})
+
+
+def _clauses(script: Sequence[Instruction]) -> list[tuple[Instruction, ...]]:
+    """Split a script into its actions, each together with the triggers before it."""
+    clauses: list[tuple[Instruction, ...]] = [()]
+    for instruction in script:
+        clauses[-1] += (instruction,)
+        if not isinstance(instruction, Trigger):
+            clauses.append(())
+    return [clause for clause in clauses if clause]
+
+
+def _times(script: Sequence[Instruction]) -> Iterator[int]:
+    return (instruction.ms for instruction in script if isinstance(instruction, AtTime))
+
+
+def _moved(plan: Plan, since_ms: int, by_ms: int) -> Plan:
+    """Return a plan in which everything from `since_ms` on happens `by_ms` earlier."""
+
+    def moved(ms: int) -> int:
+        return ms - by_ms if ms >= since_ms else ms
+
+    steps = plan.steps and tuple(replace(step, at_ms=moved(step.at_ms)) for step in plan.steps)
+    script = [AtTime(moved(one.ms)) if isinstance(one, AtTime) else one for one in plan.script]
+    return replace(plan, steps=steps, script=script)

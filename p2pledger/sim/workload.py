@@ -13,20 +13,28 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sim.application import Put, RegisterApplication
 
 if TYPE_CHECKING:
+    from p2pledger.sim.history import History
     from p2pledger.sim.world import World
     from p2pledger.state.view import StateView
 
 
 class Workload:
-    """The clients' behaviour in one run. Override `operations`, and override `check` to test your contract's
-    invariants.
+    """The clients' behaviour in one run. Override `operations`, and test your contract with `check` and
+    `check_history`.
     """
+
+    first_rules: int | None = None
+    """The protocol version with which this workload's worlds start, unless the plan names one. None is the newest."""
 
     def __init__(self, application: Application, later: Sequence[Application] = ()) -> None:
         """Create a workload. `later` holds the applications for protocol versions 2 and up. The last one
-        given also serves all later versions.
+        given also serves all later versions. Such a workload tests upgrades, so its worlds start with version 1.
+
+        The nodes never run these objects: each start of each node gets its own deep copy.
         """
         self.application = application
+        if later and self.first_rules is None:
+            self.first_rules = 1
         given = (application, *later)
         versions = range(1, max(PROTOCOL_VERSION, len(given)) + 1)
         self.rulebook: Rulebook = {version: given[min(version, len(given)) - 1] for version in versions}
@@ -50,6 +58,19 @@ class Workload:
     def check(self, state: "StateView") -> None:
         """Raise AssertionError if the state is invalid. Called after every block on every honest node."""
 
+    def check_history(self, history: "History") -> None:
+        """Raise AssertionError if clients got wrong answers. Called once, after the world has healed."""
+
+
+def first_rules_of(workload: Workload) -> int:
+    """Return the protocol version with which a workload's worlds start, unless the plan names one."""
+    from p2pledger.rules import KNOWN  # A real node with its own application imports this module, but not the rules.
+
+    if workload.first_rules is not None:
+        return workload.first_rules
+    own = (version for version, health in KNOWN.items() if health is workload.application)
+    return next(own, min(PROTOCOL_VERSION, max(workload.rulebook)))
+
 
 def load_workload(reference: str, folder: Path = Path()) -> Workload:
     """Load the workload `module:NAME` or `path/to/file.py:NAME`. Raise InvalidInput if that fails.
@@ -64,6 +85,8 @@ def load_workload(reference: str, folder: Path = Path()) -> Workload:
 
 class Registers(Workload):
     """The default workload: members set registers, and the contract refuses every ninth transaction."""
+
+    first_rules = PROTOCOL_VERSION
 
     def __init__(self) -> None:
         super().__init__(

@@ -9,7 +9,9 @@ import heapq
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.chain.genesis import Parameters
+from p2pledger.chain.receipt import Executed
 from p2pledger.chain.transaction import Transaction
 from p2pledger.engine.events import (
     Answer,
@@ -24,16 +26,24 @@ from p2pledger.engine.retention import Retention
 from p2pledger.messages import Relay, parse_message
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
-from p2pledger.primitives.ids import NodeId, TransactionId
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.ids import Height, NodeId, TransactionId
+from p2pledger.sim import explain
 from p2pledger.sim.adversaries import Adversary
 from p2pledger.sim.application import Put
 from p2pledger.sim.checker import Observer
 from p2pledger.sim.clients import Clients
 from p2pledger.sim.consortium import WALL_START_MS, found
 from p2pledger.sim.faults import Chance, Faults
+from p2pledger.sim.history import History, Request, code_name
+from p2pledger.sim.instances import Divergences, fresh_copy
 from p2pledger.sim.network import Network
 from p2pledger.sim.node import SimNode
-from p2pledger.sim.workload import Registers, Workload
+from p2pledger.sim.script import Drop, Instruction, Reconnect, Split
+from p2pledger.sim.script_runner import ScriptRunner
+from p2pledger.sim.steps import Recording, ReplayableRandom
+from p2pledger.sim.timeline import EventKind, Message, Timeline
+from p2pledger.sim.workload import Registers, Workload, first_rules_of
 
 SHIFT_MS = 200
 """The interval at which partitions and clocks may change, and adversaries may send messages unprompted."""
@@ -57,20 +67,30 @@ class World:
     links: frozenset[frozenset[int]] | None = None
     """The pairs of nodes that have a link, or None for a full mesh."""
     log: list[str] | None = None
-    """A list that collects one line per event, if given. The digest `trace` covers the same lines either way."""
+    """A list that collects one line per event, if given. It makes no difference to the digest `trace`."""
     relays_remembered: int | None = None
     """How many relayed messages per origin a node remembers to prevent loops. None means the production default."""
     candidates: int = 0
     """The number of extra nodes that follow the chain and may become validators."""
     retentions: Mapping[int, Retention] = field(default_factory=dict)
     """The retention policies, by node. Nodes without one keep all blocks."""
+    rules: int | None = None
+    """The protocol version of the genesis. By default it is the newest, unless the workload needs an earlier one."""
+    script: Sequence[Instruction] = ()
+    """Faults and submissions at chosen moments (`p2pledger.sim.script`)."""
 
     def __post_init__(self) -> None:
+        self.rules = first_rules_of(self.workload) if self.rules is None else self.rules
+        self._check_arguments()
         self.application = self.workload.application
+        self.rulebook = fresh_copy(dict(self.workload.rulebook))
+        """The unused applications that each node copies when it starts."""
+        self.runner = ScriptRunner(self, self.script)
+        self._prepare_records()
         self.chance = Chance(self.seed)
-        self.random = self.chance["driver"]
+        self.random = ReplayableRandom(self.chance["driver"])
         """The random stream for the workload and for whatever else drives this world."""
-        self.consortium = found(self.n, self.parameters, candidates=self.candidates)
+        self.consortium = found(self.n, self.parameters, candidates=self.candidates, rules=self.rules)
         founding = self.consortium.founding
         everybody = range(self.n + self.candidates)
         nodes = {self.consortium.validator(i): self.consortium.nodes[i].public for i in everybody}
@@ -89,9 +109,6 @@ class World:
         """Milliseconds since the start of the run."""
         self.ahead_ms = 0
         """The time that `pass_time` has added to all wall clocks."""
-        self.trace = hashlib.sha256()
-        self.messages = 0
-        """The number of messages sent so far."""
         self._heap: list[tuple[int, int, SimNode | None, int, EngineEvent | Callable[[], object]]] = []
         self._order = 0
         self.nodes = [SimNode(self, i, self.adversaries.get(i), i in self.amnesiacs) for i in everybody]
@@ -104,6 +121,34 @@ class World:
         self.workload.begin(self)
         if self.adversaries or self.faults.partition or self.faults.clock_jump:
             self.at(SHIFT_MS, self._shift)
+        self.runner.advance()
+
+    def _check_arguments(self) -> None:
+        """Raise InvalidInput for an argument that would otherwise have no effect."""
+        versions = [version for version in self.workload.rulebook if version <= PROTOCOL_VERSION]
+        if self.rules not in versions:
+            raise InvalidInput(f"cannot simulate protocol version {self.rules!r}; choose from 1 to {max(versions)}")
+        count = self.n + self.candidates
+        for index in (*self.adversaries, *self.amnesiacs, *self.retentions):
+            if index not in range(count):
+                raise InvalidInput(f"there is no node {index!r}; the nodes are 0 to {count - 1}")
+
+    def _prepare_records(self) -> None:
+        self.trace = hashlib.sha256()
+        """A digest of everything that has happened."""
+        self.messages = 0
+        """The number of messages sent so far."""
+        self.timeline = Timeline(self.log)
+        self.history = History()
+        """What the clients have submitted, and the receipts that they got."""
+        self.recording = Recording()
+        self.divergences = Divergences()
+        self.acting: int | None = None
+        """The node that is handling an event, if any."""
+        self._tickets: list[Request] = []
+        """The request of each submission. Its ticket is its position here, counted from 1."""
+        self._reported: set[int] = set()
+        """The heights whose receipts are in the history."""
 
     def _draw_machines(self) -> None:
         """Draw each node's clock skew, and choose the slow nodes."""
@@ -169,12 +214,16 @@ class World:
         self.note(f"{ms} ms pass")
         self.ahead_ms += ms
 
-    def note(self, line: str) -> None:
-        """Add a line to the event log and to its digest."""
-        text = f"{self.now} {line}"
-        self.trace.update(text.encode() + b"\n")
-        if self.log is not None:
-            self.log.append(text)
+    def note(self, line: str, words: str = "", kind: EventKind = "note", node: int | None = None) -> None:
+        """Add a line to the digest and to the event log. If `words` are given, the log gets those instead.
+
+        The digests of recorded runs stay valid only as long as the lines do not change.
+        """
+        self._digest(line)
+        self.timeline.add(self.now, kind, node, words or line)
+
+    def _digest(self, line: str) -> None:
+        self.trace.update(f"{self.now} {line}\n".encode())
 
     # Crashes and restarts
 
@@ -186,7 +235,8 @@ class World:
         """Restart a crashed node from its stores. Do nothing if it is running."""
         node = self.nodes[index]
         if node.engine is None:
-            self.note(f"{index} starts")
+            self.note(f"{index} starts", f"node {index} restarts from its disk", "start", index)
+            self.recording.restarted(self.now, index)
             node.start()
 
     def neighbours(self, node: SimNode) -> list[SimNode]:
@@ -203,7 +253,8 @@ class World:
 
     def crashed(self, node: SimNode) -> None:
         """Report a node's crash to the checker, the workload and its peers."""
-        self.note(f"{node.index} crashes")
+        self.note(f"{node.index} crashes", f"node {node.index} crashes", "crash", node.index)
+        self.recording.crashed(self.now, node.index)
         self.observer.reached["crash"] += 1
         self.observer.crashed(node.index)
         self.workload.crashed(self, node.index)
@@ -212,7 +263,9 @@ class World:
 
     def heal(self) -> None:
         """End all network, disk and clock faults, and restart every crashed node."""
-        self.note("heals")
+        self.note("heals", "the world heals: all faults end")
+        self.recording.healed_ms = self.now
+        self.runner.stop()
         self.observer.healed()
         self.network.heal()
         for node in self.nodes:
@@ -229,9 +282,30 @@ class World:
             split = self.network.shift()
             if split is not None:
                 self.observer.reached[split] += 1
-                self.note(split)
+                self._digest(split)
+                self._note_partition()
             self._jump_clocks()
         self.at(SHIFT_MS, self._shift)
+
+    def _note_partition(self) -> None:
+        cut = self.network.cut
+        if cut:
+            a, b = min(cut)
+            side, other = [source for source, target in cut if target == b], [to for source, to in cut if source == a]
+            self.network_fault(Split(side, other, SHIFT_MS, one_way=(b, a) not in cut))
+
+    def isolate(self, index: int, for_ms: int) -> None:
+        """Cut a node off from all others."""
+        self._digest(f"{index} isolated")
+        self.network.isolate(index, self.now + for_ms)
+        others = [node.index for node in self.nodes if node.index != index]
+        if others:
+            self.network_fault(Split([index], others, for_ms))
+
+    def network_fault(self, change: Split | Drop | Reconnect) -> None:
+        """Record that a partition or a loss of messages begins or ends."""
+        self.timeline.add(self.now, "network", None, f"network: {change}")
+        self.recording.actions.append((self.now, change))
 
     def _jump_clocks(self) -> None:
         chance, faults = self.chance["clocks"], self.faults
@@ -239,7 +313,8 @@ class World:
             node = chance.choice(self.nodes)
             node.skew_ms = chance.randint(-faults.jump_ms, faults.jump_ms)
             self.observer.reached["clock jump"] += 1
-            self.note(f"{node.index} clock {node.skew_ms}")
+            words = f"the clock of node {node.index} jumps, and is now off by {node.skew_ms} ms"
+            self.note(f"{node.index} clock {node.skew_ms}", words, "fault", node.index)
 
     # Messages
 
@@ -256,16 +331,16 @@ class World:
         """Put a message on the network, with an extra delay of `after` ms."""
         self.messages += 1
         self.observer.overheard(source, target, body)
-        self.note(f"{source}>{target} {body[1]} {hashlib.sha256(body).hexdigest()[:16]}")
+        self._digest(f"{source}>{target} {body[1]} {hashlib.sha256(body).hexdigest()[:16]}")
         receiver = self.nodes[target]
-        if receiver.adversary is not None:
-            hearer = receiver.adversary.hearer(source, body)
-            if hearer is None:
-                return
-            receiver = hearer
-        after += max(0, self.nodes[source].stalled_until - self.now)
-        for delay in self.network.deliveries(self.now, source, target, len(body)):
-            self.deliver(after + delay, receiver, FromPeer(self.nodes[source].id, body))
+        hearer = receiver if receiver.adversary is None else receiver.adversary.hearer(source, body)
+        delays = []
+        if hearer is not None and not self.runner.drops(source, target, body):
+            after += max(0, self.nodes[source].stalled_until - self.now)
+            delays = [after + delay for delay in self.network.deliveries(self.now, source, target, len(body))]
+            for delay in delays:
+                self.deliver(delay, hearer, FromPeer(self.nodes[source].id, body))
+        self.timeline.add_message(Message(self.now, source, target, body, delays if receiver.engine else ()))
 
     def delivered(self, node: SimNode, sender: NodeId, body: bytes) -> None:
         """Tell the checker that a node is about to handle a message."""
@@ -306,6 +381,7 @@ class World:
             return None
         chance, faults = self.chance["clients"], self.faults
         transaction = self.clients.sign(key, operations, self._time_at(index), cosigners)
+        self._remember(index, transaction, operations)
         receivers = [self.nodes[index]]
         if not self.network.is_healed and faults.retries and chance.random() < faults.retries:
             self.observer.reached["client retry"] += 1
@@ -316,6 +392,7 @@ class World:
             self.observer.reached["client flood"] += 1
             for _ in range(50):
                 extra = self.clients.sign(key, operations, self._time_at(index), cosigners)
+                self._remember(index, extra, operations)
                 self.hand_over(index, extra)
         return transaction.id
 
@@ -330,7 +407,24 @@ class World:
         """Submit a signed transaction to a node, for a client that waits there for the receipt."""
         self.observer.submitted(transaction.data)
         self._asked.add((index, transaction.id))
-        self.deliver(0, self.nodes[index], Submitted(0, (transaction,)))
+        request = self.history.get(transaction.id) or self._remember(index, transaction, self._readable(transaction))
+        self.timeline.add(self.now, "client", index, lambda: f"a client submits {request.text} to node {index}")
+        self._tickets.append(request)
+        self.deliver(0, self.nodes[index], Submitted(len(self._tickets), (transaction,)))
+
+    def _remember(self, index: int, transaction: Transaction, operations: Sequence[Record]) -> Request:
+        return self.history.add(Request(transaction.id, transaction.body.sender, index, tuple(operations), self.now))
+
+    def decode(self, operations: bytes) -> Sequence[Record]:
+        """Decode a transaction's operations with the application of the current protocol version."""
+        return self.workload.rulebook[self.observer.terms.newest.rules].decode(operations)
+
+    def _readable(self, transaction: Transaction) -> Sequence[Record]:
+        """Return a transaction's operations, or none if a test submits garbage on purpose."""
+        try:
+            return self.decode(transaction.envelope.operations)
+        except InvalidInput:
+            return ()
 
     # Checking
 
@@ -338,18 +432,66 @@ class World:
         """Report an honest node's executed block to the checker, and run the workload's check on its state."""
         if not node.is_honest or node.engine is None:
             return
+        self._check_alarms(node, effect)
+        self._record_block(node.index, effect.height, effect.receipts)
         receipts = [encode(executed) for executed in effect.receipts]
         self.observer.executed(node.index, effect.height, effect.root, receipts)
         for executed, data in zip(effect.receipts, receipts, strict=True):
             transaction = executed.receipt.transaction
             if (node.index, transaction) in self._asked:
                 self.observer.answered(node.index, transaction, data)
-        self.workload.check(node.engine.executor.state)
+                self.history.answered(transaction, self.now)
+        try:
+            self.workload.check(node.engine.executor.state)
+        except Exception as error:
+            raise explain.check_failed(self, node, error) from error
+        node.checked = node.engine.executor.executed
+        self.runner.advance()
+
+    def _check_alarms(self, node: SimNode, effect: BlockExecuted) -> None:
+        """Raise a Failure if the ledger found fault with a contract's outcome."""
+        for alarm in effect.alarms:
+            if not alarm.partition(": ")[2].startswith("InvalidInput"):  # `Instance` has let this one pass: garbage.
+                raise explain.contract_alarm(self, node, effect.height, alarm)
+
+    def _record_block(self, index: int, height: int, receipts: Sequence[Executed]) -> None:
+        requests = [self.history.record(executed) for executed in receipts]
+        is_first = height not in self._reported
+        self._reported.add(height)
+
+        def words() -> str:
+            results = [
+                f"{'a foreign transaction' if request is None else request.text} → {code_name(executed.receipt.code)}"
+                for request, executed in zip(requests, receipts, strict=True)
+            ]
+            return f"node {index} executes block {height}" + (f": {'; '.join(results)}" if is_first and results else "")
+
+        self.timeline.add(self.now, "block", index, words)
 
     def answered(self, node: SimNode, effect: Answer) -> None:
-        """Count the submissions that a node has accepted or refused."""
+        """Record the submissions that a node has accepted or rejected."""
         for refusal in effect.refusals:
             self.observer.reached[f"answer {'OK' if refusal is None else refusal.code.name}"] += 1
+            if refusal is not None and 0 < effect.ticket <= len(self._tickets):
+                request = self._tickets[effect.ticket - 1]
+                request.rejection = refusal.code
+                self.timeline.add(
+                    self.now, "client", node.index, f"node {node.index} rejects {request.text}: {refusal}"
+                )
+
+    def check_history(self) -> None:
+        """Run the workload's check on the clients' history. Raises a Failure."""
+        # A node that crashes executes its last blocks again when it restarts, without reporting them.
+        for node in self.nodes:
+            if node.is_honest and node.engine is not None:
+                for height in set(range(1, node.engine.executor.executed + 1)) - self._reported:
+                    for executed in node.engine.executor.receipts_at(Height(height)):
+                        self.history.record(executed)
+        self.history.current = None
+        try:
+            self.workload.check_history(self.history)
+        except Exception as error:
+            raise explain.history_failed(self, error) from error
 
     def heights(self) -> list[int]:
         """Return the committed height in each honest node's store."""

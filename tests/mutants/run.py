@@ -80,7 +80,8 @@ def _first_failing(seeds: Seeds) -> tuple[int | None, str]:
 
 def _named(error: Exception) -> str:
     """The invariant or promise that stands before the colon, or what happened instead."""
-    text = str(error).removeprefix("InvariantBroken: ").splitlines()[0]
+    numbered = re.search(r"^  invariant (.*)", str(error), re.MULTILINE)  # `run_plan` puts the meaning first.
+    text = numbered[1] if numbered else str(error).removeprefix("InvariantBroken: ").splitlines()[0]
     if text.startswith("an honest "):
         return "an honest node stops"
     head = text.partition(": ")[0]

@@ -100,7 +100,7 @@ def test_a_key_with_a_lost_journal_stays_silent_and_the_others_go_on() -> None:
     node = world.nodes[0]
     node.engine = Engine(
         world.consortium.founding,
-        {1: world.application},
+        world.rulebook,
         node.key,
         ValidatorId(node.consensus.public),
         node.ledger,

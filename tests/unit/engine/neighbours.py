@@ -96,11 +96,11 @@ class Neighbour:
         """A life on these stores begins."""
         world = chain()
         if self.state.is_new:
-            self.state.flush(genesis_flush({1: world.application}, world.consortium.founding))
+            self.state.flush(genesis_flush(world.rulebook, world.consortium.founding))
         install_staged_state(self.shelf, self.ledger, self.state)
         self.engine = Engine(
             world.consortium.founding,
-            {1: world.application},
+            world.rulebook,
             world.nodes[self.index].key,
             None,
             self.ledger,

@@ -133,7 +133,5 @@ def test_the_mempool_that_an_engine_is_given_is_the_one_it_uses() -> None:
     small = Mempool(transactions_max=1)
     moment = Now(0, WALL_START_MS)
     founding = world.consortium.founding
-    engine = Engine(
-        founding, {1: world.application}, node.key, node.validator, node.ledger, node.state, moment, small, life=1
-    )
+    engine = Engine(founding, world.rulebook, node.key, node.validator, node.ledger, node.state, moment, small, life=1)
     assert engine.admission.mempool is small

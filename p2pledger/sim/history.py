@@ -1,0 +1,128 @@
+"""The history of a run as its clients saw it: what they submitted, when, and which receipts they got.
+
+A workload's `check` sees only the state, so it cannot notice a wrong answer. `Workload.check_history` can:
+
+    def check_history(self, history):
+        model = 0
+        for request in history.executed():
+            if request.is_ok:
+                model += request.operations[0].units
+                assert request.events == (b"%d" % model,)
+
+The simulator itself checks that the chain's order agrees with real time. A history that matches a sequential model in
+that order is therefore linearizable.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from p2pledger.chain.receipt import Executed
+from p2pledger.primitives.errors import Code
+from p2pledger.primitives.ids import AccountKey, TransactionId
+
+TEXT_MAX = 300
+"""The number of characters after which an operation or a value is cut off in a report."""
+
+
+def shortened(text: str, most: int = TEXT_MAX) -> str:
+    """Return the text, cut off with an ellipsis if it has more than `most` characters."""
+    return text if len(text) <= most else f"{text[: most - 1]}…"
+
+
+def code_name(code: int) -> str:
+    """Return the name of a receipt's code, or its number if an application has defined its own."""
+    try:
+        return Code(code).name
+    except ValueError:
+        return f"code {code}"
+
+
+@dataclass(slots=True, eq=False)
+class Request:
+    """One transaction that a client submitted, and what became of it. Times are in ms since the start of the run."""
+
+    transaction: TransactionId
+    sender: AccountKey
+    node: int
+    """The node to which the client first submitted the transaction."""
+    operations: Sequence[Any]
+    submitted_ms: int
+    answered_ms: int | None = None
+    """When the client got the receipt. None if it never did; the transaction may have been executed all the same."""
+    rejection: Code | None = None
+    """The code with which a node rejected the transaction instead of accepting it for ordering."""
+    height: int | None = None
+    """The height of the block that contains the transaction, or None if it was never executed."""
+    index: int = 0
+    """The transaction's position in its block."""
+    code: int | None = None
+    """The `Code` in the receipt, or None if the transaction was never executed."""
+    events: tuple[bytes, ...] = ()
+    """The events in the receipt, which are the contracts' answer to the client."""
+
+    @property
+    def is_ok(self) -> bool:
+        """Whether the transaction was executed and not refused."""
+        return self.code == Code.OK
+
+    @property
+    def text(self) -> str:
+        """The operations, as they would be written in Python."""
+        return shortened(", ".join(map(repr, self.operations))) or f"transaction {self.transaction.hex()[:8]}"
+
+    def precedes(self, other: "Request") -> bool:
+        """Return whether this request was answered before the other one was submitted."""
+        return self.answered_ms is not None and self.answered_ms < other.submitted_ms
+
+    def __str__(self) -> str:
+        return f"{self.text}, submitted to node {self.node} at {self.submitted_ms} ms"
+
+
+class History:
+    """All requests of one run. Iterating gives them in the order in which they were submitted."""
+
+    def __init__(self) -> None:
+        self._requests: dict[TransactionId, Request] = {}
+        self.current: Request | None = None
+        """The request that a loop over the history has reached. If the loop raises, the failure names this request."""
+
+    def __len__(self) -> int:
+        return len(self._requests)
+
+    def __iter__(self) -> Iterator[Request]:
+        return self._visit(list(self._requests.values()))
+
+    def executed(self) -> Iterator[Request]:
+        """Iterate over the executed requests, including the refused ones, in the order of the chain."""
+        done = [request for request in self._requests.values() if request.height is not None]
+        return self._visit(sorted(done, key=lambda request: (request.height, request.index)))
+
+    def _visit(self, requests: list[Request]) -> Iterator[Request]:
+        for request in requests:
+            self.current = request
+            yield request
+        self.current = None
+
+    def get(self, transaction: TransactionId) -> Request | None:
+        """Return the request with this transaction id, or None if no client submitted it."""
+        return self._requests.get(transaction)
+
+    def add(self, request: Request) -> Request:
+        """Record a request and return it. If the same transaction was submitted before, return that request."""
+        return self._requests.setdefault(request.transaction, request)
+
+    def answered(self, transaction: TransactionId, at_ms: int) -> None:
+        """Record that a client has got its receipt."""
+        request = self._requests[transaction]
+        if request.answered_ms is None:
+            request.answered_ms = at_ms
+
+    def record(self, executed: Executed) -> Request | None:
+        """Record a transaction's receipt. Return its request, or None if no client submitted it."""
+        receipt = executed.receipt
+        request = self._requests.get(receipt.transaction)
+        if request is not None and (request.height is None or request.height < receipt.height):
+            request.height, request.index = receipt.height, receipt.index
+            request.code, request.events = receipt.code, executed.known
+        return request

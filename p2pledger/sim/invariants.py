@@ -1,0 +1,75 @@
+"""Say in words what it means when one of the checker's numbered invariants is violated."""
+
+import re
+
+_FORK = "Honest nodes committed different blocks at the same height"
+_DOUBLE_SIGN = "An honest validator signed two conflicting messages"
+_DIVERGED = "Honest nodes got different results from the same block"
+_LOST = "A node lost or never stored something that it had already acknowledged"
+_NOT_ONCE = "A transaction was not executed exactly once, as it was submitted"
+_MEMORY = "A node holds more of its peers' messages in memory than the limit allows"
+_CRASHED = "An honest node raised an error, halted or sent a malformed message"
+_RECOVERY = "A wallet was recovered or frozen against the rules for guardians"
+
+MEANINGS = {
+    "1": _FORK,
+    "2": "A block does not continue the chain",
+    "3": _DOUBLE_SIGN,
+    "4": "A validator sent a message before it was safely on disk",
+    "5": _NOT_ONCE,
+    "6": _DIVERGED,
+    "7": "The chain did not make progress after all faults had ended",
+    "8": _MEMORY,
+    "9": _LOST,
+    "12": _CRASHED,
+    "I1": _FORK,
+    "I2": _NOT_ONCE,
+    "I3": "A block was committed without the votes of a quorum",
+    "I4": _DOUBLE_SIGN,
+    "I5": _LOST,
+    "I6": "A node's height, view or time went backwards, or ran ahead of what it had stored",
+    "I7": "A client got a receipt that the chain does not bear out",
+    "I8": _DIVERGED,
+    "I9": "A validator did not resume voting after a machine fault",
+    "I10": _MEMORY,
+    "I11": "Evidence of a validator's misbehaviour is missing or invalid",
+    "I12": _CRASHED,
+    "I13": "The healed network needs too many view changes or messages",
+    "P3": "An invalid block was committed",
+    "P9": "A validator voted in a view that it had already left",
+    "P11": "A validator sent a view change that its peers cannot accept",
+    "P17": "A change of the validator set did not complete",
+    "P19": "A validator voted without a complete vote journal",
+    "P20": "A restarted validator signed before it had made sure what it signed earlier",
+    "P21": "Block sync between honest nodes failed",
+    "I-1": "A key share was confirmed or released without authorisation",
+    "I-2": "A key share was released after the authorisation had ended",
+    "I-3": "A record opened with too few key shares, or did not open with enough",
+    "I-4": "A key share was released for the wrong record",
+    "I-5": "A key share was invalid, or encrypted for somebody other than the reader",
+    "I-9": "A key share was released without being logged and reported",
+    "I-10": "A resharing changed the key, or did not replace the old shares",
+    "F-23": _RECOVERY,
+    "F-24": _RECOVERY,
+    "F-25": _RECOVERY,
+}
+"""What a violation means, by the number with which the checker's message starts (`p2pledger.sim.checker`)."""
+
+_NUMBERS = re.compile(r"((?:[A-Z]-?)?\d+(?:, (?:[A-Z]-?)?\d+)*): ")
+
+
+def numbers_in(message: str) -> tuple[str, ...]:
+    """Return the numbers of the invariants with which a message of the checker starts."""
+    found = _NUMBERS.match(message)
+    return tuple(found[1].split(", ")) if found else ()
+
+
+def meaning_of(message: str) -> str | None:
+    """Return what a message of the checker means, or None if it does not start with a known number."""
+    return next((MEANINGS[number] for number in numbers_in(message) if number in MEANINGS), None)
+
+
+def in_words(message: str) -> str:
+    """Return a message of the checker with a first line that says what it means."""
+    meaning = meaning_of(message)
+    return message if meaning is None else f"{meaning}\n  invariant {message}"
