@@ -107,12 +107,10 @@ test-fast: $(VENV)/.dev  ## the fast tests alone; lists the slowest, which may n
 test-full: $(VENV)/.dev  ## tier 2: the slow tests, the simulator and real node processes; does not repeat tier 1
 	$(PYTEST) $(BY_FILE) --tier full
 
-# The portal comes last: once Node.js is in the environment, the test of `make packages` would build it twice more.
 test-system: $(VENV)/.dev  ## tier 3: the tests that need root or Debian packages; installs them, and never skips
 	bash tests/system/install
-	$(PYTEST) --ignore=tests/system/test_pages.py --tier system --durations 10
 	$(MAKE) --no-print-directory pages || $(MAKE) --no-print-directory pages
-	$(PY) -m pytest -q tests/system/test_pages.py --tier system
+	$(PYTEST) --tier system --durations 10
 
 test-extended: $(VENV)/.dev  ## tier 4, for a schedule and before a release: takes hours and needs root
 	bash tests/system/install
@@ -278,9 +276,12 @@ test-remote: $(VENV)/.remote $(VENV)/.dev  ## the benchmark across real SSH serv
 bench-pairs: $(VENV)/.bench  ## beside CometBFT (needs Go) and release 0.1.0, five times in turn, 20 minutes
 	$(PY) -m bench run pairs $(BENCH_ARGS)
 
-packages: $(VENV)/.dev  ## dist/: wheel, source, and where dpkg-deb is there a Debian package with systemd units
+packages: $(VENV)/.dev pages  ## dist/: wheels, source and, if dpkg-deb is installed, a Debian package; all with the portal
 	rm -rf dist
-	$(BIN)/hatchling build -d dist
+	P2PLEDGER_PAGES_BUILT=1 $(BIN)/hatchling build -d dist
+	@command -v cargo >/dev/null || echo "Rust is not installed, so these packages lack the native code and run slower." >&2
+	! command -v cargo >/dev/null || { $(MAKE) --no-print-directory $(VENV)/.native && PATH="$(CURDIR)/$(BIN):$$PATH" \
+		$(PY) -m pip wheel --quiet --disable-pip-version-check --no-build-isolation --no-deps --wheel-dir dist ./native; }
 	! command -v dpkg-deb >/dev/null || packages/debian/build $(PY)
 
 requirements:  ## pin requirements/*.in with hashes and without host names (needs uv)

@@ -165,7 +165,8 @@ class Asker:
     async def ask_agreed(self, request: Question, kind: type[R], read: Callable[[R], A]) -> A:
         """Return the value of `read(reply)` on which f + 1 nodes (or all, if there are fewer) agree.
 
-        Raises Unavailable if too few agree, or Rejected if all nodes fail and the first one rejected the request.
+        Raises Rejected if no value has enough agreement, but that many nodes reject the request with the same code, or
+        if all nodes fail and the first one rejected it. Raises Unavailable otherwise.
         """
         nodes = list(self._links.in_order())
         needed = min(self.epochs.faulty_max + 1, len(nodes))
@@ -180,6 +181,10 @@ class Asker:
             told[found] += 1
             if told[found] == needed:
                 return found
+        rejections = [error for _, error in failures if isinstance(error, Rejected)]
+        for rejection in rejections:
+            if sum(other.code == rejection.code for other in rejections) >= needed:
+                raise rejection
         if len(failures) == len(nodes) and isinstance(failures[0][1], Rejected):
             raise failures[0][1]
         said = "; ".join(reason(*one) for one in failures) or told

@@ -5,11 +5,14 @@ This version is still open: its operations may change until a release closes it.
 
 from collections.abc import Sequence
 
+from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.execution.contract import Call, Contracts
 from p2pledger.execution.governance import Governance, Periods
+from p2pledger.health import parameters
 from p2pledger.health.enrolment import claims, decisions, merges, paper, policy
 from p2pledger.health.enrolment import contracts as enrolment_contracts
 from p2pledger.health.identity.electorate import Organisations
+from p2pledger.health.key_release import deposit_usage
 from p2pledger.primitives.codec import Record
 from p2pledger.rules import two
 from p2pledger.state.view import StateView, Writes
@@ -21,6 +24,10 @@ class ThirdApplication(two.GovernedApplication):
     def opening_writes(self, state: StateView) -> Writes:
         """Return the writes for an upgrade from protocol version 2. Those of the upgrade to 2 are not repeated."""
         return {}
+
+    def epoch_writes(self, charter: EpochConfig, state: StateView) -> Writes:
+        """Return the writes for a new epoch: its parameters, and a deposit table for its validators."""
+        return {**parameters.genesis_writes(charter.parameters), **deposit_usage.table_for_validators(charter, state)}
 
     def opens_account(self, operations: Sequence[Record], call: Call, state: StateView) -> bool:
         """Return whether a sender without an account may open one with this transaction.

@@ -10,6 +10,8 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 WITHOUT = "P2PLEDGER_WITHOUT_PAGES"
+BUILT = "P2PLEDGER_PAGES_BUILT"
+"""Set by `make packages`, which has just built the portal."""
 ASSETS = "p2pledger/portal/assets"
 COMMIT = "p2pledger/COMMIT"
 
@@ -51,5 +53,6 @@ class PackageHook(BuildHookInterface):
             self.app.display_warning("the portal is left out, because it could not be built; see 'make pages'")
 
     def _has_built_portal(self) -> bool:
-        """Tell whether this is a source archive with the portal in it. In a checkout the assets may be stale."""
-        return Path(self.root, "PKG-INFO").exists() and Path(self.root, ASSETS, "SHA256SUMS").exists()
+        """Tell whether the portal is built and current, as in a source archive. In a checkout it may be stale."""
+        is_current = bool(os.environ.get(BUILT)) or Path(self.root, "PKG-INFO").exists()
+        return is_current and Path(self.root, ASSETS, "SHA256SUMS").exists()

@@ -1,6 +1,7 @@
 """The Debian package, as an operator installs it: into a root of its own, whose node then runs under its account."""
 
 import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -32,6 +33,12 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     (package,) = (ROOT / "dist").glob("p2pledger_*.deb")
     sh("dpkg", f"--root={root}", "--force-depends", "--force-script-chrootless", "--install", str(package))
     yield root
+
+
+def test_the_package_has_the_portal_and_the_native_code(root: Path) -> None:
+    (libraries,) = root.glob("opt/p2pledger/lib/*/site-packages")
+    assert (libraries / "p2pledger/portal/assets/SHA256SUMS").is_file()
+    assert bool(list(libraries.glob("p2pledger_native*"))) == (shutil.which("cargo") is not None)
 
 
 def test_systemd_takes_the_units(root: Path) -> None:

@@ -8,10 +8,10 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
-from p2pledger.cli.common.values import Hex
+from p2pledger.cli.common.values import DurationValue, Hex
 from p2pledger.cli.governance.proposals import fetch_membership, propose
 from p2pledger.cli.node.member_backup import backup, drill, restore
-from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.errors import InvalidInput, Unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -38,6 +38,14 @@ _WITH = click.option(
     help="A member that agrees and will sign the draft. Can be repeated.",
 )
 
+_VALID_FOR = click.option(
+    "--valid-for",
+    "valid_ms",
+    type=DurationValue(),
+    default="12h",
+    show_default=True,
+    help="How long the draft stays valid; less than 24h.",
+)
 _TO = click.option("--to", "target", type=FILE, help="Write the draft to this file. [default: stdout]")
 
 
@@ -153,15 +161,24 @@ def replace(connection: Connection, card: Path, validator: str | None, give_up_r
             raise InvalidInput(f"use --validator to choose which validator of {newcomer.name!r} to replace: {keys}")
         return SeatsChange(_ids(leaving), (newcomer,), give_up_records)
 
-    propose(connection, change)
+    try:
+        propose(connection, change)
+    except Unavailable as error:
+        if connection.node_texts or connection.home().node != newcomer.node:
+            raise
+        raise Unavailable(
+            f"{error}. A new machine's node is admitted only after this command, so send it through another member's "
+            "node: add --node HOST:PORT=MEMBER"
+        ) from error
 
 
 @member.command("suspend")
 @click.argument("name")
 @_WITH
 @_TO
+@_VALID_FOR
 @with_connection
-def suspend(connection: Connection, name: str, others: tuple[str, ...], target: Path | None) -> None:
+def suspend(connection: Connection, name: str, others: tuple[str, ...], target: Path | None, valid_ms: int) -> None:
     """Draft the suspension of the organisation NAME and all its people.
 
     More than half of the other members, and at least two, must sign the draft with 'tx sign'. The member's validators
@@ -174,22 +191,23 @@ def suspend(connection: Connection, name: str, others: tuple[str, ...], target: 
     """
     from p2pledger.health.identity.membership import OrganisationSuspend
 
-    _draft(connection, OrganisationSuspend(connection.organisation_id(name)), others, (), target)
+    _draft(connection, OrganisationSuspend(connection.organisation_id(name)), others, (), target, valid_ms)
 
 
 @member.command("resume")
 @click.argument("name")
 @_WITH
 @_TO
+@_VALID_FOR
 @with_connection
-def resume(connection: Connection, name: str, others: tuple[str, ...], target: Path | None) -> None:
+def resume(connection: Connection, name: str, others: tuple[str, ...], target: Path | None, valid_ms: int) -> None:
     """Draft the end of NAME's suspension.
 
     It needs the same signatures as 'member suspend'.
     """
     from p2pledger.health.identity.membership import OrganisationResume
 
-    _draft(connection, OrganisationResume(connection.organisation_id(name)), others, (), target)
+    _draft(connection, OrganisationResume(connection.organisation_id(name)), others, (), target, valid_ms)
 
 
 @member.command("rekey")
@@ -198,9 +216,16 @@ def resume(connection: Connection, name: str, others: tuple[str, ...], target: P
 @click.option("--box", required=True, type=Hex(32), help="The new box (encryption) key.")
 @_WITH
 @_TO
+@_VALID_FOR
 @with_connection
 def rekey(
-    connection: Connection, name: str, account: bytes, box: bytes, others: tuple[str, ...], target: Path | None
+    connection: Connection,
+    name: str,
+    account: bytes,
+    box: bytes,
+    others: tuple[str, ...],
+    target: Path | None,
+    valid_ms: int,
 ) -> None:
     """Draft the replacement of the keys of the suspended organisation NAME.
 
@@ -210,17 +235,22 @@ def rekey(
     from p2pledger.primitives.ids import AccountKey
 
     operation = OrganisationRekey(connection.organisation_id(name), AccountKey(account), box)
-    _draft(connection, operation, others, (account,), target)
+    _draft(connection, operation, others, (account,), target, valid_ms)
 
 
 def _draft(
-    connection: Connection, operation: "Record", others: tuple[str, ...], more: tuple[bytes, ...], target: Path | None
+    connection: Connection,
+    operation: "Record",
+    others: tuple[str, ...],
+    more: tuple[bytes, ...],
+    target: Path | None,
+    valid_ms: int,
 ) -> None:
     """Write a draft signed by this home's organisation, for the others to cosign."""
     from p2pledger.cli.governance.tx import make_draft
 
     cosigners: list[bytes | NamedMember] = [*(connection.member(other) for other in others), *more]
-    make_draft(connection, connection.organisation().account, operation, cosigners, target)
+    make_draft(connection, connection.organisation().account, operation, cosigners, target, valid_ms)
 
 
 def _row(found: "Membership", seat: "Validator") -> dict[str, Any]:

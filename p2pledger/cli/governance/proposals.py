@@ -9,7 +9,7 @@ from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
-from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.errors import Code, InvalidInput, Refused
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -121,7 +121,12 @@ def propose(connection: Connection, change: "Callable[[Membership], Change]") ->
         # Check locally first, to get a full error message instead of the chain's refusal code.
         following(wanted, found.present, found.present.first)
         lost = await lost_by(ledger, found, wanted)
-        receipt = await ledger.submit(Propose(wanted))
+        try:
+            receipt = await ledger.submit(Propose(wanted))
+        except Refused as refusal:
+            if refusal.code is Code.E_QUOTA:
+                say(_why_no_more_proposals(found, own))
+            raise
         made = next(event for event in events_of(receipt.executed) if isinstance(event, ProposalMade))
         return found, made.number, is_own(wanted, own, found.present), lost
 
@@ -135,6 +140,16 @@ def propose(connection: Connection, change: "Callable[[Membership], Change]") ->
         )
     else:
         say(f"next: the other members vote with 'proposal agree {number}' or 'proposal reject {number}'")
+
+
+def _why_no_more_proposals(found: "Membership", own: bytes) -> str:
+    for one in found.open:
+        if one.organisation == own:
+            return (
+                f"a member can have one open proposal, and yours is number {one.number}: "
+                f"{change_in_words(found, one.change)}. Wait for it, or withdraw it with 'proposal reject {one.number}'"
+            )
+    return "a member can have one open proposal, and can change its own validators once a day; see 'proposal list'"
 
 
 def _warn_about_lost_shares(found: "Membership", lost: "LostShares") -> None:

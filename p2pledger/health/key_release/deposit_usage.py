@@ -143,6 +143,19 @@ def table_of_epoch(charter: EpochConfig, state: StateView) -> Writes:
     return {state_keys.deposit_table(table.number): encode(table), state_keys.NEWEST_TABLE: encode(table.number)}
 
 
+def table_for_validators(charter: EpochConfig, state: StateView) -> Writes:
+    """Return the writes for a new deposit table if the validators have changed in any way (protocol version 3).
+
+    An admission raises n - f, so new one-time secrets must be split among the newcomers too.
+    """
+    newest, last = deposits.newest_table(state), charter.boundary
+    call = Call(last.chain, Height(last.height + 1), last.time_ms, TransactionId(bytes(32)), AccountKey(bytes(32)), ())
+    table = deposits.next_table(deposits.announced(state), call, state)
+    if newest is None or not table.holders or (table.holders, table.threshold) == (newest.holders, newest.threshold):
+        return {}
+    return {state_keys.deposit_table(table.number): encode(table), state_keys.NEWEST_TABLE: encode(table.number)}
+
+
 # Queries
 
 

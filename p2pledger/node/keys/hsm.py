@@ -40,10 +40,10 @@ def token_key(layout: Layout, signer: SignerSection) -> HsmKey:
     """Open the Ed25519 consensus key in the HSM that the settings specify. Raises ConfigError, naming the
     failed step.
     """
+    session = _open_session(layout, signer)  # First, because it explains a missing library.
     from pkcs11 import Attribute, KeyType, ObjectClass, PKCS11Error
 
     where = f"key {signer.label!r} in token {signer.token!r}"
-    session = _open_session(layout, signer)
     try:
         private = session.get_key(ObjectClass.PRIVATE_KEY, KeyType.EC_EDWARDS, label=signer.label)
         point = session.get_key(ObjectClass.PUBLIC_KEY, KeyType.EC_EDWARDS, label=signer.label)[Attribute.EC_POINT]

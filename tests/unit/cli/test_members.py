@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from p2pledger.cli.common.exit_statuses import REFUSED
 from p2pledger.execution.governance import Ready
 from p2pledger.health import state_keys
 from p2pledger.health.key_release.deposit_usage import TableUse
@@ -40,6 +41,12 @@ def are_ready(town: Town, number: int, *names: str) -> None:
         if home.card.name in names:
             assert town.chain.submit(home.keys.node, Ready(number)) == Code.OK
     town.chain.tick()
+
+
+def test_a_second_proposal_is_told_about_the_first(governed: Town) -> None:
+    run("members", "remove", AGENCY, *governed.as_organisation())
+    again = run("members", "remove", AGENCY, *governed.as_organisation(), expect=REFUSED)
+    assert f"yours is number 1: remove {AGENCY}" in again.stderr
 
 
 def test_doctor_tells_which_proposal_waits_for_whose_vote(governed: Town) -> None:

@@ -17,6 +17,7 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Epoch
+from p2pledger.rules import KNOWN
 from p2pledger.threshold.encryption import BoxSecret
 from tests.unit.execution.ledger import id16, key
 from tests.unit.execution.members import NAMES, Members, admission, removal, validator
@@ -70,6 +71,22 @@ def test_writers_get_a_deposit_table_of_those_who_stay(three: Members) -> None:
     table = deposits.newest_table(three.state)
     assert table is not None and table.is_usable
     assert set(table.holders) == {validator(name) for name in NAMES[:3]}
+
+
+@pytest.mark.parametrize(("rules", "holders", "threshold"), [(2, 4, 3), (3, 5, 4)])
+def test_an_admission_renews_the_deposit_table_from_version_3_on(rules: int, holders: int, threshold: int) -> None:
+    members = Members(*NAMES[:4])
+    members.application = KNOWN[rules]
+    assert members.propose("Berg", admission("Feld")) == Code.OK
+    assert [members.vote(name) for name in ("Tal", "See")] == [Code.OK, Code.OK]
+    members.now_ms += limits.PROPOSAL_NOTICE_MS
+    for name in (*NAMES[:4], "Feld"):
+        assert members.submit(key(f"node of {name}"), DepositKey(BoxSecret(sha256(name.encode())).public)) == Code.OK
+    for name in ("Feld", *NAMES[:4]):
+        assert members.adopted is not None or members.ready(name) == Code.OK
+    members.enter()
+    table = deposits.newest_table(members.state)
+    assert (len(table.holders), table.threshold) == (holders, threshold)
 
 
 def test_contracts_read_the_parameters_of_the_epoch(three: Members) -> None:
