@@ -7,6 +7,8 @@ from bench.goals import EARLY
 from bench.series import Series, conditions_of, group, series_of
 from bench.summary import PointResult
 
+USUAL = {"payload": "no payload", "network": "loopback", "operations": "1 operation/tx", "settings": "default settings"}
+
 
 @dataclass(frozen=True, slots=True)
 class Curve:
@@ -55,7 +57,9 @@ def labels(curves: Sequence[Curve]) -> tuple[str, list[str]]:
     differing = [key for key in keys if len({curve.conditions[key] for curve in curves}) > 1]
 
     def text(curve: Curve, chosen: Sequence[str]) -> str:
-        return ", ".join(curve.conditions[key] for key in chosen if curve.conditions[key])
+        # The usual value of a condition is left unsaid, unless it is what distinguishes the curve.
+        words = (curve.conditions[key] or (USUAL.get(key, "") if key in differing else "") for key in chosen)
+        return ", ".join(filter(None, words))
 
     if len({text(curve, differing) for curve in curves}) < len(curves):
         differing.insert(0, "stage")

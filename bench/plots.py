@@ -107,9 +107,12 @@ def _sweep(figure: Any, title: str, curves: Sequence[Curve], x: Callable[[PointR
     if not curves:
         return False
     panels = [y for y in ("throughput_tps", "latency_p50_ms", "cpu_us_per_tx") if any(_has(one, y) for one in curves)]
+    has_peaks = any(curve.points[0].first.loop == "closed" for curve in curves)
     ticks = sorted({x(series.first) for curve in curves for series in curve.points})
     for axes, y in zip(figure.subplots(1, len(panels), squeeze=False)[0], panels, strict=True):
         for number, curve in enumerate(curves):
+            if y == "throughput_tps" and has_peaks and curve.points[0].first.loop == "open":
+                continue  # It would only repeat the offered rate.
             _line(axes, number, [(Estimate(x(one.first), None, 1), one.estimate(y)) for one in curve.points])
         axes.set(xlabel=x_label, ylabel=AXIS_LABELS[y])
         if min(b - a for a, b in pairwise(ticks)) >= (ticks[-1] - ticks[0]) / 16:
@@ -162,8 +165,8 @@ def _timeline(axes: Any, series: Series, seconds: Sequence[tuple[float, Estimate
     for notes in zip(*(point.faults for point in series.rounds), strict=False):
         at_s = statistics.fmean(note.at_s for note in notes)
         axes.axvline(at_s, color=COLOURS[1], linestyle=":")
-        where = {"xycoords": ("data", "axes fraction"), "xytext": (-2, 0), "textcoords": "offset points"}
-        axes.annotate(notes[0].text.partition(":")[0], (at_s, 1), rotation=90, ha="right", va="top", size=7, **where)
+        where = {"xycoords": ("data", "axes fraction"), "xytext": (-2, 2), "textcoords": "offset points"}
+        axes.annotate(notes[0].text.partition(":")[0], (at_s, 0), rotation=90, ha="right", va="bottom", size=7, **where)
     axes.set_ylim(0, 1.1 * axes.get_ylim()[1])
 
 

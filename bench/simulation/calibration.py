@@ -26,7 +26,7 @@ SYNCS_PER_COMMIT = 2
 
 def calibration_scenario(scenario: Scenario) -> Scenario:
     """Return a short scenario that measures all the costs needed to simulate this one."""
-    stages = []
+    stages: list[Stage] = []
     wanted = [(stage, point) for stage in scenario.stages for point in stage.points]
     for workload in dict.fromkeys(point.workload or stage.workload for stage, point in wanted):
         mine = [point for stage, point in wanted if (point.workload or stage.workload) == workload]

@@ -8,22 +8,28 @@ import heapq
 import random
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import count
 from typing import Protocol
 
 from bench.simulation.costs import CostModel
+from p2pledger.chain.batch import Batch
+from p2pledger.chain.block import Header
+from p2pledger.chain.epoch_config import EpochStart
 from p2pledger.chain.transaction import Transaction
 from p2pledger.consensus.messages import Signed, statement
 from p2pledger.engine import events as on
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.executor import genesis_flush
-from p2pledger.execution.contract import Rulebook
+from p2pledger.execution.contract import Application, Rulebook
+from p2pledger.execution.execute import BlockEffects, execute_block
 from p2pledger.node.driver import EVENTS_AT_ONCE
 from p2pledger.primitives.errors import Rejected, Unavailable
-from p2pledger.primitives.ids import NodeId, ValidatorId
+from p2pledger.primitives.ids import ChainId, NodeId, ValidatorId
 from p2pledger.sim.consortium import WALL_START_MS, Consortium
 from p2pledger.sim.wan import Wan, WanModel
+from p2pledger.state.view import StateView
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 
 VERIFICATIONS_KEPT = 20_000
@@ -59,6 +65,7 @@ class VirtualCluster:
         self._heap: list[tuple[float, int, Callable[[], object]]] = []
         self._order = count()
         self._verified: dict[bytes, on.EngineEvent] = {}
+        self._executed: dict[bytes, BlockEffects] = {}
         self.nodes = [VirtualNode(self, index) for index in range(len(consortium.nodes))]
         self._by_id = {node.id: node for node in self.nodes}
         for node in self.nodes:
@@ -106,6 +113,22 @@ class VirtualCluster:
             checker = engine.checker
             self._verified[key] = checker.message(job) if isinstance(job, on.VerifyMessage) else checker.batch(job)
         return self._verified[key]
+
+    def execute_block(
+        self,
+        application: Application,
+        chain: ChainId,
+        header: Header,
+        batches: Sequence[tuple[Batch, Sequence[Transaction]]],
+        state: StateView,
+        opening: EpochStart | None = None,
+    ) -> BlockEffects:
+        """Execute a block for the first validator that commits it, and give the others the same result."""
+        if header.hash in self._executed:
+            return self._executed[header.hash]
+        effects = execute_block(application, chain, header, batches, state, opening)
+        self._executed[header.hash] = replace(effects, memory=None)  # A read cache belongs to one validator.
+        return effects
 
 
 class VirtualNode:
@@ -155,6 +178,7 @@ class VirtualNode:
         keys = consortium.nodes[self.index], self.validator
         stores, life = (self._ledger, self._state), cluster.chance.getrandbits(63)
         self.engine = Engine(consortium.founding, cluster.rules, *keys, *stores, self._now(), life=life)
+        self.engine.executor.execute_block = cluster.execute_block
         self._begin(self._perform(self.engine, self.engine.start()))
         cluster.update_links()
 

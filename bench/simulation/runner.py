@@ -136,7 +136,7 @@ class SimulatedStage:
         stock = int(point.pool_tps * window.end_s) if dues is None else len(dues)
         self._commit_all(self._population.stock(workload, stock, stage.zipf))
         count = CLOSED_LOOP_TRANSACTIONS_MAX if dues is None else len(dues)
-        plan = self._population.plan(workload, count, stage.zipf, point.operations, point.payload_bytes)  # type: ignore[arg-type]
+        plan = self._population.plan(workload, count, stage.zipf, point.operations, point.payload_bytes)
         sample = list(islice(plan, 20))
         kind = kind_of(point.workload or stage.workload_name, point.operations)
         cluster.transaction_ms = cluster.costs.transaction_ms(kind, fmean([len(one.data) for one in sample] or [0]))

@@ -69,6 +69,8 @@ class Executor:
         self._rules = rules
         self._ledger = ledger
         self._past = SignerLookup(charters, ledger)
+        self.execute_block = execute_block
+        """The simulation of a large consortium replaces this function, so that each block is executed only once."""
         self._store = store
         self._snapshot: StateSnapshot = store.snapshot()
         self._shown = deque([self._snapshot])
@@ -219,7 +221,7 @@ class Executor:
         assert header.height == self.executed + 1, f"block {header.height} executed after {self.executed}"
         self._close_superseded()
         self.compare(header)
-        effects = execute_block(
+        effects = self.execute_block(
             self.application,
             self._charters.chain,
             header,
