@@ -299,6 +299,29 @@ class VaultSection(_Section, frozen=True):
     """
 
 
+class AdtSection(_Section, frozen=True):
+    """The receiver of the hospital's HL7 v2 ADT feed ('p2pledger adt serve'), a separate process."""
+
+    listen: str = "127.0.0.1:2575"
+    """The host:port for MLLP connections. An address other than loopback needs `client_ca` or `senders`."""
+    systems: dict[str, str] = msgspec.field(default_factory=dict)
+    """Which identifiers name a patient. Each key is an assigning authority, by name or OID; each value is the system of
+    the same identifiers on your FHIR server. For identifier types other than MR, PI and PT, write `AUTHORITY^TYPE`.
+    """
+    senders: str = ""
+    """The IP addresses or networks that may connect, separated by commas. Empty: any."""
+    certificate: str = ""
+    """A PEM file with the TLS certificate and its key, absolute or relative to the home. Empty: no TLS."""
+    client_ca: str = ""
+    """A PEM file with the authorities that issue the senders' TLS certificates. Empty: senders need no certificate."""
+    charset: str = "UNICODE UTF-8"
+    """The character set of messages that declare none in MSH-18, by its HL7 name, such as `8859/1`."""
+    processing_id: Literal["P", "T", "D"] = "P"
+    """The value that MSH-11 must have: production, training or debugging. It keeps test patients out of production."""
+    message_kib_max: Annotated[int, Meta(ge=16, le=65_536)] = 8_192
+    """The size limit for one message. Raise it if your messages embed large documents."""
+
+
 class Config(_Section, frozen=True):
     """All settings of one node."""
 
@@ -313,6 +336,7 @@ class Config(_Section, frozen=True):
     release: ReleaseSection = ReleaseSection()
     observers: ObserversSection = ObserversSection()
     vault: VaultSection = VaultSection()
+    adt: AdtSection = AdtSection()
 
     @property
     def p2p_listen(self) -> Address:
@@ -409,6 +433,7 @@ _SECTIONS: dict[str, type[_Section]] = {
     "release": ReleaseSection,
     "observers": ObserversSection,
     "vault": VaultSection,
+    "adt": AdtSection,
 }
 
 
@@ -527,6 +552,7 @@ def _check_addresses(config: Config) -> None:
         "p2p.listen": config.p2p.listen,
         "client.listen": config.client.listen,
         "ops.listen": config.ops.listen,
+        "adt.listen": config.adt.listen,
         "vault.listen": config.vault.listen,
         "vault.ops_listen": config.vault.ops_listen,
         **{f"vault.nodes.{name}": address for name, address in config.vault.nodes.items()},

@@ -16,7 +16,7 @@ from tests.system.consortium import sh
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 
 ROOT = Path(__file__).parents[2]
-UNITS = ("p2pledger.service", "p2pledger-signer.service", "p2pledger-vault.service")
+UNITS = ("p2pledger.service", "p2pledger-signer.service", "p2pledger-vault.service", "p2pledger-adt.service")
 _AS_INSTALLED = 'mount --rbind "$0/opt" /opt && mount --rbind "$0/var/lib" /var/lib && exec setpriv --clear-groups "$@"'
 
 

@@ -1,0 +1,1 @@
+"""Receive a hospital's HL7 v2 ADT feed: admissions, updates, merges and deaths."""

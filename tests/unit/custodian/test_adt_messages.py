@@ -1,0 +1,191 @@
+"""What ADT messages change in the patient registry, and how they are acknowledged."""
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from p2pledger.custodian.adt.acknowledgement import acknowledgement
+from p2pledger.custodian.adt.changes import changes_of
+from p2pledger.custodian.adt.message import MessageRefused, decode_message, read_header
+from p2pledger.node.config import AdtSection
+from tests.unit.custodian.adt_feed import NATIONAL, SYSTEMS, Feed, message, mrg, pid
+
+
+@pytest.fixture
+def feed(tmp_path):
+    return Feed(tmp_path)
+
+
+async def test_an_admission_enrols_once_and_is_answered_to_its_sender(feed):
+    admission = message("A01", pid("V1^^^CITY^VN~0042^^^CITY^MR~N9^^^&2.999.1&ISO^NI~5^^^OTHER^MR"), "ZBE|&&|\\")
+    header, answer = await feed.send(admission)
+    assert header[2:7] == ["LEDGER", "CITY", "HIS", "CITY", "20270115080000+0000"]
+    assert (header[8], header[10:], answer) == ("ACK^A01^ACK", ["P", "2.5.1"], ["MSA", "AA", "77"])
+    assert await feed.code(admission) == "AA"
+    assert feed.count() == 1
+    assert await feed.pid("0042") == await feed.pid("N9", NATIONAL)
+    assert await feed.patients.enrol([(SYSTEMS["CITY"], "V1")]) != await feed.pid("0042"), "a visit number names nobody"
+
+
+@pytest.mark.parametrize("event", ["A18", "A34", "A40", "A47"])
+async def test_a_repeated_merge_does_not_undo_a_later_separation(tmp_path, event):
+    feed, merge = Feed(tmp_path), message(event, pid("1"), mrg("2"))
+    assert await feed.code(merge) == "AA"
+    assert await feed.are_merged("1", "2")
+    assert await feed.code(message("A37", pid("1"), pid("2"))) == "AA"
+    restarted = Feed(tmp_path)
+    assert await restarted.code(merge.replace("20270115080000", "20270116090000")) == "AA"
+    assert not await restarted.are_merged("1", "2")
+    assert await restarted.code(message(event, pid("1"), mrg("2"), msh10="78")) == "AA"
+    assert await restarted.are_merged("1", "2")
+
+
+async def test_a_control_id_that_is_used_again_does_not_hide_a_new_message(feed):
+    assert await feed.code(message("A40", pid("1"), mrg("2"))) == "AA"
+    assert await feed.code(message("A40", pid("3"), mrg("4"), pid("5"), "PD1|", mrg("6"))) == "AA"
+    assert await feed.are_merged("3", "4")
+    assert await feed.are_merged("5", "6")
+    assert not await feed.are_merged("3", "5")
+
+
+async def test_records_that_share_a_national_number_can_be_merged_and_updated(feed):
+    both = "{}^^^CITY^MR~N9^^^&2.999.1&ISO^NI"
+    assert await feed.code(message("A01", pid(both.format(2)))) == "AA"
+    assert await feed.code(message("A01", pid("1"))) == "AA"
+    assert await feed.code(message("A08", pid(both.format(1)))) == "AE205"
+    assert await feed.code(message("A40", pid(both.format(1)), mrg(both.format(2)))) == "AA"
+    assert await feed.are_merged("1", "2")
+    assert await feed.code(message("A08", pid(both.format(1)))) == "AA"
+
+
+async def test_a_death_is_withdrawn_only_by_a_new_correction(feed):
+    alive = message("A08", pid("1", indicator="N"))
+    for text, is_deceased in [
+        (alive, False),
+        (message("A03", pid("1", died="202701150730")), True),
+        (alive, True),
+        (message("A08", pid("1", died='""')), True),
+        (message("A02", pid("1", indicator="N")), True),
+        (message("A08", pid("1", indicator="N"), msh10="78"), False),
+        (message("A08", pid("1", died="00000000")), False),
+        (message("A31", pid("1", indicator="y")), True),
+    ]:
+        assert await feed.code(text) == "AA"
+        assert await feed.is_deceased("1") == is_deceased, text
+
+
+@pytest.mark.parametrize(
+    ("charset", "codec", "number"),
+    [
+        ("8859/1", "latin-1", "Ü1"),
+        ("8859/15", "iso8859-15", "€1"),
+        ("8859/5", "iso8859-5", "Ж1"),
+        ("UNICODE UTF-8", "utf-8-sig", "Ü1"),
+        ("", "utf-8", "Ü1"),
+        ("BIG-5", "big5", "許功弋1"),  # The second bytes are \ and |.
+        ("GB 18030-2000", "gb18030", "東1"),
+        ("~ISO IR87", "iso2022_jp", "宮本1"),
+    ],
+)
+async def test_the_declared_character_set_is_used(feed, charset, codec, number):
+    data = message("A01", pid(number, name=number), msh4=number, msh18=charset).encode(codec)
+    reply = "\r".join(map("|".join, await feed.send(data))).encode("latin-1").decode(codec)
+    assert f"|HIS|{number}|" in reply
+    assert reply.endswith("MSA|AA|77")
+    await feed.pid(number)
+
+
+async def test_undeclared_bytes_matter_only_in_the_values_that_are_read(tmp_path, feed):
+    assert await feed.code(message("A01", pid("1", name="Müller")).encode("latin-1")) == "AA"
+    unreadable = message("A01", pid("Ü2")).encode("latin-1")
+    assert await feed.code(unreadable) == "AE102"
+    assert await Feed(tmp_path, charset="8859/1").code(unreadable) == "AA"
+    await feed.pid("Ü2")
+
+
+@pytest.mark.parametrize(
+    ("text", "number"),
+    [
+        (message("A01", pid("a\\T\\b\\F\\\\E\\\\XC39C\\")), "a&b|\\Ü"),
+        (message("A01", pid("1")).replace("\r", "\r\n"), "1"),
+        (message("A01", pid("1")).replace("\r", "\n"), "1"),
+        (message("A01", pid("1"), msh2="^~\\&#", msh12="2.8"), "1"),
+        (message("A01", pid("1"), msh9="ADT", msh12="2.1"), "1"),
+        (message("A01", "PID|1|1^^^CITY"), "1"),
+        (message("A01", pid("1")).translate(str.maketrans("|^", "!$")), "1"),
+        (message("A01", pid("1"), "OBX|1|ED|||" + "A" * 2**20), "1"),
+    ],
+    ids=["escapes", "crlf", "lf", "2.8", "2.1", "pid-2", "delimiters", "document"],
+)
+async def test_the_forms_that_senders_use_are_understood(feed, text, number):
+    await feed.send(text)
+    await feed.pid(number)
+
+
+@pytest.mark.parametrize(
+    ("text", "code"),
+    [
+        (message("A01", pid("1"), msh9="ORU^R01"), "AR200"),
+        (message("A19", pid("1")), "AR201"),
+        (message("A01", pid("1"), msh11="T"), "AR202"),
+        (message("A01", pid("1"), msh12="3.0"), "AR203"),
+        (message("A01", pid("1"), msh10=""), "AE101"),
+        (message("A01", pid("1"), msh18="UNICODE UTF-16"), "AE103"),
+        (message("A01", pid("secret^^^OTHER^MR")), "AE101"),
+        (message("A01", pid('""')), "AE101"),
+        (message("A01", pid("secret&1")), "AE102"),
+        (message("A01", pid("secret\\")), "AE102"),
+        (message("A01", pid("secret\\.br\\")), "AE102"),
+        (message("A01", pid("1", indicator="secret")), "AE103"),
+        (message("A01", pid("1", name="x" * 20_000)), "AE102"),
+        (message("A01"), "AE100"),
+        (message("A40", pid("1")), "AE100"),
+        (message("A40", pid("1"), mrg("2"), pid("3"), mrg("^^^CITY")), "AE101"),
+        (message("A37", pid("1")), "AE100"),
+        (message("A01", pid("1")) * 2, "AE100"),
+        ("FHS|^~\\&\r" + message("A01", pid("1")), "AE100"),
+        ("", "AE100"),
+        (message("A01", pid("1"), msh11="T", msh15="AL"), "CR202"),
+        (message("A01", msh15="AL"), "CE100"),
+    ],
+    ids=lambda value: value if len(value) == 5 else "",
+)
+async def test_a_refused_message_changes_nothing_and_is_not_quoted(feed, text, code):
+    assert await feed.code(text) == code
+    assert "secret" not in str(await feed.send(text))
+    assert feed.count() == 0
+
+
+async def test_old_versions_and_enhanced_mode_get_their_own_acknowledgements(feed):
+    header, answer, error = await feed.send(message("A01", msh12="2.3"))
+    assert (header[8], answer[1]) == ("ACK^A01", "AE")
+    assert error == ["ERR", "^^^100&an A01 message needs a PID segment, before any MRG&HL70357"]
+    assert await feed.code(message("A01", pid("1"), msh15="AL", msh16="NE")) == "CA"
+
+
+async def test_a_message_that_cannot_be_stored_is_not_acknowledged_and_can_be_repeated(tmp_path, feed):
+    merge = message("A40", pid("1"), mrg("2"))
+    (tmp_path / "office.db").mkdir()
+    assert await feed.code(merge) == "AR207"
+    (tmp_path / "office.db").rmdir()
+    assert await feed.code(merge) == "AA"
+    assert await feed.are_merged("1", "2")
+
+
+_SAMPLE = message("A40", pid("1^^^CITY&2.9&ISO^MR~2^^^CITY", died="2027"), mrg("3"), msh18="8859/1").encode()
+_PIECES = st.sampled_from([b"", b"|", b"^", b"~", b"\\", b"&", b"\r", b'""', b"A08", b"BIG-5", b"ISO IR87", b"\x1b$B"])
+
+
+@settings(max_examples=300, derandomize=True, deadline=None)
+@given(st.lists(st.tuples(st.sampled_from(range(len(_SAMPLE))), st.integers(0, 6), _PIECES | st.binary(max_size=3))))
+def test_any_damaged_message_gets_an_acknowledgement(edits):
+    data = _SAMPLE
+    for at, length, new in edits:
+        data = data[:at] + new + data[at + length :]
+    received, refusal = read_header(data), None
+    try:
+        received = decode_message(data, "UTF-8")
+        changes_of(received, AdtSection(systems=SYSTEMS))
+    except MessageRefused as error:
+        refusal = error
+    assert b"\rMSA" in acknowledgement(received, refusal, 0)
