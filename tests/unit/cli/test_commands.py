@@ -140,7 +140,8 @@ def test_the_help_of_a_former_group_gives_the_current_names():
     [
         ("", "mem", ["member"]),
         ("", "s", ["sim", "start", "status"]),
-        ("member", "", ["admit", "leave", "list", "rekey", "remove", "replace", "resume", "suspend"]),
+        ("member", "re", ["rekey", "remove", "replace", "restore", "resume"]),
+        ("member", "i", []),
         ("medicine", "k", []),
         ("members", "", []),
         ("compact", "--any", ["--anyway"]),
