@@ -61,6 +61,7 @@ from p2pledger.vault.custodian_wire import (
     ProposedConsent,
     ProposedReply,
     ProposeEnd,
+    ProposeUpstreamConsent,
     ReaderReply,
     ReviseRecord,
     ShowAccess,
@@ -251,6 +252,11 @@ class CustodianClient:
         ended = None if replaces is None else Bytes16(replaces)
         question = ProposeConsent(Bytes16(pid), patient, document, ended)
         return (await self.links.ask(self.address, question, ProposedReply)).consent_id
+
+    async def propose_upstream(self, pid: bytes, patient: str, document: str, replaces: bytes | None = None) -> bytes:
+        """Like `propose`, for a Consent that names resources on the organisation's FHIR server."""
+        proposal = ProposeConsent(Bytes16(pid), patient, document, None if replaces is None else Bytes16(replaces))
+        return (await self.links.ask(self.address, ProposeUpstreamConsent(proposal), ProposedReply)).consent_id
 
     async def propose_end(self, pid: bytes, consent_id: bytes) -> bool:
         """Queue the revocation of a consent for the patient's signature.

@@ -108,6 +108,8 @@ class Link:
     """Whether the target must exist. False for an attachment's URL, and for what only resembles a Reference."""
     server: str = ""
     """The base URL of an absolute reference."""
+    also: "Link | None" = None
+    """The identifier beside a literal reference. It must be followed too, unless the target has that identifier."""
 
 
 def links(item: ExtractedResource) -> list[Link]:
@@ -117,7 +119,7 @@ def links(item: ExtractedResource) -> list[Link]:
 
 
 def _links_in(value: Mapping[str, Any], element: str) -> Iterator[Link]:
-    """Yield the links in one JSON object. Its identifier is followed only if it has no literal reference."""
+    """Yield the links in one JSON object. An identifier beside a literal reference becomes its `also`."""
     address, stated = value.get("reference"), value.get("type", "")
     targets = list(_literal(value)) or list(_logical(value, element))
     if not targets and isinstance(address, str) and "?" in address:
@@ -131,10 +133,11 @@ def _links_in(value: Mapping[str, Any], element: str) -> Iterator[Link]:
         and element != "education"  # Immunization.education.reference is the URL of a leaflet.
     )
     implied = local_id(stated) if stated and isinstance(stated, str) else None
+    also = next((Link(*one, is_required=False) for one in _logical(value, element) if one not in targets), None)
     for kind, name in targets:
         known = kind or implied or ("Encounter" if element == "encounter" else None)
         if known is not None or element not in _PEOPLE_AND_PLACES:
-            yield Link(known, name, is_required, server_of(address) if isinstance(address, str) else "")
+            yield Link(known, name, is_required, server_of(address) if isinstance(address, str) else "", also)
 
 
 def inherited(

@@ -163,6 +163,10 @@ class LimitsSection(_Section, frozen=True):
     """Requests in progress at one time from a single caller. Further ones wait their turn, for up to `request_s`."""
     records: Annotated[int, Meta(ge=1, le=100_000)] = 5_000
     """The most records that the upstream server may return for one search."""
+    listed_records: Annotated[int, Meta(ge=1, le=100_000)] = 499
+    """To label a result or an encounter, the gateway lists the patient's observations, reports and conditions, up to
+    this many of each. Beyond that it searches for references, which misses those in extensions. Raise it if you have
+    such references; every answer then costs more."""
     memory_mib: Annotated[int, Meta(ge=16, le=65_536)] = 128
     """Total size of the records that all requests may hold, as sent. The process needs several times as much memory."""
     exports_mib: Annotated[int, Meta(ge=1, le=16_777_216)] = 1_024

@@ -196,7 +196,7 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
     ):
         links = house.vault_links(nursery)
         office = CachingCustodianClient(links, house.office, house.card.organisation)
-        marking = CompartmentHandles(office.organisation, office.handles)
+        marking = CompartmentHandles(office.organisation, office.handles, upstream)
         enrolment = house.patients(upstream, office)
         desk = MemberDirectory(office, house.card.account, ledger, staff_keys, marking, house.people, enrolment)
         tried, details = trio.Event(), DetailQueue(house.folder / "journal", staff_keys.details_key(), office)
@@ -208,7 +208,7 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
         base = config.base.rstrip("/")
         writer, guests = Writer(base, None if upstream is None else upstream.base), list[Routed]()
         if config.mode == "overlay" and upstream is not None:
-            labeller = Labeller(upstream, judges, limits.request_s / 2)
+            labeller = Labeller(upstream, judges, limits.request_s / 2, limits.listed_records)
             records = OverlayReading(upstream, desk, decisions, labeller, SharedAccesses(decisions))
             changes = OverlayWriting(upstream, desk, records, base)
             if house.welcome:

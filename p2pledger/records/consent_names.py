@@ -17,19 +17,28 @@ import json
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
 from p2pledger.fhir.compartments import CLASSES
 from p2pledger.fhir.identity import are_several
 from p2pledger.fhir.origins import IN_THE_NAME_OF, UNKNOWN, is_somebody
-from p2pledger.fhir.pcf import NamedReference
+from p2pledger.fhir.pcf import NamedReference, PcfConsent
 from p2pledger.fhir.sensitivity import FIRST, IMPLIED, SENSITIVE
-from p2pledger.health.records.commitments import record_handle
+from p2pledger.health.records.commitments import RecordRef, record_handle
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.primitives.ids import Bytes16
 from p2pledger.primitives.json_text import read_json
-from p2pledger.records.manifest import LASTING, Manifest, ManifestEntry, copies_of, encounter_name, label_handle
+from p2pledger.records.manifest import (
+    LASTING,
+    Manifest,
+    ManifestEntry,
+    copies_name,
+    copies_of,
+    encounter_name,
+    label_handle,
+)
 from p2pledger.records.multi_month import MultiMonthRecord
 from p2pledger.records.version_history import Lineage
 from p2pledger.wallet.keyring import Custodian
@@ -151,6 +160,39 @@ def names_of(
     found[LASTING] = [handle("author", LASTING)]
     others = {name: tuple(more) for name, (_, *more) in found.items() if more}
     return Names({}, {name: first for name, (first, *_) in found.items()}, others, tuple(lasting))
+
+
+def data_of(read: PcfConsent) -> list[NamedReference]:
+    """Return the records, authors and encounters that a consent names, in its scope or in an exception."""
+    return [datum for provision in (read.whole, *read.exceptions) for datum in provision.data]
+
+
+def upstream_ref(copies: bytes) -> RecordRef:
+    """Return the name of a record on a FHIR server in access requests, given the handle of all its copies."""
+    return RecordRef(Bytes16(copies), 0)
+
+
+def with_upstream(names: Names, custodian: Custodian, pid: bytes, references: Iterable[str]) -> Names:
+    """Add handles for resources on the custodian's FHIR server, each given as `Type/id`.
+
+    A handle is derived from the reference alone, so nothing here checks that the resource exists.
+    """
+    handle, added = partial(custodian.handle, pid), dict[str, bytes]()
+    for reference in references:
+        added[copies_name(reference)] = copies = handle("author", copies_name(reference))
+        ref = upstream_ref(copies)
+        added[f"record/{reference}"] = record_handle(ref.batch_id, ref.index)
+        if reference.startswith("Encounter/"):
+            added[f"encounter/{reference}"] = handle("encounter", reference)
+        if is_somebody(reference):
+            added[f"author/{reference}"] = handle("author", reference)
+        if reference.startswith("Organization/"):
+            added[f"author/{IN_THE_NAME_OF}{reference}"] = handle("author", IN_THE_NAME_OF + reference)
+    handles, others = {**added, **names.handles}, dict(names.others)
+    for key, one in added.items():
+        if one != handles[key] and one not in others.get(key, ()):  # The vault has a copy of this record too.
+            others[key] = (*others.get(key, ()), one)
+    return replace(names, handles=handles, others=others)
 
 
 def _of_several_servers(manifests: Iterable[Manifest]) -> set[str]:

@@ -169,6 +169,15 @@ class ProposeConsent(Record, frozen=True, tag=16):
     """The consent that is revoked when this one is granted."""
 
 
+class ProposeUpstreamConsent(Record, frozen=True, tag=102):
+    """Queue a consent that names resources on the organisation's FHIR server. Otherwise it is like ProposeConsent.
+
+    Only gateways may send this, because only they can check that the resources exist.
+    """
+
+    proposal: ProposeConsent
+
+
 class ProposeEnd(Record, frozen=True, tag=17):
     """Queue the revocation of a consent for the patient to sign. Reply: EndReply.
 
@@ -333,6 +342,7 @@ CustodianRequest: TypeAlias = (
     | DescribeChartOf
     | ListIdentifiers
     | CheckStaffList
+    | ProposeUpstreamConsent
     | KeepDetails
     | ListDetails
     | EnrolmentRequest

@@ -1,5 +1,6 @@
 """`p2pledger consent import` and `consent names`: grant a FHIR Consent exactly as written, or refuse it."""
 
+import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -164,8 +165,14 @@ def _revoke_imported(connection: Connection, whose: "ConsentingPatient", ended: 
 @click.command("names")
 @click.option("--pid", required=True, type=Hex(16), help="The patient's id.")
 @click.option("--to", "target", type=FILE, help="Write the names to this file. [default: stdout]")
+@click.option(
+    "--upstream",
+    multiple=True,
+    metavar="TYPE/ID",
+    help="A record, encounter or author on your FHIR server that a consent is to name. Can be repeated.",
+)
 @with_connection
-def names(connection: Connection, pid: bytes, target: Path | None) -> None:
+def names(connection: Connection, pid: bytes, target: Path | None, upstream: tuple[str, ...]) -> None:
     """As the custodian, write the file that maps a patient's labels, classes and records to handles.
 
     The chain knows them only by these handles. 'consent grant' and 'consent import' read the file with --names. Add the
@@ -174,11 +181,14 @@ def names(connection: Connection, pid: bytes, target: Path | None) -> None:
     from p2pledger.custodian.daemon import own_store
     from p2pledger.health.records.versions import RecordSupersede
     from p2pledger.node.home.home import write_new
-    from p2pledger.records.consent_names import names_of
+    from p2pledger.records.consent_names import names_of, with_upstream
     from p2pledger.records.multi_month import lasting
     from p2pledger.records.vault import Vault
     from p2pledger.wallet.keyring import Custodian
 
+    for reference in upstream:
+        if not re.fullmatch(r"[A-Z][A-Za-z]+/[A-Za-z0-9.-]{1,64}", reference):
+            raise InvalidInput(f"--upstream {reference!r} is not a FHIR reference; write it like Encounter/123")
     home = connection.home()
     custodian = Custodian.of_box_seed(home.card.organisation, home.office().box.seed)
     vault = Vault(own_store(home), custodian.box, home.layout.charts)
@@ -186,7 +196,8 @@ def names(connection: Connection, pid: bytes, target: Path | None) -> None:
     tells_reasons = connection.epochs().can(RecordSupersede)
     with progress_bar("reading") as report:
         found = list(lasting(vault, manifests, report))
-    text = names_of(custodian, pid, manifests, found, tells_reasons=tells_reasons).dump()
+    in_vault = names_of(custodian, pid, manifests, found, tells_reasons=tells_reasons)
+    text = with_upstream(in_vault, custodian, pid, upstream).dump()
     if target is None:
         click.echo(text, nl=False)
         return

@@ -64,6 +64,7 @@ from p2pledger.vault.custodian_wire import (
     ProposeConsent,
     ProposedReply,
     ProposeEnd,
+    ProposeUpstreamConsent,
     ReviseRecord,
     ShowAccess,
     ShowSummary,
@@ -188,7 +189,7 @@ class CustodianDispatcher:
             case NameHandles():
                 handles = Handles(self._wallet.custodian, question.pid)
                 return HandlesReply(tuple(Bytes16(handles.of(kind, name)) for kind, name in question.names))
-            case ProposeConsent() | ProposeEnd() | ListProposed():
+            case ProposeConsent() | ProposeUpstreamConsent() | ProposeEnd() | ListProposed():
                 return await self._proposed(question)
         assert_never(question)
 
@@ -238,12 +239,15 @@ class CustodianDispatcher:
                 f"{what} is only for this organisation's gateways (vault.gateways), and its patients about themselves",
             )
 
-    async def _proposed(self, question: ProposeConsent | ProposeEnd | ListProposed) -> Answer:
-        if not await self._is_ours(question.pid):
+    async def _proposed(self, question: ProposeConsent | ProposeUpstreamConsent | ProposeEnd | ListProposed) -> Answer:
+        pid = question.proposal.pid if isinstance(question, ProposeUpstreamConsent) else question.pid
+        if not await self._is_ours(pid):
             raise Rejected(Code.E_ROLE, "an organisation can only propose consents to its own patients")
         match question:
             case ProposeConsent():
                 return ProposedReply(await self._proposals.propose(question))
+            case ProposeUpstreamConsent():
+                return ProposedReply(await self._proposals.propose(question.proposal, names_upstream=True))
             case ProposeEnd():
                 return EndReply(await self._proposals.propose_end(question.pid, question.consent_id))
             case ListProposed():

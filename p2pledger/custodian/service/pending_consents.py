@@ -29,7 +29,7 @@ from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Bytes16, Millis, Nonce
 from p2pledger.records.consent_documents import ConsentingPatient, grant_of_document
-from p2pledger.records.consent_names import Names, names_of
+from p2pledger.records.consent_names import Names, data_of, names_of, with_upstream
 from p2pledger.records.multi_month import lasting
 from p2pledger.records.vault import Vault
 from p2pledger.vault.custodian_wire import PROPOSALS_MAX, ProposeConsent, ProposedConsent
@@ -69,7 +69,7 @@ class Proposals:
     vault: Vault
     custodian: Custodian
 
-    async def propose(self, question: ProposeConsent) -> Bytes16:
+    async def propose(self, question: ProposeConsent, *, names_upstream: bool = False) -> Bytes16:
         """Queue a consent and return its id. Proposing the same document while it is pending returns the same id.
 
         Raises Rejected with E_CONSENT_INCOMPLETE or E_UNENFORCEABLE, or E_NOT_FOUND if the consent to replace is
@@ -80,6 +80,8 @@ class Proposals:
             raise Rejected(Code.E_UNENFORCEABLE, "Consent.performer[0]: a proxy must sign with their own wallet")
         await self.settle(question.pid)
         names = await self._names(question.pid, read)
+        if names_upstream:
+            names = with_upstream(names, self.custodian, question.pid, (one.reference for one in data_of(read)))
         patient = ConsentingPatient(question.patient, question.pid, self.custodian.organisation)
         policy = self.ledger().epochs.charters.newest.parameters.default_policy
         async with self.tables.locks.hold(TABLE, question.pid):

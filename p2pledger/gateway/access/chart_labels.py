@@ -41,8 +41,8 @@ _REQUESTS_MAX = 1_000
 _REQUESTS_AT_ONCE = 4
 _NAMES_AT_ONCE = 40
 """Ids in one search. Forty ids of the greatest length keep the URL below 4 KiB."""
-_SHORT_LIST = 499
-"""A patient's records of one type are listed if there are at most this many, which takes one page."""
+SHORT_LIST = 499
+"""By default, a patient's records of one type are listed if there are at most this many, which takes one page."""
 _QUICK_BYTES = 16 * 1024
 """Records up to this total size are labelled without switching to a thread."""
 _ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
@@ -72,11 +72,14 @@ class Labeller:
     judges: LabellingPolicy
     time_limit_s: float
     """How long the lookups for one answer may take."""
+    listed_max: int = SHORT_LIST
 
     async def begin(self, patient: str, items: Sequence[ExtractedResource], purpose: str) -> "LabelLookup":
         """Label a patient's records by their own content, and return the lookup that can complete these labels."""
         limit_s = min(self.time_limit_s, EMERGENCY_S) if purpose == "BTG" else self.time_limit_s
-        lookup = LabelLookup(self.judges, _Fetcher(self.upstream, patient, limit_s, _categories(items)), items)
+        lookup = LabelLookup(
+            self.judges, _Fetcher(self.upstream, patient, limit_s, _categories(items), self.listed_max), items
+        )
         await lookup.judge_items()
         return lookup
 
@@ -129,6 +132,7 @@ class LabelLookup:
             new = await self._judged([item for key, item in found.items() if key not in current])
             current.update(found)
             records += new
+            new = new or _with_other_identifiers(records)
         if self.has_failed:
             _log.warning("labels_not_resolved")
         is_quick = len(records) <= _NAMES_AT_ONCE
@@ -158,6 +162,21 @@ class LabelLookup:
         return await _computed(judge, items)
 
 
+def _with_other_identifiers(records: Sequence[_Record]) -> list[_Record]:
+    """Give records the links to identifiers that stand beside a reference whose target lacks them, and return these."""
+    names, changed = {record.key: record.related.names for record in records}, list[_Record]()
+    for record in records:
+        others = [
+            one.also
+            for one in record.links
+            if one.also and one.also.name not in names.get((one.kind or "", one.name), ())
+        ]
+        if others:
+            record.links = [*(replace(one, also=None) for one in record.links), *others]
+            changed.append(record)
+    return changed
+
+
 def _labels(records: Sequence[_Record]) -> Mapping[_Key, tuple[str, ...]]:
     """Return the labels by type and id. Doubt spreads as labels do, and all versions of a record share both."""
     related = [record.related for record in records]
@@ -174,8 +193,12 @@ def _labels(records: Sequence[_Record]) -> Mapping[_Key, tuple[str, ...]]:
 class _Fetcher:
     """Makes the upstream requests for one answer, within its limits, and asks for nothing twice."""
 
-    def __init__(self, upstream: Upstream, patient: str, time_limit_s: float, categories: Collection[str]) -> None:
-        self.has_failed = False
+    def __init__(
+        self, upstream: Upstream, patient: str, time_limit_s: float, categories: Collection[str], listed_max: int
+    ) -> None:
+        self.has_failed, self._listed_max = False, listed_max
+        self._finds_identifiers = True
+        """False once the server has failed a search with the modifier `:identifier`, which is optional in FHIR."""
         self._upstream, self._patient, self._categories = upstream, patient, categories
         self._deadline = trio.current_time() + time_limit_s
         self._requests_left, self._turn = _REQUESTS_MAX, trio.Semaphore(_REQUESTS_AT_ONCE)
@@ -269,7 +292,7 @@ class _Fetcher:
         cannot do that, the full list is the last resort.
         """
         if kind not in self._is_listed:
-            await self._list(kind, max(_SHORT_LIST, 2 * len(targets)))
+            await self._list(kind, max(self._listed_max, 2 * len(targets)))
         if self._is_listed[kind] or await self._search_referrers(kind, targets):
             return
         await self._list(kind, self._upstream.records_max)
@@ -295,7 +318,21 @@ class _Fetcher:
                 if found is None:
                     return False
                 await self._keep(found)
+        await self._search_by_identifier(kind, targets)
         return True
+
+    async def _search_by_identifier(self, kind: str, targets: Sequence[_Record]) -> None:
+        """Search for the records that refer to the targets by identifier, if the server can."""
+        identifiers = defaultdict[str, set[str]](set)
+        for record in targets:
+            for parameter in REFERRERS[record.key[0]][kind]:
+                identifiers[parameter].update(name for name in record.related.names if "|" in name)
+        for parameter, names in identifiers.items():
+            for batch in _batches(names):
+                if self._finds_identifiers:
+                    found = await self._search_chart(kind, [(f"{parameter}:identifier", _any_of(batch))], SHORT_LIST)
+                    self._finds_identifiers &= found is not None
+                    await self._keep(found or ())
 
     async def _keep(self, items: Sequence[ExtractedResource]) -> None:
         """Index records by their ids and by the names that they refer to."""

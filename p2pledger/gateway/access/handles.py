@@ -15,15 +15,19 @@ from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
 from p2pledger.custodian.ingest.seal import compartment_name
 from p2pledger.fhir.clinical_dates import months_of
 from p2pledger.fhir.compartments import RELATED_CLASSES, class_of
-from p2pledger.fhir.origins import OriginResolver
+from p2pledger.fhir.origins import IN_THE_NAME_OF, UNKNOWN, OriginResolver
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.chart_labels import UNRESOLVED
+from p2pledger.gateway.access.origins import Origins
+from p2pledger.gateway.access.precheck import NamedByConsents
+from p2pledger.gateway.upstream import Upstream
 from p2pledger.health.consent.contracts import Consent, PolicyException
 from p2pledger.health.records.commitments import AUTHORS_MAX, RecordRef
 from p2pledger.health.vocabulary import Months
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
+from p2pledger.records.consent_names import upstream_ref
 from p2pledger.records.manifest import LASTING, copies_name, encounter_name
 from p2pledger.vault.custodian_wire import HANDLE_NAME_MAX, HandleKind
 
@@ -38,8 +42,8 @@ MakeHandles: TypeAlias = Callable[[bytes, Sequence[Names]], Awaitable[Sequence[b
 class CompartmentHandles:
     """Computes the index entries of one organisation's records."""
 
-    def __init__(self, organisation: bytes, make: MakeHandles) -> None:
-        self._organisation, self._make = organisation, make
+    def __init__(self, organisation: bytes, make: MakeHandles, upstream: Upstream | None = None) -> None:
+        self._organisation, self._make, self._upstream = organisation, make, upstream
         self._charts: OrderedDict[bytes, dict[Names, bytes]] = OrderedDict()
         """The handles of patients' records, which never change."""
 
@@ -51,21 +55,30 @@ class CompartmentHandles:
         labels: Sequence[Sequence[str]],
     ) -> ChartIndex:
         """Return an entry for each record, in order, given their labels. Raises what the custodian service does."""
-        handles = self._handles(pid)
+        handles, named = self._handles(pid), NamedByConsents.of(consents)
+        origins = Origins(OriginResolver() if named.encounters else OriginResolver.of(items))
+        if self._upstream is not None and named.encounters:
+            await origins.fetch_encounters(self._upstream, items)
+        if self._upstream is not None and named.authors:
+            await origins.fetch_roles(self._upstream, items)
         marks = _Marks(
             handles,
             set(),
             excluded(consents),
             excluded_months(consents),
             _denials(consents),
-            OriginResolver.of(items),
+            origins,
             limits_classes(consents),
+            named,
         )
         entries = marks.entries(items, labels, self._organisation)
         names = sorted(marks.missing) or [_SOMETHING]
         handles.update(zip(names, await self._make(pid, names), strict=True))
-        if marks.missing:
+        while marks.missing:  # Which handles a record needs can depend on others, so there may be a further round.
+            marks.missing.clear()
             entries = marks.entries(items, labels, self._organisation)
+            if names := sorted(marks.missing):
+                handles.update(zip(names, await self._make(pid, names), strict=True))
         return ChartIndex(pid, self._organisation, entries)
 
     async def of_type(self, pid: bytes, resource_type: str) -> ChartIndex:
@@ -121,8 +134,9 @@ class _Marks:
     excluded: Collection[bytes]
     excluded_months: Collection[Months]
     denials: Sequence[PolicyException]
-    origins: OriginResolver
+    origins: Origins
     limits_classes: bool
+    named: NamedByConsents
 
     def of(self, kind: HandleKind, name: str) -> bytes:
         if len(name) > HANDLE_NAME_MAX:
@@ -142,7 +156,6 @@ class _Marks:
         resource = item.resource
         resource_class = class_of(resource)
         first, last = _months(item)
-        authors = {self.of("author", name) for name in self.origins.authors(resource, AUTHORS_MAX)}
         compartment = self.of("compartment", compartment_name(resource_class, labels))
         further = list(self._further(item, first, last))
         related = RELATED_CLASSES.get(item.resource_type, ()) if self.limits_classes else ()
@@ -152,16 +165,39 @@ class _Marks:
             label_handles.update(one.labels[0] for one in self.denials if one.labels)
             further += (one.compartments[0] for one in self.denials if one.compartments)
         return IndexEntry(
-            ref=RecordRef(sha256(item.data)[:16], 0),
+            ref=self._ref(item),
             resource_class=resource_class,
             class_handle=self.of("class", resource_class),
             compartments=(compartment, *dict.fromkeys(further)),
             labels=tuple(sorted(label_handles)),
-            authors=tuple(sorted(authors)) or (organisation,),
-            encounter=self.of("encounter", encounter_name(self.origins.encounter(resource))),
+            authors=self._authors(item) or (organisation,),
+            encounter=self._encounter(item),
             month=first,
             related_classes=tuple(self.of("class", one) for one in related),
         )
+
+    def _ref(self, item: ExtractedResource) -> RecordRef:
+        """Return a name for the record. If consents name records, all its versions get the one that they use."""
+        if not self.named.records:
+            return RecordRef(sha256(item.data)[:16], 0)
+        return upstream_ref(self.of("author", copies_name(f"{item.resource_type}/{item.resource.get('id') or ''}")))
+
+    def _authors(self, item: ExtractedResource) -> tuple[bytes, ...]:
+        """Return the authors. A consent for a person holds for any employer, so an employer counts only if named."""
+        found = {name: self.of("author", name) for name in self.origins.resolver.authors(item.resource, AUTHORS_MAX)}
+        return tuple(
+            sorted({one for name, one in found.items() if one in self.named.authors or name[:1] != IN_THE_NAME_OF})
+        )
+
+    def _encounter(self, item: ExtractedResource) -> bytes:
+        """Return the one handle that a request declares for an encounter and those that enclose it."""
+        if not self.named.encounters:
+            return self.of("encounter", encounter_name(self.origins.resolver.encounter(item.resource)))
+        nested = [self.of("encounter", encounter_name(one)) for one in self.origins.encounters(item.resource)]
+        excluded = [one for one in nested if any(one in denial.encounters for denial in self.denials)]
+        if len(excluded) > 1:  # Every exclusion of an encounter also applies to an unknown one.
+            return self.of("encounter", encounter_name(UNKNOWN))
+        return next(iter(excluded or [one for one in reversed(nested) if one in self.named.encounters] or nested))
 
     def _further(self, item: ExtractedResource, first: int, last: int) -> Iterator[bytes]:
         """Yield the extra handles of a record that is excluded by name, or that lasts into an excluded period."""

@@ -13,12 +13,13 @@ from p2pledger.client.drafts import Draft
 from p2pledger.gateway.auth.role_limits import EVERYTHING, RoleLimits
 from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.health.consent import evaluator
-from p2pledger.health.consent.contracts import AccessRequest, Consent
+from p2pledger.health.consent.contracts import AccessRequest, Consent, ConsentGrant, PolicyException
 from p2pledger.health.consent.evaluator import EvaluationContext, Reader
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.enrolment import decisions
 from p2pledger.health.enrolment.decisions import PatientConsents
-from p2pledger.primitives.errors import Code
+from p2pledger.health.records.commitments import record_handle
+from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.primitives.ids import AccountKey, ChainId
 from p2pledger.primitives.limits import BREAK_GLASS_RECORDS_MAX
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
@@ -27,8 +28,10 @@ from p2pledger.records.tickets import Ticket
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import Persona
 
-KINDS_MAX = 1_024
+KINDS_MAX = 8_192
 """Kinds of records in one answer that are told apart; those beyond are left out."""
+_NAMED_RECORDS_MAX = 256
+"""How many records one request can list."""
 _PARTLY = frozenset({Code.OK, Code.E_SCOPE, Code.E_LABEL})
 """What a consent says that means this reader and this purpose, whatever it says of the record."""
 
@@ -75,6 +78,26 @@ class Request:
     """What opens the reason for it."""
     is_early: bool = False
     """Whether the chain would refuse it, because the patient's enrolment has to be sent first."""
+
+
+@dataclass(frozen=True, slots=True)
+class NamedByConsents:
+    """The handles of the records, authors and encounters that a patient's consents name, to permit or to exclude."""
+
+    records: frozenset[bytes]
+    authors: frozenset[bytes]
+    encounters: frozenset[bytes]
+
+    @staticmethod
+    def of(consents: Sequence[Consent]) -> "NamedByConsents":
+        """Collect the handles in those of these consents that are not revoked."""
+        terms = [one.terms for one in consents if one.revoked is None]
+        scopes: list[ConsentGrant | PolicyException] = [*terms, *(part for one in terms for part in one.exceptions)]
+        return NamedByConsents(
+            frozenset(handle for one in scopes for handle in one.records),
+            frozenset(handle for one in scopes for handle in one.authors),
+            frozenset(handle for one in scopes for handle in one.encounters),
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,15 +173,18 @@ class Chart:
 
     def _allowed(self, asker: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Iterator[Request]:
         """As few requests as possible for those of the records that this basis allows."""
-        most = BREAK_GLASS_RECORDS_MAX if asker.purpose == "BTG" else len(index.entries)
-        kinds = [part for kind in _kinds(index, places, basis) for part in _parts(kind, most)]
+        named = NamedByConsents.of(self.consents).records
+        most = (
+            BREAK_GLASS_RECORDS_MAX if asker.purpose == "BTG" else _NAMED_RECORDS_MAX if named else len(index.entries)
+        )
+        kinds = [part for kind in _kinds(index, places, basis, named) for part in _parts(kind, most)]
         allowed = [one for kind in kinds if (one := self._request(asker, index, kind, basis)).is_foreseen]
         if len(allowed) <= 1:
             yield from allowed
             return
         kinds = [one.places for one in allowed]
-        whole = self._request(asker, index, frozenset[int]().union(*kinds), basis)
-        if whole.is_foreseen:
+        whole = self._together(asker, index, frozenset[int]().union(*kinds), basis)
+        if whole is not None:
             yield whole
             return
         yield from self._folded(asker, index, kinds, basis)
@@ -169,13 +195,21 @@ class Chart:
         """Kinds that are allowed each, and not all together: an exception may touch only what two of them say."""
         so_far = self._request(asker, index, kinds[0], basis)
         for kind in kinds[1:]:
-            wider = self._request(asker, index, so_far.places | kind, basis)
-            if wider.is_foreseen:
+            wider = self._together(asker, index, so_far.places | kind, basis)
+            if wider is not None:
                 so_far = wider
             else:
                 yield so_far
                 so_far = self._request(asker, index, kind, basis)
         yield so_far
+
+    def _together(self, asker: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Request | None:
+        """Return one request for all these records, or None if it would be denied or would declare too much."""
+        try:
+            request = self._request(asker, index, places, basis)
+        except InvalidInput:
+            return None
+        return request if request.is_foreseen else None
 
     def _denied(self, asker: Requester, index: ChartIndex) -> Request:
         everything = frozenset(range(len(index.entries)))
@@ -209,11 +243,13 @@ class Chart:
         return decisions.decide(operation, asker.reader, self.held, self.setting).code
 
 
-def _kinds(index: ChartIndex, places: frozenset[int], basis: _Basis) -> list[frozenset[int]]:
+def _kinds(index: ChartIndex, places: frozenset[int], basis: _Basis, named: frozenset[bytes]) -> list[frozenset[int]]:
     """Records that a request on this basis cannot tell apart, together."""
     found: dict[object, set[int]] = {}
     for place in sorted(places):
-        key = _declaration(index.entries[place], basis)
+        entry = index.entries[place]
+        handle = record_handle(entry.ref.batch_id, entry.ref.index) if named else None
+        key = _declaration(entry, basis), handle if handle in named else None
         if key in found or len(found) < KINDS_MAX:
             found.setdefault(key, set()).add(place)
     return [frozenset(kind) for kind in found.values()]

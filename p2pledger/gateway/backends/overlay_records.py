@@ -127,7 +127,8 @@ class BinaryDocuments:
     async def of(self, upstream: Upstream, binary: ExtractedResource) -> list[ExtractedResource]:
         """Return the records that must all be visible, each with the Binary's own security labels added.
 
-        Returns none if no document points to the Binary, or if its `securityContext` contradicts them.
+        Returns none if no document points to the Binary, if the server refuses one that did, or if the Binary's
+        `securityContext` contradicts them.
         """
         identifier, context = str(binary.resource.get("id")), binary.resource.get("securityContext")
         governing = target_of(context.get("reference"), upstream.base) if isinstance(context, dict) else None
@@ -135,8 +136,18 @@ class BinaryDocuments:
             return []
         patient = governing[1] if governing is not None and governing[0] == "Patient" else None
         required = {governing} if governing is not None and patient is None else set()
-        known = await _fetched(upstream, self._seen.get(identifier, set()) | required)
-        known |= {_name(item): item for item in await _searched(upstream, identifier, patient)}
+        hints = self._seen.get(identifier, set()) | required
+        known = await _fetched(upstream, hints)
+        for name in sorted(hints - known.keys()):  # A search also omits what it may not show, so only a read can tell.
+            try:
+                known[name] = await upstream.read(*name)
+            except Ended as ended:
+                if ended.fault is FORBIDDEN_UPSTREAM:
+                    return []
+                if ended.fault is not NOT_FOUND:
+                    raise
+        owner = patient or min((one for item in known.values() for one in upstream.owners(item)), default=None)
+        known |= {_name(item): item for item in await _searched(upstream, identifier, owner)}
         documents = {name for name, item in known.items() if identifier in binaries_in(item.resource, upstream.base)}
         if not documents or not required <= known.keys():
             return []

@@ -32,7 +32,7 @@ from p2pledger.gateway.http.errors import DENIED, FHIR_JSON, NO_METHOD, NO_SCOPE
 from p2pledger.gateway.r4 import OVERLAY, Interface
 from p2pledger.gateway.requests import NOBODY, name_in, parse, require, unsupported
 from p2pledger.gateway.search.definitions import PARAMETERS
-from p2pledger.gateway.search.references import binaries_in
+from p2pledger.gateway.search.references import addresses_in, binaries_in
 from p2pledger.gateway.sent_bundles import MALFORMED_BUNDLE, EntryRequest, SentBundle, SentEntry, answered
 from p2pledger.gateway.upstream import Upstream, upstream_fault
 from p2pledger.primitives.errors import InvalidInput
@@ -43,6 +43,8 @@ _REFERENCES_MAX = 16
 _REFERENCES_OF_BUNDLE_MAX = 64
 _IDENTIFIERS_MAX = 4
 """Each reference by identifier costs a search."""
+_TEMPORARY = "urn"
+"""Stands for the type of a `urn:` reference. Unless it names an entry of the same transaction, it is refused."""
 _VERSION = re.compile(r'(?:W/)?"([A-Za-z0-9.-]{1,64})"')
 _MADE = re.compile(r"/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
 _REFERENCE = re.compile(r"(?:^|/)([A-Z][A-Za-z]+)/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
@@ -196,6 +198,7 @@ class OverlayWriting:
             url = {"fullUrl": entry.full_url} if entry.full_url else {}
             resource = msgspec.Raw(without_id(bytes(entry.resource))) if _creates_patient(request) else entry.resource
             entries.append({**url, "resource": resource, "request": request})
+        named -= {(_TEMPORARY, str(entry.get("fullUrl"))) for entry in entries}
         await self._require_visible(enquiry, named, _REFERENCES_OF_BUNDLE_MAX)
         bundle = msgspec.json.encode({"resourceType": "Bundle", "type": "transaction", "entry": entries})
         async with enquiry.trail.writing(changes):
@@ -292,12 +295,11 @@ class OverlayWriting:
         binaries = binaries_in(item.resource, self.upstream.base)
         binaries -= set() if earlier is None else binaries_in(earlier.resource, self.upstream.base)
         named = {*_references(item.resource), *(("Binary", one) for one in binaries)} - {("Patient", patient)}
+        if earlier is None:
+            return named
+        named -= {(_TEMPORARY, one) for one in addresses_in(earlier.resource, "reference")}
         # A patient's address must stay editable although a linked record is hidden. The caller has read these links.
-        return (
-            named - {*_references(earlier.resource.get("link"))}
-            if earlier and item.resource_type == "Patient"
-            else named
-        )
+        return named - {*_references(earlier.resource.get("link"))} if item.resource_type == "Patient" else named
 
     async def _require_identified(
         self, enquiry: RecordQuery, patient: str, named: Sequence[tuple[str | None, str]]
@@ -319,7 +321,7 @@ class OverlayWriting:
 
     async def _require_visible(self, enquiry: RecordQuery, named: set[tuple[str, str]], most: int) -> None:
         """Raise REFERS if one of these records is hidden from the caller or does not exist."""
-        if len(named) > most:
+        if len(named) > most or any(kind == _TEMPORARY for kind, _ in named):
             raise Ended(REFERS)
         hidden = list[Ended]()
 
@@ -431,16 +433,19 @@ def parsed(data: bytes, resource_type: str) -> ExtractedResource:
 def _references(value: Any) -> Iterator[tuple[str, str]]:
     """Yield the patient records that a value refers to. Raises REFERS for a type that the gateway cannot check.
 
-    Only the end of a URL counts, because the upstream server may treat any base URL as its own.
+    Only the end of a URL counts, because the upstream server may treat any base URL as its own. A conditional
+    reference is refused, because the server would search hidden records for it.
     """
     if isinstance(value, list):
         for one in value:
             yield from _references(one)
     elif isinstance(value, dict):
         name = value.get("reference")
-        if isinstance(name, str) and not name.startswith(("#", "urn:")):
+        if isinstance(name, str) and name.startswith("urn:"):
+            yield _TEMPORARY, name
+        elif isinstance(name, str) and not name.startswith("#"):
             found = _REFERENCE.search(name)
-            if found is None or found[1] not in OVERLAY.types:
+            if found is None or "?" in name or found[1] not in OVERLAY.types:
                 raise Ended(REFERS)
             if OVERLAY.types[found[1]].source in ("chart", "attachment"):
                 yield found[1], found[2]

@@ -9,18 +9,25 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
+from p2pledger.fhir.pcf import read_consent
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.directory import PeopleDirectory
 from p2pledger.gateway.access.query import RecordQuery
 from p2pledger.gateway.auth.scopes import Deed
 from p2pledger.gateway.backends.ledger_resources import LedgerRecords
+from p2pledger.gateway.backends.overlay_records import in_charts
 from p2pledger.gateway.http.errors import DENIED, NO_SCOPE, NOT_FOUND, Ended, Fault, IssueType
+from p2pledger.gateway.r4 import OVERLAY
+from p2pledger.gateway.upstream import FORBIDDEN_UPSTREAM, Upstream
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.json_text import read_json
+from p2pledger.records.consent_names import data_of
 from p2pledger.vault.custodian_wire import ProposedConsent
 
 _ID = re.compile(r"[0-9a-f]{32}")
 _PATIENT = re.compile(r"Patient/([A-Za-z0-9.-]{1,64})")
+_TARGET = re.compile(r"([A-Z][A-Za-z]+)/((?!\.+$)[A-Za-z0-9.-]{1,64})")
+_NOT_IN_CHART = "This is not a record of this patient, or an author, on the FHIR server. Write it as Type/id."
 _ELEMENT = re.compile(r"Consent(\.[A-Za-z]+(\[\d+\])?)+")
 _ENDED = ("inactive", "rejected", "entered-in-error")
 _REFUSED: dict[Code, tuple[int, IssueType, str]] = {
@@ -77,6 +84,8 @@ class ConsentHandler:
     """Takes consents down. All calls raise Ended."""
 
     desk: PeopleDirectory
+    upstream: Upstream | None = None
+    """The server that has the records, unless they are in a vault."""
 
     async def propose(self, enquiry: RecordQuery, data: bytes, replaced: str | None = None) -> ExtractedResource | None:
         """The Consent as it waits now. None where it says that the one it replaces has ended."""
@@ -92,7 +101,11 @@ class ConsentHandler:
             return None
         earlier = None if replaced is None else _id_in(replaced)
         try:
-            made = await self.desk.office.propose(pid, f"Patient/{written.patient}", written.text, earlier)
+            propose = self.desk.office.propose
+            if self.upstream is not None and written.names_records is not None:
+                await _require_named(self.upstream, written)
+                propose = self.desk.office.propose_upstream
+            made = await propose(pid, f"Patient/{written.patient}", written.text, earlier)
         except Rejected as error:
             raise _told(error) from error
         return await self._one(enquiry, written.patient, made.hex())
@@ -148,6 +161,26 @@ class ConsentHandler:
         if pid is None:
             raise Ended(DENIED)
         return pid
+
+
+async def _require_named(upstream: Upstream, written: WrittenConsent) -> None:
+    """Refuse a consent that names anything but the patient's own records and existing authors. Raises Rejected.
+
+    A mistyped id would otherwise exclude nothing, without anybody noticing.
+    """
+    for named in {(one.kind, one.reference): one for one in data_of(read_consent(written.text.encode()))}.values():
+        target = _TARGET.fullmatch(named.reference)
+        served = None if target is None else OVERLAY.types.get(target[1])
+        try:
+            item = None if target is None or served is None else await upstream.read(target[1], target[2])
+        except Ended as ended:
+            if ended.fault not in (NOT_FOUND, FORBIDDEN_UPSTREAM):
+                raise
+            item = None
+        owners = [] if item is None else [one.patient for one in await in_charts(upstream, [item])]
+        is_shared = item is not None and named.kind == "author" and not upstream.owners(item)
+        if owners != [written.patient] and not is_shared:
+            raise Ended(Fault(422, "not-found", _NOT_IN_CHART, element=named.element))
 
 
 def waits() -> bytes:

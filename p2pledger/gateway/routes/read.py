@@ -94,7 +94,8 @@ class Fhir:
         found.insert(0, Route(path + "/Binary/{id}", door.to(self.binary, "/Binary/{id}", ["*/*"]), methods=["GET"]))
         batches = Batches(path, self.base)
         if self.changes is not None:
-            consents = ConsentHandler(self.desk)
+            upstream = self.changes.upstream if isinstance(self.changes, OverlayWriting) else None
+            consents = ConsentHandler(self.desk, upstream)
             writing = Writing(self.interface, self._enquiry, consents, self.writer, self.changes, batches, self.records)
             found = [*writing.routes(path, door), *found]
         batches.routes += [route for one in self.beside for route in one.routes(path, door, self._enquiry)] + found

@@ -45,6 +45,13 @@ def marked(label: str = "HIV") -> dict[str, Any]:
     return {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": label}]}
 
 
+def _logical(resource: Mapping[str, Any], parameter: str) -> list[dict[str, Any]]:
+    """Return the identifiers in the references that a search parameter covers, each as if it were a resource's."""
+    references = resource.get(_ELEMENTS[parameter], [])
+    references = references if isinstance(references, list) else [references]
+    return [{"identifier": [one["identifier"]]} for one in references if "identifier" in one]
+
+
 class ChartServer:
     """An upstream server with one patient's chart, called without a socket."""
 
@@ -55,6 +62,7 @@ class ChartServer:
         """Returns the status with which a request fails; 0 if it is never answered."""
         self.bundle: dict[str, Any] = {"resourceType": "Bundle", "type": "searchset"}
         self.outcomes: list[dict[str, Any]] = []
+        self.listed_max = chart_labels.SHORT_LIST
         self.put(*resources)
 
     def put(self, *resources: Mapping[str, Any]) -> None:
@@ -81,6 +89,9 @@ class ChartServer:
         found = list(self.records[kind].values())
         for parameter in query.keys() & {"_id", "identifier", *_ELEMENTS}:
             found = [one for one in found if _matches(one, parameter, query[parameter].split(","))]
+        for parameter in (one.removesuffix(":identifier") for one in query if one.endswith(":identifier")):
+            wanted = query[f"{parameter}:identifier"].split(",")
+            found = [one for one in found if any(_matches(to, "identifier", wanted) for to in _logical(one, parameter))]
         link = [{"relation": "next", "url": str(request.url.copy_set_param("start", end))}] if end < len(found) else []
         entries = [{"resource": one} for one in (*found[start:end], *self.outcomes)]
         return httpx2.Response(200, json={**self.bundle, "link": link, "entry": entries})
@@ -97,7 +108,7 @@ class ChartServer:
         self, items: Sequence[ExtractedResource], purpose: str = "TREAT", judges: LabellingPolicy | None = None
     ) -> list[tuple[str, ...]]:
         async with httpx2.AsyncClient(transport=httpx2.MockTransport(self.answer)) as http:
-            labeller = Labeller(Upstream(http, BASE, 5_000), judges or LabellingPolicy(), time_limit_s=100)
+            labeller = Labeller(Upstream(http, BASE, 5_000), judges or LabellingPolicy(), 100, self.listed_max)
             lookup = await labeller.begin("ann", items, purpose)
             return await lookup.complete(range(len(items)))
 
@@ -260,6 +271,36 @@ async def test_a_server_that_cannot_search_for_references_is_asked_for_the_full_
     assert await server.labels("Observation/pulse-0", "Observation/pulse-1") == {"pulse-0": HIV, "pulse-1": NORMAL}
 
 
+NUMBER = {"system": "urn:laboratory", "value": "7"}
+
+
+async def test_an_identifier_beside_a_url_is_followed_unless_the_target_has_it() -> None:
+    order = a("ServiceRequest", "test", reasonReference=[{**to("Condition/flu"), "identifier": NUMBER}])
+    server = ChartServer(order, a("Condition", "flu"), a("Condition", "virus", identifier=[NUMBER], meta=marked()))
+    assert await server.labels("ServiceRequest/test") == {"test": HIV}
+    server = ChartServer(order, a("Condition", "flu", identifier=[NUMBER]))
+    assert (await server.labels("ServiceRequest/test"), len(server.asked)) == ({"test": NORMAL}, 1)
+
+
+@pytest.mark.slow
+async def test_a_long_chart_is_searched_for_references_by_identifier() -> None:
+    panel = a("Observation", "panel", meta=marked(), hasMember=[{"identifier": NUMBER}])
+    server = ChartServer(*pulses(600), panel, a("Observation", "part", identifier=[NUMBER]))
+    assert await server.labels("Observation/part", "Observation/pulse-1") == {"part": HIV, "pulse-1": NORMAL}
+    server.failure = lambda url: 400 if any(":identifier" in name for name in url.params) else None
+    assert await server.labels("Observation/part") == {"part": NORMAL}
+    server.listed_max = 5_000
+    assert await server.labels("Observation/part") == {"part": HIV}
+
+
+@pytest.mark.slow
+async def test_a_long_chart_is_listed_for_references_in_extensions_if_the_settings_say_so() -> None:
+    extension = [{"url": "urn:related", "valueReference": to("Observation/pulse-0")}]
+    server = ChartServer(*pulses(600), a("Observation", "panel", meta=marked(), extension=extension))
+    server.listed_max = 5_000
+    assert await server.labels("Observation/pulse-0", "Observation/pulse-1") == {"pulse-0": HIV, "pulse-1": NORMAL}
+
+
 async def check_chart(resources: Sequence[Mapping[str, Any]], answers: Iterable[Sequence[Mapping[str, Any]]]) -> int:
     """Check the labels in each answer against ingest and against release 0.2.0. Return how many were sensitive."""
     server, items = ChartServer(*resources), [extracted(one) for one in resources]
@@ -354,5 +395,5 @@ def test_any_short_chart_is_labelled_as_by_ingest_and_no_less_than_before(chart:
 @given(charts(_SPELLINGS[:1]))
 def test_searching_for_references_finds_as_much_as_listing(chart: list[dict[str, Any]]) -> None:
     """With no room for a list, the gateway searches as it does in a long chart."""
-    with patch.object(chart_labels, "_SHORT_LIST", 0):
+    with patch.object(chart_labels, "SHORT_LIST", 0):
         trio.run(check_chart, chart, _one_by_one(chart))

@@ -7,13 +7,17 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.fhir.compartments import RELATED_CLASSES, class_of
+from p2pledger.gateway.backends import overlay_records
+from p2pledger.gateway.http.errors import NOT_FOUND, Ended, Fault
 from p2pledger.gateway.r4 import OVERLAY
+from p2pledger.gateway.upstream import FORBIDDEN_UPSTREAM, Upstream
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.consents import grant_consent
 from tests.unit.gateway.place import HOUR_MS, Place, ids, observation
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.test_overlay_write import ANN, send
+from tests.unit.gateway.test_search import binary, document
 from tests.unit.gateway.vaults import finding, vault_place
 from tests.unit.health.world import PID
 
@@ -89,3 +93,50 @@ async def test_a_conditional_create_reveals_no_hidden_record(place: Place) -> No
     assert [await status(name) for name in ("virus", "unused")] == [201, 201]
     targets = ("Observation/bens", "Observation/virus", "Observation/none")
     assert [await status("x", derivedFrom=[{"reference": one}]) for one in targets] == [422] * 3
+
+
+@pytest.mark.slow
+async def test_a_write_cannot_refer_to_a_hidden_record_by_urn_or_by_search(place: Place) -> None:
+    """The new record would inherit the labels, so that reading it back would reveal them."""
+    place.patient("ann", observation("virus", **HIV))
+    place.consent("ann")
+    for target in ("urn:uuid:virus", "urn:uuid:none", "urn:oid:1.2", "Observation?_id=virus&x=/Patient/ann"):
+        new = observation("new", **ANN, derivedFrom=[{"reference": target}])
+        entries = [{"resource": new, "request": {"method": "POST", "url": "Observation"}}]
+        bundle = {"resourceType": "Bundle", "type": "transaction", "entry": entries}
+        answers = [await send(place, "POST", "Observation", new), await send(place, "POST", "", bundle)]
+        assert [one.status_code for one in answers] == [422, 422], target
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("fault", "status"), [(FORBIDDEN_UPSTREAM, 404), (NOT_FOUND, 200)])
+async def test_a_binary_stays_hidden_if_the_server_refuses_one_of_its_documents(
+    place: Place, monkeypatch: pytest.MonkeyPatch, fault: Fault, status: int
+) -> None:
+    """A document that was deleted, on the other hand, no longer counts."""
+    place.patient("ann", document("open", "both"), document("secret", "both", **HIV))
+    place.behind.put(binary("both"))
+    place.consent("ann")
+    assert ids(await place.get("DocumentReference?patient=ann")) == ["open"]
+    del place.behind.records["DocumentReference", "secret"]
+    read = Upstream.read
+
+    async def refusing(upstream: Upstream, *path: str) -> Any:
+        if path[-1] == "secret":
+            raise Ended(fault)
+        return await read(upstream, *path)
+
+    monkeypatch.setattr(Upstream, "read", refusing)
+    assert (await place.get("Binary/both")).status_code == status
+
+
+@pytest.mark.slow
+async def test_a_binary_is_hidden_by_a_document_that_nobody_has_asked_for(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Also if the server cannot search documents by their attachment's URL."""
+    monkeypatch.setattr(overlay_records, "finds", lambda *_: False)
+    place.patient("ann", document("open", "both"), document("secret", "both", **HIV))
+    place.behind.put(binary("both"))
+    place.consent("ann")
+    assert [(await place.get(path)).status_code for path in ("DocumentReference/open", "Binary/both")] == [200, 404]
