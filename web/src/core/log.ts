@@ -3,6 +3,7 @@
 import { type Bytes, demand, equal, hex } from './bytes'
 import { unpack } from './codec'
 import { tagged } from './crypto'
+import { Code } from './errors'
 import { type Row, bytes, maybe, number, row, text } from './rows'
 
 export interface Line {
@@ -21,11 +22,19 @@ export interface Line {
   records: number
   /** The commitment to the written reason. */
   reason: Bytes | null
-  /** Whether any validator reports that it released keys for it. */
+  /** Whether any validator reports that it released keys for it, or a gateway handed the records out. */
   isReleased: boolean
+  /** When a gateway showed the records, if that was before the ledger could decide. */
+  outageMs: number | null
 }
 
 export interface LogParts { lines: readonly Bytes[]; releases: readonly Bytes[] }
+
+/** Marks in access ids, "p2gw" and "p2go" (p2pledger/client/access_marks.py). */
+const [GATEWAY, OUTAGE] = ['70326777', '7032676f']
+const markOf = (access: Bytes) => hex(access.subarray(0, 4))
+/** What an access shares with its late report. */
+const stemOf = (line: Pick<Line, 'organisation' | 'access'>) => hex(line.organisation) + hex(line.access.subarray(8))
 
 const START = new Uint8Array(32)
 const EMPTY: Row = [0, START, 0, START]
@@ -61,10 +70,14 @@ function chained(pid: Bytes, items: readonly Bytes[], purpose: string, [count, e
 export function checkLog(pid: Bytes, head: Row | null, log: LogParts): Line[] {
   const reports = chained(pid, log.releases, 'p2pl/release-line/1', (head ?? EMPTY).slice(2))
   const released = new Set(reports.map((report) => hex(bytes(report[5]))))
-  return chained(pid, log.lines, 'p2pl/log-line/1', head ?? EMPTY).map((line) => ({
+  const lines = chained(pid, log.lines, 'p2pl/log-line/1', head ?? EMPTY).map((line) => ({
     pid, number: number(line[1]), timeMs: number(line[4]), access: bytes(line[6]), person: maybe(bytes, line[8]),
     organisation: bytes(line[9]), purpose: text(line[10]), decision: number(line[11]), basis: text(line[12]),
     consent: maybe(bytes, line[13]), records: number(line[16]), reason: maybe(bytes, line[18]),
-    isReleased: released.has(hex(bytes(line[6]))),
+    isReleased: released.has(hex(bytes(line[6]))) || [GATEWAY, OUTAGE].includes(markOf(bytes(line[6]))),
   }))
+  // A stranger can name any organisation, so only a known reader's late report counts.
+  const late = lines.filter((line) => markOf(line.access) === OUTAGE && line.person !== null && line.decision !== Code.unknownActor)
+  const outages = new Map(late.map((line) => [stemOf(line), parseInt(hex(line.access.subarray(4, 8)), 16) * 1000]))
+  return lines.map((line) => ({ ...line, outageMs: outages.get(stemOf(line)) ?? null }))
 }

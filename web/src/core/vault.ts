@@ -1,13 +1,13 @@
 /** What a patient asks its custodian's vault (p2pledger/vault/patient_wire.py, office_wire.py). No answer is proven yet. */
 
-import { type Bytes, demand, equal, joined } from './bytes'
+import { type Bytes, demand, equal, hex, joined } from './bytes'
 import { type Value, unpack } from './codec'
 import { TooMuch } from './errors'
 import { type CopiedBatch } from './records'
 import { type Row, bytes, number, row, text } from './rows'
 
 /** The kinds of a question and of its answer. */
-const KINDS = { keepCard: [8, 23], slips: [24, 42], own: [80, 80] } as const
+const KINDS = { keepCard: [8, 23], slips: [24, 42], own: [80, 80], details: [101, 100] } as const
 /** As of a copy in a file: a phone holds the records sealed and open. */
 const COPY_BYTES_MAX = 128 * 2 ** 20
 /** A reply has 2 MiB, so a server that trickles is given up. */
@@ -22,6 +22,27 @@ export async function fetchSlips(vault: VaultLine, pid: Bytes): Promise<string[]
   const [slips] = await vault.askVault(KINDS.slips, pid)
   return row(slips).map(text)
 }
+
+/** What one request showed or stored, as the custodian says (p2pledger/vault/details_wire.py). */
+export interface Detail { timeMs: number; isWrite: boolean; isCertain: boolean; organisation: Bytes; application: string; records: string[] }
+
+/** The newest first, without writes that were refused. Throws TooMuch. */
+export async function fetchDetails(vault: VaultLine, pid: Bytes): Promise<Detail[]> {
+  const byId = new Map<string, Row>()
+  let count = 0
+  for (let asked = 0; asked < REPLIES_MAX; asked++) {
+    const [page, total] = await vault.askVault(KINDS.details, pid, count)
+    for (const one of row(page).map(row)) byId.set(hex(bytes(one[0])), one)
+    count += row(page).length
+    if (count >= number(total)) return [...byId.values()].filter((one) => one[4] !== 'refused').map(detailOf).sort((a, b) => b.timeMs - a.timeMs)
+  }
+  throw new TooMuch('more details than a browser holds')
+}
+
+const detailOf = (one: Row): Detail => ({
+  timeMs: number(one[2]), isWrite: ['create', 'update'].includes(text(one[3])), isCertain: one[4] === 'done',
+  organisation: bytes(row(one[5])[0]), application: text(row(one[5])[4]), records: row(one[11]).map(text),
+})
 
 /** The sealed records of the patient who asks. Throws TooMuch. */
 export async function fetchCopy(vault: VaultLine): Promise<CopiedBatch[]> {

@@ -8,6 +8,7 @@
   import History from './History.svelte'
   import { type Patient } from './patient.svelte'
   import { outcomeOf, purposeOf, recordOf, reviewOf, what, who } from './sentences'
+  import Shown from './Shown.svelte'
 
   const { patient }: { patient: Patient } = $props()
   const told = words.looked
@@ -47,6 +48,7 @@
   {/each}
 </div>
 <p class="limits">{told.limits}</p>
+<Shown {patient} />
 <History {patient} />
 
 <style>

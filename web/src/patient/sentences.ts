@@ -15,7 +15,7 @@ const REASONS: Record<number, string> = {
 
 export const purposeOf = (code: string): string => (words.purposes as Record<string, string>)[code === 'BTG' ? 'ETREAT' : code] ?? words.purposes.other
 
-export const outcomeOf = (line: Line) => (line.decision !== 0 ? 'refused' : isEmergency(line) ? 'emergency' : line.isReleased ? 'opened' : 'allowed')
+export const outcomeOf = (line: Line) => (line.decision !== 0 && line.outageMs === null ? 'refused' : isEmergency(line) ? 'emergency' : line.isReleased ? 'opened' : 'allowed')
 
 /** No visit: the custodian has given records new versions. */
 const isChange = (line: Line) => line.person !== null && equal(line.person, line.organisation)
@@ -32,6 +32,9 @@ export function who(view: View, line: Line): string {
 
 export function what(line: Line): string {
   if (isChange(line)) return told.changed(words.count(line.records))
+  if (line.outageMs !== null) {
+    return `${told.outage(words.count(line.records), shown.moment(line.outageMs))} ${line.decision === 0 ? '' : told.refusedLater}`
+  }
   const outcome = outcomeOf(line)
   return outcome === 'refused' ? `${told.refused} ${REASONS[line.decision] ?? ''}` : told[outcome](words.count(line.records))
 }
