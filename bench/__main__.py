@@ -180,7 +180,9 @@ def _add_scenario_options(command: argparse.ArgumentParser) -> None:
     command.add_argument("--seed", type=int, help="override the scenario's random seed")
     command.add_argument("--rounds", type=int, help="override the number of rounds")
     command.add_argument("--n", type=int, nargs="+", help="run every stage with these numbers of validators")
-    command.add_argument("--wan", choices=PRESETS, help="run every stage and baseline across these cloud regions")
+    command.add_argument(
+        "--wan", choices=PRESETS, help="replace every wan with these cloud regions, without jitter or loss"
+    )
     command.add_argument("--time-scale", type=float, default=1.0, help="multiply all durations and prefills by this")
 
 

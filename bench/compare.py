@@ -98,7 +98,8 @@ def _compare_point(before: Series, after: Series) -> Iterator[FigureComparison]:
             continue
         earlier, later = ([math.log(value or _ZERO * largest) for value in sample] for sample in samples)
         means = math.exp(statistics.fmean(earlier)), math.exp(statistics.fmean(later))
-        line = FigureComparison(before.first.name, name, *means, more_is_better, (len(earlier), len(later)))
+        label = name if all(map(all, samples)) else f"{name} (0 counted as {_ZERO * largest:.2g})"
+        line = FigureComparison(before.first.name, label, *means, more_is_better, (len(earlier), len(later)))
         if (change := difference(earlier, later)) is not None:
             spread = math.exp(min(change.error, 100))
             interval = line.ratio / spread, line.ratio * spread

@@ -233,17 +233,20 @@ def systems(figure: Any, points: Points) -> bool:
     axes = figure.subplots()
     colours = [COLOURS[0]] * len(ours) + [COLOURS[-1]] * len(others)
     means = [one.mean if one else 0.0 for one in found]
-    axes.barh([_system_label(series.first) for series in shown], means, xerr=_bars(found), color=colours)
+    networks = {network_of(series.first) for series in shown}
+    shared = networks.pop() if len(networks) == 1 else ""
+    axes.barh([_system_label(series.first, shared) for series in shown], means, xerr=_bars(found), color=colours)
     axes.invert_yaxis()
     axes.set_xlabel(AXIS_LABELS["throughput_tps"])
-    _title(figure, "Peak throughput", "closed loops", shown)
+    _title(figure, "Peak throughput", shared, shown)
     return True
 
 
-def _system_label(point: PointResult) -> str:
+def _system_label(point: PointResult, shared_network: str) -> str:
     conditions = conditions_of(point)
     name = " ".join(filter(None, (conditions["system"], conditions["n"])))
-    return "\n".join(filter(None, (name, GUARANTEES.get(point.stage) if not point.n else "", conditions["network"])))
+    network = "" if shared_network else conditions["network"]
+    return "\n".join(filter(None, (name, "" if point.n else GUARANTEES.get(point.stage), network)))
 
 
 # Shared parts
@@ -322,8 +325,7 @@ def _title(figure: Any, title: str, conditions: str, shown: Sequence[Series], me
         title = f"{title} (SIMULATED, virtual time)"
         for axes in figure.axes:  # So that a panel that is cropped from the figure still says so.
             axes.text(0.5, 0.5, "simulated", transform=axes.transAxes, ha="center", size=18, rotation=25, alpha=0.12)
-    details = textwrap.fill("; ".join(filter(None, (conditions, method))), int(14 * figure.get_figwidth()))
-    figure.suptitle(f"{title}\n{details}")
+    figure.suptitle("\n".join((title, *textwrap.wrap(conditions, int(15 * figure.get_figwidth())), method)))
 
 
 PLOTS: dict[str, tuple[tuple[float, float], Draw]] = {
