@@ -13,7 +13,7 @@ import msgspec
 import trio
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.access.enrolment import UpstreamPatients, entry_of, is_fhir_id
+from p2pledger.gateway.access.enrolment import UpstreamPatients, entry_of, has_ignored_links, is_fhir_id
 from p2pledger.gateway.http.errors import Ended
 from p2pledger.gateway.search.references import comma_lists
 from p2pledger.gateway.upstream import ResultPage
@@ -26,6 +26,7 @@ POSITION = "enrolment.json"
 _POSITION_BYTES_MAX = 1024 * 1024
 _PAGES_AT_ONCE = 4
 """Pages that wait for the chain together, so that the run is not paced by the time of a block."""
+_IGNORED_LINK = "a link is not followed, because it is not a reference to a Patient of this server"
 _WAIT_S = 4.0
 _CONFIRM_TRIES = 30
 _CONFIRM_EVERY_S = 2.0
@@ -187,6 +188,8 @@ class BulkEnrolment:
                 findings.append(Finding(f"result {number}", False, "this is not a Patient with a valid id"))
             elif (patient := result.patients[item.resource["id"]]).problem:
                 findings.append(Finding(f"Patient/{item.resource['id']}", patient.pid is not None, patient.problem))
+            elif has_ignored_links(item, self.patients.upstream.base):
+                findings.append(Finding(f"Patient/{item.resource['id']}", True, _IGNORED_LINK))
         for finding in findings:
             self.report(finding)
         position.next_url, position.seen = result.page.next_url, position.seen + len(result.page.items)

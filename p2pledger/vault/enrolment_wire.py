@@ -72,7 +72,7 @@ class EnrolledPatient(Record, frozen=True):
     is_waiting: bool = False
     """Whether the chain has yet to confirm the enrolment."""
     merged: tuple[str, ...] = ()
-    """The FHIR ids of the patient's other records."""
+    """The FHIR ids of the patient's other records. For the first entry, they are checked against the chain."""
     problem: str = ""
     """What somebody should look into. It contains no personal data."""
 

@@ -123,9 +123,10 @@ class PatientRegistry:
             with trio.move_on_after(wait_s):
                 await self._wait_for_others([one.pid for one in found if one.pid and one.is_waiting])
         waiting = {*await self.waiting([one.pid for one in found if one.pid and one.is_waiting])}
-        return [
-            replace(one, is_waiting=one.pid in waiting, merged=await self._still_merged(system, one)) for one in found
-        ]
+        found = [replace(one, is_waiting=one.pid in waiting) for one in found]
+        if found:  # A gateway searches the merged records of the first entry only.
+            found[0] = replace(found[0], merged=await self._still_merged(system, found[0]))
+        return found
 
     async def _still_merged(self, system: str, patient: EnrolledPatient) -> tuple[str, ...]:
         """Return the FHIR ids of a patient's other records, without those that she has separated with her own key."""

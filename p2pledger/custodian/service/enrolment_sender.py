@@ -1,6 +1,6 @@
 """Send the chain the enrolments and merges that wait in the custodian's database.
 
-A row is removed only after a proven receipt, and sending one twice is harmless. Protocol version 2 has no enrolment, so
+A row is removed only after its receipt, and sending one twice is harmless. Protocol version 2 has no enrolment, so
 there a patient is registered with a key that the custodian derives. That key is retired after the upgrade.
 """
 
@@ -96,7 +96,7 @@ class EnrolmentSender:
         ledger = self.ledger()
         await trio.to_thread.run_sync(self.tables.put, TO_CONVERT, dict.fromkeys(pids, b""))
         signed = await trio.to_thread.run_sync(lambda: [self._registration(ledger, pid) for pid in pids])
-        outcomes, done = await ledger.send_all(signed, prove=True), list[bytes]()
+        outcomes, done = await ledger.send_all(signed), list[bytes]()
         for pid, outcome in zip(pids, outcomes, strict=True):
             if isinstance(outcome, Unavailable):
                 continue

@@ -66,6 +66,8 @@ class Decisions:
         """Denials that were written down, and until when that is enough."""
         self._deferred: OrderedDict[bytes, tuple[Requester, Request]] = OrderedDict()
         """The newest denials that went into the journal, by transaction: what it takes to sign them again."""
+        self.sendable: set[bytes] = set()
+        """Journalled transactions about patients whom the chain is known to have."""
         self.is_degraded = False
         """The chain did not decide in time, and journalled accesses still wait for it."""
 
@@ -175,6 +177,8 @@ class Decisions:
                 await trio.to_thread.run_sync(self._journal.keep_reader, asker.persona.account, reader)
             for data, request in zip(signed, requests, strict=True):
                 await trio.to_thread.run_sync(partial(self._journal.keep, data, is_shown=request.is_foreseen))
+                if not request.is_early:
+                    self.sendable.add(parse(data).id)
         except InvalidInput as error:  # a full disk: what cannot be logged is not shown
             raise Ended(NO_LEDGER) from error
 

@@ -36,6 +36,12 @@ def entry_of(patient: ExtractedResource, base: str) -> PatientEntry:
     return PatientEntry(str(patient.resource.get("id")), identifiers, replaces, replaced_by)
 
 
+def has_ignored_links(patient: ExtractedResource, base: str) -> bool:
+    """Return whether `entry_of` leaves out a merge link: one too many, or one to no Patient of this server."""
+    kinds = [one.get("type") for one in values_at(patient.resource, ["link"]) if isinstance(one, dict)]
+    return any(kinds.count(kind) > min(len([*_linked(patient, kind, base)]), LINKS_MAX) for kind in MERGE_LINKS)
+
+
 def _identifiers(patient: ExtractedResource) -> Iterator[tuple[str, str]]:
     """Yield the identifiers that are still in use and that say who assigned them."""
     for one in values_at(patient.resource, ["identifier"]):

@@ -61,7 +61,7 @@ async def send_once(
     gone, and `reports` the accesses that the log would otherwise lack.
     """
     everything, now_ms = await trio.to_thread.run_sync(journal.waiting), ledger.time.now_ms()
-    everything = await _of_enrolled(office, everything)
+    everything = await _of_enrolled(office, everything, set() if decisions is None else decisions.sendable)
     old = [one for one in everything if one.body.expires_ms < now_ms]
     is_done = await _send(old, _Settlement(office, ledger, journal, reports), decisions)
     if not all(map(journal.has, old)):  # Their replacements go first, or later nonces could be too far ahead.
@@ -91,12 +91,18 @@ async def _send(waiting: Sequence[Transaction], settlement: "_Settlement", decis
     return is_done
 
 
-async def _of_enrolled(office: CustodianClient, waiting: Sequence[Transaction]) -> list[Transaction]:
-    """Leave out the accesses to patients whose enrolment has yet to reach the chain, which would refuse them."""
-    requests = [decode_operations(one.envelope.operations)[0] for one in waiting]
-    pids = [one.pid if isinstance(one, AccessRequest) else None for one in requests]
-    early = await office.waiting_patients([pid for pid in {*pids} if pid is not None])
-    return [one for one, pid in zip(waiting, pids, strict=True) if pid not in early]
+async def _of_enrolled(
+    office: CustodianClient, waiting: Sequence[Transaction], sendable: set[bytes]
+) -> list[Transaction]:
+    """Leave out the accesses to patients whose enrolment has yet to reach the chain, which would refuse them.
+
+    The custodian service is not asked about those in `sendable`, so they are sent even while it is down.
+    """
+    sendable.intersection_update(one.id for one in waiting)
+    unknown = {one.id: decode_operations(one.envelope.operations)[0] for one in waiting if one.id not in sendable}
+    pids = {name: request.pid for name, request in unknown.items() if isinstance(request, AccessRequest)}
+    early = await office.waiting_patients([*{*pids.values()}])
+    return [one for one in waiting if pids.get(one.id) not in early]
 
 
 async def _entered(

@@ -159,6 +159,7 @@ async def test_a_bulk_run_continues_after_a_failure_and_reports_what_it_cannot_e
     place.behind.put(person("p0", link=[link("replaced-by", "p7")]))
     place.behind.put(person("not an id"))
     place.behind.put(person("p1", id="copy"))
+    place.behind.put(person("p6", link=[{"type": "replaces", "other": {"display": "an old record"}}]))
     monkeypatch.setattr(upstream, "_PAGE", 3)
 
     def fails_on_the_third_page(one: ExtractedResource, request: Request) -> bool:
@@ -175,8 +176,8 @@ async def test_a_bulk_run_continues_after_a_failure_and_reports_what_it_cannot_e
     done = await hospital.command("gateway", "enrol", place.folder, "--output", "jsonl", expect=1)
     assert "_start=6" in place.behind.asked[0]
     findings = [(row["record"], row["result"]) for row in map(json.loads, done.stdout.splitlines())]
-    assert findings == [("result 9", "not enrolled"), ("Patient/copy", "enrolled")]
-    assert "10 records read: 9 newly enrolled, 1 not enrolled, 1 to look into" in done.stderr
+    assert findings == [("Patient/p6", "enrolled"), ("result 9", "not enrolled"), ("Patient/copy", "enrolled")]
+    assert "10 records read: 9 newly enrolled, 1 not enrolled, 2 to look into" in done.stderr
     assert (enrolled_on_chain(hospital), (place.folder / POSITION).exists()) == (9, False)
 
 

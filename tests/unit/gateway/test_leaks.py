@@ -69,6 +69,15 @@ def steps(kinds: Mapping[str, set[str]]) -> Iterator[Step]:
     yield Step("GET", "Group/ward/$export?_type=Observation&_since=2020-01-01T00:00:00Z")
     yield Step("GET", "Group/ward/$export?_type=Observation&_typeFilter=Observation?_id=hidden")
     yield Step("GET", "$export", who="payer")
+    yield Step("GET", "Observation?patient=twin&_count=1")
+    yield Step("GET", "Patient/twin/$everything")
+    photo = {"resourceType": "Patient", "photo": [{"url": "Binary/hidden"}]}
+    relative = {
+        "resourceType": "Patient",
+        "link": [{"type": "seealso", "other": {"reference": "RelatedPerson/hidden"}}],
+    }
+    yield from (Step("POST", "Patient", one) for one in (photo, relative))
+    yield Step("PUT", "Patient/ann", relative | {"id": "ann", **VERSION})
 
 
 def steps_of_type(kind: str, interactions: set[str]) -> list[Step]:
@@ -103,6 +112,10 @@ async def world(folder: Path, time: FrozenTime, *, has_hidden_records: bool) -> 
         place.patient("ann", observation("pulse"))
         place.consent("ann", purposes=("TREAT", "HPAYMT"))
         place.staff("dr-weber,physician,", "clerk,clerk,", "audit,auditor,", "payer,claims,")
+        place.patient("twin", observation("twins"))
+        place.consent("twin")
+        replaced = [{"type": "replaced-by", "other": {"reference": "Patient/ann"}}]
+        place.behind.put({"resourceType": "Patient", "id": "twin", "link": replaced})
         members = [{"entity": {"reference": f"Patient/{name}"}} for name in ("ann", "unknown")]
         place.behind.put({"resourceType": "Group", "id": "ward", "member": members})
         kinds = await chart_types(place)
