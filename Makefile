@@ -216,6 +216,11 @@ build/peers/jpa/classpath: tests/peers/jpa/pom.xml tests/peers/jpa/src/main/java
 	mvn -q -B -f tests/peers/jpa/pom.xml compile dependency:build-classpath -Dmdep.outputFile=../../../$@
 	@touch $@
 
+build/peers/ips/package.json:  # HL7's profiles alone: their package depends on others that npm does not have
+	mkdir -p build/peers/ips
+	npm pack --silent --pack-destination build/peers hl7.fhir.uv.ips@2.0.0
+	tar -xzmf build/peers/hl7.fhir.uv.ips-2.0.0.tgz -C build/peers/ips --strip-components 1
+
 build/peers/.npm: $(wildcard tests/peers/package*.json tests/peers/*.mjs)
 	mkdir -p build/peers
 	cp $^ build/peers/
@@ -235,7 +240,7 @@ gateway-figures: $(VENV)/.dev build/peers/classpath  ## what gateways add and ca
 soak: $(VENV)/.dev  ## four nodes under load and among strangers, whose memory must stay flat, HOURS=1
 	$(PY) -m tests.soak --minutes $$(($(HOURS) * 60))
 
-gateway-peers: $(VENV)/.dev build/peers/classpath build/peers/jpa/classpath build/peers/.npm build/peers/clients/.npm  ## compare the gateway with HAPI JPA, and try other vendors' clients, validator and OAuth server; needs Java, Maven and npm
+gateway-peers: $(VENV)/.dev build/peers/ips/package.json build/peers/classpath build/peers/jpa/classpath build/peers/.npm build/peers/clients/.npm  ## compare the gateway with HAPI JPA, and try other vendors' clients, validator and OAuth server; needs Java, Maven and npm
 	test -x build/peers/venv/bin/python || $(PYTHON) -m venv build/peers/venv
 	build/peers/venv/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/peers.txt
 	$(PYTEST) --group peers

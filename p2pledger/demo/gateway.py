@@ -1,4 +1,4 @@
-"""The gateway demo: four members, a hospital's FHIR server and identity provider, and the gateway.
+"""The gateway demo: four members, and two hospitals with their FHIR servers and gateways, read as one chart.
 
 This is for demonstrations only: one machine holds all keys, and anybody who can read the folder gets the tokens.
 """
@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import httpx2
 import trio
@@ -22,10 +23,11 @@ from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.issuer import Issuer
-from p2pledger.demo.participants import DAY_MS, MEMBERS, PATIENCE_S, A, now_ms
+from p2pledger.demo.participants import DAY_MS, MEMBERS, PATIENCE_S, A, B, now_ms
 from p2pledger.demo.r4_server import BASE, R4Server, sample
 from p2pledger.demo.service import vault_service
 from p2pledger.gateway.config import VaultsSection, load_config
+from p2pledger.gateway.federation.client import RemoteGateway
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.http.server import serve_at
 from p2pledger.gateway.serve import run
@@ -41,6 +43,7 @@ OPEN, CLOSED = "Fidel_Bins", "Trenton_Turner"
 DOCTOR, PATIENT = "dr-weber", "patient"
 RULES = {"heartbeat_ms": 1_000, "checkpoint_interval": 2}
 """Genesis parameters that make proofs available within seconds. The defaults suit a long-running chain."""
+_SSN, _ID_ELSEWHERE = "http://hl7.org/fhir/sid/us-ssn", "4711"
 _TOKEN_S = 12 * 3600
 Say = Callable[[str], None]
 
@@ -54,6 +57,8 @@ class Example:
     path: str
     status: int
     shows: str
+    contains: str = ""
+    """Text that the response must have."""
 
 
 async def try_out(say: Say, *, once: bool = False, vault: bool = False) -> None:
@@ -90,7 +95,7 @@ async def _show(say: Say, folder: Path, url: str, examples: list[Example]) -> No
                             f"{example.path} returned status {answer.status_code} instead of {example.status}: "
                             f"{answer.text[:500]}"
                         )
-                    if answer.json().get("total") != 0:
+                    if answer.json().get("total") != 0 and example.contains in answer.text:
                         break
                     await trio.sleep(0.2)  # the log can only be proven after the next checkpoint
             say(f"\n# {example.shows}\ncurl -H @{folder / example.who} '{url}/{example.path}'")
@@ -106,20 +111,66 @@ async def hospital(cluster: Cluster, folder: Path, *, vault: bool) -> AsyncItera
         port = await free_port()
         issuer = Issuer(f"http://127.0.0.1:{port}/r4")
         issuer.url = await served(nursery, issuer.app())
-        own, layout, hospital = folder / "gateway", cluster.member(A).layout, cluster.wallet(A)
-        where = Addresses(issuer.audience, upstream, issuer.url, str(cluster.address(A)), "set below")
-        account = create(own, where, layout.genesis.read_bytes(), hospital.organisation)
-        (layout.root / "staff.csv").write_text(f"subject,role,until\n{DOCTOR},physician,\n")
-        card = await _enter(cluster, upstream, patients)
+        consenting, own = next(iter(patients)), folder / "gateway"
+        account = _create(cluster, A, own, Addresses(issuer.audience, upstream, issuer.url, "set below", "set below"))
+        card = await _enter(cluster, A, upstream, patients)
         with vault_service(cluster, A, f"fhir={account.hex()}") as service:
-            setup = _setup(cluster, own, port, await service.address())
+            async with _second_hospital(
+                cluster, folder / "second", issuer, behind, consenting, patients[consenting]
+            ) as second:
+                setup = dataclasses.replace(_setup(cluster, A, own, port, await service.address()), houses=[second])
+                await hand_over(setup, [card])
+                if vault:
+                    setup = await _with_records_in_vault(setup, upstream, patients)
+                await nursery.start(run, setup)
+                _write_tokens(folder, issuer, consenting)
+                yield issuer.audience, _examples(*patients)
+                nursery.cancel_scope.cancel()
+
+
+def _create(cluster: Cluster, member: str, folder: Path, where: Addresses) -> bytes:
+    """Create a member's gateway folder and staff list, and return the gateway's account key."""
+    layout = cluster.member(member).layout
+    (layout.root / "staff.csv").write_text(f"subject,role,until\n{DOCTOR},physician,\n")
+    return create(folder, where, layout.genesis.read_bytes(), cluster.wallet(member).organisation)
+
+
+@asynccontextmanager
+async def _second_hospital(
+    cluster: Cluster, folder: Path, issuer: Issuer, first: R4Server, patient: str, wallet: Wallet
+) -> AsyncIterator[RemoteGateway]:
+    """Run a second hospital, where this patient has another id, and yield how the first hospital reads from it."""
+    behind, port = R4Server(), await free_port()
+    for resource in _visit_elsewhere(first.records["Patient", patient].resource):
+        behind.put(resource)
+    async with trio.open_nursery() as nursery:
+        upstream, base = await served(nursery, behind.app()) + BASE, f"http://127.0.0.1:{port}/r4"
+        account = _create(cluster, B, folder, Addresses(base, upstream, issuer.url, "set below", "set below"))
+        card = await _enter(cluster, B, upstream, {_ID_ELSEWHERE: wallet})
+        with vault_service(cluster, B, f"fhir={account.hex()}") as service:
+            welcome = frozenset({cluster.wallet(A).organisation})
+            setup = dataclasses.replace(_setup(cluster, B, folder, port, await service.address()), welcome=welcome)
             await hand_over(setup, [card])
-            if vault:
-                setup = await _with_records_in_vault(setup, upstream, patients)
             await nursery.start(run, setup)
-            _write_tokens(folder, issuer, next(iter(patients)))
-            yield issuer.audience, _examples(*patients)
-        nursery.cancel_scope.cancel()
+            yield RemoteGateway("second", setup.card.organisation, base, "", B, is_merged=True, identifiers=(_SSN,))
+            nursery.cancel_scope.cancel()
+
+
+def _visit_elsewhere(patient: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return the second hospital's records of a patient: it shares only his social security number with the first."""
+    number = [one for one in patient["identifier"] if one["system"] == _SSN]
+    person = {"identifier": number, "name": patient["name"], "birthDate": patient["birthDate"]}
+    active = {"system": "http://terminology.hl7.org/CodeSystem/allergyintolerance-clinical", "code": "active"}
+    allergy = {
+        "clinicalStatus": {"coding": [active]},
+        "code": {"coding": [{"system": "http://snomed.info/sct", "code": "91936005"}], "text": "Allergy to penicillin"},
+        "patient": {"reference": f"Patient/{_ID_ELSEWHERE}"},
+        "recordedDate": "2025-07-14",
+    }
+    return [
+        {"resourceType": "Patient", "id": _ID_ELSEWHERE, **person},
+        {"resourceType": "AllergyIntolerance", "id": "1", **allergy},
+    ]
 
 
 def _write_tokens(folder: Path, issuer: Issuer, patient: str) -> None:
@@ -139,7 +190,16 @@ def _examples(consents: str, does_not: str) -> list[Example]:
             DOCTOR,
             f"AllergyIntolerance?patient={consents}",
             200,
-            "The doctor reads the allergies of a patient who has consented. The access is logged first",
+            f"The doctor reads the allergies of a patient of two hospitals, who has consented at both. The one to "
+            f"penicillin comes from {B}. Each hospital logs the access first",
+            "Allergy to penicillin",
+        ),
+        Example(
+            DOCTOR,
+            f"Patient/{consents}/$summary",
+            200,
+            "The doctor gets an International Patient Summary from the records of both hospitals",
+            "Allergy to penicillin",
         ),
         Example(
             DOCTOR,
@@ -156,11 +216,11 @@ def _examples(consents: str, does_not: str) -> list[Example]:
     ]
 
 
-def _setup(cluster: Cluster, own: Path, port: int, office: VaultAddress) -> GatewaySetup:
-    """Return the setup of a gateway that prefers the first member's node."""
+def _setup(cluster: Cluster, member: str, own: Path, port: int, office: VaultAddress) -> GatewaySetup:
+    """Return the setup of a gateway that prefers its member's node."""
     config = replace(load_config(own), listen=f"127.0.0.1:{port}", ops_listen="127.0.0.1:0")
-    card = next(card for card in cluster.founding.genesis.cards if card.name == A)
-    nodes = cluster.addresses([A, *(name for name in cluster.names if name != A)])
+    card = next(card for card in cluster.founding.genesis.cards if card.name == member)
+    nodes = cluster.addresses([member, *(name for name in cluster.names if name != member)])
     return GatewaySetup(own, config, cluster.founding, card, nodes, office)
 
 
@@ -179,17 +239,17 @@ async def _with_records_in_vault(setup: GatewaySetup, system: str, patients: Map
     return dataclasses.replace(setup, config=replace(setup.config, mode="vault", vault=VaultsSection(people=system)))
 
 
-async def _enter(cluster: Cluster, upstream: str, patients: Mapping[str, Wallet]) -> ConsentCard:
-    """Register both patients on the chain and in the hospital's identifier table, and grant the first one's consent."""
-    hospital, cards = cluster.wallet(A), list[ConsentCard]()
-    table = PeopleTable(Tables(cluster.member(A).layout.office_tables, hospital.custodian))
+async def _enter(cluster: Cluster, member: str, upstream: str, patients: Mapping[str, Wallet]) -> ConsentCard:
+    """Register patients at a hospital. The first of them lets the staff of the first hospital read there."""
+    hospital, cards = cluster.wallet(member), list[ConsentCard]()
+    table = PeopleTable(Tables(cluster.member(member).layout.office_tables, hospital.custodian))
     for identifier, wallet in patients.items():
         patient = wallet.at(hospital.organisation)
         table.enter({(upstream, identifier): Person(Bytes16(hospital.organisation), Bytes16(patient.did))})
         async with open_ledger(cluster.founding, cluster.addresses(), patient.signing) as ledger:
             await ledger.submit(patient.registration("patient", secrets.token_bytes(32)), cosigners=(hospital.account,))
             if not cards:
-                house, ordinary, now = hospital.organisation, Scope(labels=()), now_ms()
+                house, ordinary, now = cluster.wallet(A).organisation, Scope(labels=()), now_ms()
                 grant, card = grant_consent(
                     patient, house, (), ("TREAT",), now - 60_000, now + DAY_MS, kind="organisation", scope=ordinary
                 )

@@ -18,6 +18,9 @@ from p2pledger.node.home.home import read_bounded
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 FILE = "gateway.toml"
+OWN_VAULT = "vault"
+"""The name of our own vault as a source of a merged chart."""
+_SOURCE_NAME = "^[a-z0-9-]{1,32}$"
 _KNOWN = Literal["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "Ed25519"]
 _ORIGIN = re.compile(r"\*|(?!https://.*:443$|http://.*:80$)[a-z][a-z0-9+.-]*://([a-z0-9._-]+|\[[0-9a-f:]+\])(:\d+)?")
 Seconds = Annotated[float, Meta(gt=0, le=3600)]
@@ -128,8 +131,14 @@ class RemoteGatewaySection(_Section, frozen=True):
     """Its name in the consortium."""
     base: str
     """The public base URL of its gateway."""
-    people: str
-    """The identifier system under which its patient ids are listed in your identifier table."""
+    people: str = ""
+    """The identifier system under which its pids are listed in your identifier table, if they are."""
+    identifiers: tuple[str, ...] = ()
+    """Identifier systems that you both use, such as that of a national number. To find a patient who is not in your
+    identifier table, the gateway sends that member the patient's identifiers in these systems, and the birth date.
+    """
+    merge: bool = False
+    """Whether its records appear in your own charts. The values under `people` must then be your own patient ids."""
 
 
 class VaultsSection(_Section, frozen=True):
@@ -141,6 +150,8 @@ class VaultsSection(_Section, frozen=True):
     """The failover replica to use while your vault is down, as HOST:PORT=NODE: one of your `vault.stand_ins`."""
     custodians: dict[str, CustodianSection] = msgspec.field(default_factory=dict)
     """Other custodians whose vaults are read too, each under a name of your choice."""
+    merge: bool = False
+    """In overlay mode, whether your charts include these vaults, and your own if `people` is set."""
 
 
 class RoleLimitsSection(_Section, frozen=True):
@@ -192,9 +203,7 @@ class GatewayConfig(_Section, frozen=True):
     """Whether the records are on an upstream FHIR server (overlay) or in vaults."""
     overlay: OverlaySection | None = None
     vault: VaultsSection = VaultsSection()
-    houses: dict[Annotated[str, Meta(pattern="^[a-z0-9-]{1,32}$")], RemoteGatewaySection] = msgspec.field(
-        default_factory=dict
-    )
+    houses: dict[Annotated[str, Meta(pattern=_SOURCE_NAME)], RemoteGatewaySection] = msgspec.field(default_factory=dict)
     """Other members' gateways, each under a name of your choice."""
     services: dict[str, RoleLimitsSection] = msgspec.field(default_factory=dict)
     """Limits for programs that sign in by themselves, by the `sub` claim of their tokens. They must be on the staff
@@ -255,6 +264,10 @@ def checked(settings: dict[str, Any], source: str) -> GatewayConfig:
     _check_url("tokens.issuer", config.tokens.issuer, ("https",))
     for name, house in config.houses.items():
         _check_url(f"houses.{name}.base", house.base, ("https",))
+        if not house.people and not house.identifiers:
+            raise ConfigError(f"houses.{name} has no way to find a patient there; set its identifiers or people")
+    if config.mode == "overlay" and config.vault.merge:
+        _check_merged_vaults(config)
     for origin in config.cors_origins:
         if not _ORIGIN.fullmatch(origin):
             raise ConfigError(
@@ -271,6 +284,17 @@ def checked(settings: dict[str, Any], source: str) -> GatewayConfig:
     if not Address.parse(config.ops_listen).is_loopback:
         raise ConfigError(f"ops_listen = {config.ops_listen!r}: the ops port has no authentication; use loopback")
     return config
+
+
+def _check_merged_vaults(config: GatewayConfig) -> None:
+    """The name of each source becomes part of its records' ids."""
+    names = [*config.vault.custodians, *([OWN_VAULT] if config.vault.people else []), *config.houses]
+    for name in names:
+        if not re.fullmatch(_SOURCE_NAME, name) or names.count(name) > 1:
+            raise ConfigError(
+                f"with vault.merge, {name!r} cannot name a source: use up to 32 of a-z, 0-9 and the hyphen, "
+                f"and another name for each of houses and vault.custodians ({OWN_VAULT!r} is your own vault)"
+            )
 
 
 def _check_credentials(overlay: OverlaySection) -> None:

@@ -16,7 +16,7 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
 from p2pledger.gateway.auth.staff_keys import GATEWAY
-from p2pledger.gateway.federation.client import NO_HOUSE
+from p2pledger.gateway.federation.exchange import NO_HOUSE
 from p2pledger.gateway.http.client import client, get
 from p2pledger.gateway.http.errors import FHIR_JSON, NO_UPSTREAM, NOT_FOUND, Ended
 from p2pledger.gateway.upstream import SEARCH_REFUSED, Upstream

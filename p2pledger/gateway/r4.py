@@ -27,7 +27,7 @@ class Type:
     source: Source = "chart"
 
 
-_DIRECTORY = ("Location", "Medication", "Organization", "Practitioner", "PractitionerRole")
+DIRECTORY = ("Location", "Medication", "Organization", "Practitioner", "PractitionerRole")
 _READ_ONLY = ("Group", "Person", "Provenance", "Schedule")
 """Chart types that cannot be written, because they link people or vouch for other records."""
 _FEDERATED = (
@@ -153,7 +153,7 @@ class Interface:
 
 def _upstream_type(name: str) -> Type:
     parameters = {key: one.kind for key, one in PARAMETERS[name].items()}
-    if name in _DIRECTORY:
+    if name in DIRECTORY:
         return Type(READING, parameters, source="directory")
     return Type(ALL if name in _READ_ONLY else (*ALL, "create", "update"), _with_patient(name, parameters))
 
@@ -203,6 +203,8 @@ VAULT = Interface(
 
 Stored Provenance and Binary records are not served, because nothing here checks the records that they belong to.
 """
+SHARED_TYPES = frozenset(OVERLAY.chart_types) - {"Provenance"}
+"""The types that a gateway serves to other members. A Provenance could reveal a hidden record that it describes."""
 ELSEWHERE = Interface(
     _without_patient_index(
         {name: replace(_OVERLAY[name], interactions=("read", "search-type")) for name in _FEDERATED}

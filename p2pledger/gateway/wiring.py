@@ -31,6 +31,8 @@ from p2pledger.gateway.access.handles import CompartmentHandles
 from p2pledger.gateway.access.journal import Journal
 from p2pledger.gateway.access.ledgers import Ledgers
 from p2pledger.gateway.access.member_directory import MemberDirectory
+from p2pledger.gateway.access.query import RecordReading
+from p2pledger.gateway.access.recent import DENIAL_EVERY_MS
 from p2pledger.gateway.auth.role_limits import RoleLimitTable
 from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.auth.tokens import Provider
@@ -42,9 +44,14 @@ from p2pledger.gateway.backends.vault_read import VaultCustodian, VaultReading
 from p2pledger.gateway.backends.vault_sessions import VaultSessions
 from p2pledger.gateway.backends.vault_write import ChainRules, VaultWriting
 from p2pledger.gateway.bundles import Cursors, Writer
-from p2pledger.gateway.config import GatewayConfig
+from p2pledger.gateway.config import OWN_VAULT, GatewayConfig
+from p2pledger.gateway.federation.aliases import Aliases
 from p2pledger.gateway.federation.client import RemoteGateway, RemoteGatewayReader
+from p2pledger.gateway.federation.discovery import DiscoveryHandler
+from p2pledger.gateway.federation.guests import Guests
+from p2pledger.gateway.federation.merged import MergedReading
 from p2pledger.gateway.federation.server import FederationHandler
+from p2pledger.gateway.federation.sources import ChartSource
 from p2pledger.gateway.folder import LABELS, STAFF
 from p2pledger.gateway.http.client import client, get
 from p2pledger.gateway.http.errors import NO_PROVIDER, Ended
@@ -65,6 +72,8 @@ from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.wallet.consents import ConsentCard
 
+_OTHERS_SHARE = 0.7
+"""The part of a request's time that another member may take, which leaves time to answer without it."""
 _log = structlog.get_logger()
 
 
@@ -201,8 +210,7 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
         desk = MemberDirectory(office, house.card.account, ledger, staff_keys, marking, house.people, enrolment)
         tried, details = trio.Event(), DetailQueue(house.folder / "journal", staff_keys.details_key(), office)
         nursery.start_soon(_enter, desk, staff_keys, tried)
-        ledgers = Ledgers(ledger)
-        decisions = Decisions(ledgers, journal, house.own_node)
+        decisions, sessions = _deciders(house, ledger, journal)
         records: OverlayReading | VaultReading
         changes: OverlayWriting | VaultWriting
         base = config.base.rstrip("/")
@@ -215,15 +223,16 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
                 guests.append(
                     FederationHandler(upstream, desk, labeller, writer, house.welcome, staff_keys.offer_key())
                 )
+                guests.append(DiscoveryHandler(upstream, desk, Guests(desk, house.welcome)))
         else:
-            houses = list(_custodians(house, links, office))
-            records = VaultReading(houses, desk, VaultSessions(house.founding.chain, ledgers, decisions))
+            records = VaultReading(list(_custodians(house, links, office)), desk, sessions)
             changes = VaultWriting(desk, records, ChainRules(ledger))
+        chart, remotes = _sources(house, records, _Parts(desk, decisions, sessions, links, http))
         interface = OVERLAY if config.mode == "overlay" else VAULT
         exports = Exports(house.export_folder(), records, writer, nursery, house.now_s)
         told = SubscriptionFolder(house.folder / "subscriptions")
         teller = SubscriptionSender(told, desk, http, allowed_by(config.subscriptions), house.now_s)
-        guests += [SummaryHandler(desk, decisions), PixHandler(desk, records, writer)]
+        guests.append(PixHandler(desk, records, writer))
         beside: list[Routed] = [ExportHandler(exports, interface, writer), *guests]
         if config.subscriptions:
             interface = interface.with_subscriptions()
@@ -234,7 +243,7 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
             interface=interface,
             provider=Provider(config.tokens, partial(_fetched, http), house.now_s, config.services, servers),
             desk=desk,
-            records=records,
+            records=chart,
             changes=changes,
             writer=writer,
             cursors=Cursors(staff_keys.cursor_key()),
@@ -245,12 +254,55 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
             has_cors=bool(config.cors_origins),
             details=details,
         )
-        beside += [_elsewhere(fhir, one, RemoteGatewayReader(one, desk, decisions, http)) for one in house.houses]
-        fhir = replace(fhir, beside=beside)
+        beside.append(SummaryHandler(desk, decisions, fhir=fhir, organisation=house.card.name))
+        fhir = replace(fhir, beside=[*beside, *(_elsewhere(fhir, one.house, one) for one in remotes)])
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
         with closing(details):
             yield Running(fhir, desk, ledger, journal, decisions, upstream, registry, exports, teller, patient, tried)
         nursery.cancel_scope.cancel()
+
+
+def _deciders(house: GatewaySetup, ledger: LedgerClient, journal: Journal) -> tuple[Decisions, VaultSessions]:
+    """Return what asks the chain about accesses, and what keeps the accesses to vaults."""
+    ledgers = Ledgers(ledger)
+    decisions = Decisions(ledgers, journal, house.own_node)
+    is_merged = house.config.vault.merge or house.custodians or any(one.is_merged for one in house.houses)
+    return decisions, VaultSessions(house.founding.chain, ledgers, decisions, DENIAL_EVERY_MS if is_merged else 0)
+
+
+@dataclass(frozen=True, slots=True)
+class _Parts:
+    """What reading from other sources needs."""
+
+    desk: MemberDirectory
+    decisions: Decisions
+    sessions: VaultSessions
+    links: FailoverLinks
+    http: httpx2.AsyncClient
+
+
+def _sources(
+    house: GatewaySetup, own: OverlayReading | VaultReading, parts: _Parts
+) -> tuple[RecordReading, list[RemoteGatewayReader]]:
+    """Return the chart that readers see, merged from the configured sources, and a reader for each other gateway."""
+    config, desk = house.config, parts.desk
+    upstream, patience_s = (
+        own.upstream if isinstance(own, OverlayReading) else None,
+        _OTHERS_SHARE * config.limits.request_s,
+    )
+    remotes = [RemoteGatewayReader(one, desk, parts.decisions, parts.http, upstream=upstream) for one in house.houses]
+    others = [
+        ChartSource(one.member or one.name, one.organisation, reader, one.base, Aliases(one.name, one.base), patience_s)
+        for one, reader in zip(house.houses, remotes, strict=True)
+        if one.is_merged
+    ]
+    for vault in _custodians(house, parts.links, desk.office) if upstream is not None and config.vault.merge else ():
+        if vault.people:
+            title, name = f"the vault of {vault.office.address.name}", vault.name if vault.is_foreign else OWN_VAULT
+            reading = VaultReading([vault], desk, parts.sessions)
+            others.append(ChartSource(title, vault.office.organisation, reading, None, Aliases(name, None), patience_s))
+    ours = ChartSource(house.card.name, house.card.organisation, own, config.base.rstrip("/"))
+    return MergedReading(ours, others) if others else own, remotes
 
 
 def _custodians(house: GatewaySetup, links: FailoverLinks, own: CustodianClient) -> Iterator[VaultCustodian]:
@@ -259,7 +311,9 @@ def _custodians(house: GatewaySetup, links: FailoverLinks, own: CustodianClient)
     found = [VaultCustodian(own, house.card.name, house.config.vault.people)]
     for other in house.custodians:
         office = CustodianClient(links, other.office, other.organisation)
-        found.append(VaultCustodian(office, other.name, other.people, patience_s=0.7 * request_s))
+        found.append(
+            VaultCustodian(office, other.name, other.people, patience_s=_OTHERS_SHARE * request_s, is_foreign=True)
+        )
     for one in found:
         whose, address = one.office.organisation, one.office.address
         if whose in house.stand_ins:

@@ -21,7 +21,7 @@ def test_the_trial_prints_requests_that_work() -> None:
     command = [sys.executable, "-m", "p2pledger", "gateway", "try", "--once"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=240, check=False)
     assert done.returncode == 0, done.stderr
-    assert sum(line.startswith("curl -H @") for line in done.stdout.splitlines()) == 3
+    assert sum(line.startswith("curl -H @") for line in done.stdout.splitlines()) == 4
 
 
 async def test_a_chart_in_a_vault_reads_as_fhir(tmp_path: Path) -> None:
@@ -37,8 +37,8 @@ async def test_a_chart_in_a_vault_reads_as_fhir(tmp_path: Path) -> None:
                 return await http.get(f"{url}/{path}", headers={name: value})
 
             allergies = (await get(f"AllergyIntolerance?patient={patient}")).json()
-            assert allergies["total"] == 7
-            one = allergies["entry"][0]["resource"]
+            assert allergies["total"] == 8  # One comes from the second hospital's server.
+            one = allergies["entry"][1]["resource"]
             assert (await get(f"AllergyIntolerance/{one['id']}")).json() == one
             code = one["code"]["coding"][0]["code"]
             assert (await get(f"AllergyIntolerance?patient={patient}&code={code}")).json()["total"] == 1

@@ -278,7 +278,15 @@ def load_gateway_setup(session: CommandContext, folder: Path) -> "GatewaySetup":
         further |= _further_services(connection, f"vault.custodians.{name}", where, one.offices)
         others.append(Neighbour(name, neighbour.organisation, where, one.people))
     houses = [
-        RemoteGateway(name, _named(connection, f"houses.{name}.member", one.member), one.base.rstrip("/"), one.people)
+        RemoteGateway(
+            name,
+            _named(connection, f"houses.{name}.member", one.member),
+            one.base.rstrip("/"),
+            one.people,
+            one.member,
+            one.merge,
+            one.identifiers,
+        )
         for name, one in config.houses.items()
     ]
     guests = () if config.overlay is None else config.overlay.welcome

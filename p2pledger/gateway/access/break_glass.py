@@ -36,6 +36,11 @@ def refusal(enquiry: RecordQuery, member: Practitioner | None) -> Ended:
     return Ended(_BREAKABLE if may_break else DENIED)
 
 
+def is_refusal(fault: Fault) -> bool:
+    """Return whether this says that no consent allows the access, or that the patient is unknown."""
+    return fault in (DENIED, _BREAKABLE)
+
+
 def requester(enquiry: RecordQuery, member: Practitioner, desk: PeopleDirectory, for_ms: int) -> Requester:
     """Who asks the chain, with a colleague where the glass is to be broken. Raises Ended."""
     if enquiry.named_purpose != "BTG" or not member.reader.may_break_glass:

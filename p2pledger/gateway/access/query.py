@@ -10,6 +10,7 @@ from p2pledger.gateway.access.precheck import Requester
 from p2pledger.gateway.access.trail import Trail
 from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.gateway.http.errors import Ended, Fault
+from p2pledger.gateway.search.ranking import Ranking
 from p2pledger.health.consent.evaluator import CLINICAL_ROLES
 from p2pledger.health.consent.purposes import Purpose
 
@@ -72,6 +73,15 @@ class Slice:
     count: int | None = None
     order: Sequence[str] | None = None
     """The names of all results when the first page was served, if this is a later page and they are still known."""
+    ranking: Ranking | None = None
+    """In a merged chart, the order that all sources use. A source records the ranks of its results in it."""
+
+    def ranked(
+        self, items: Sequence[ExtractedResource], name: Callable[[ExtractedResource], str] = name_of
+    ) -> Sequence[ExtractedResource]:
+        """Return the results in the order of a merged chart, or else as they are."""
+        ranking = self.ranking
+        return items if ranking is None else ranking.sorted(items, name, lambda item: ranking.rank(item.resource))
 
     @property
     def names(self) -> Sequence[str]:
@@ -115,6 +125,12 @@ class Visible:
     """The patient of each item, in a search across charts."""
     may_tell_total: bool = True
     """False if the total counts patients whose logs do not have this search."""
+    names: tuple[str, ...] = ()
+    """The name of each item in `order`, unless that is its `Type/id`."""
+    referenced: tuple[ExtractedResource, ...] = ()
+    """The directory records that another member has sent with the items."""
+    is_merged: bool = False
+    """Whether several sources were searched, so that the reader needs `provenance`."""
 
 
 class RecordReading(Protocol):

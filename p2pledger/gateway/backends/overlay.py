@@ -263,6 +263,10 @@ class OverlayReading:
             foreseen = await self.allowed_now(enquiry, patient, fetched[patient].items)
             visible += [ChartRecord(item, patient) for item in foreseen.items]
         visible, remarks = in_search_order(visible, resource_types, parameters)
+        if (ranking := part.ranking) is not None:
+            visible = ranking.sorted(
+                visible, lambda one: name_of(one.item), lambda one: ranking.rank(one.item.resource)
+            )
         page, decisions = part.of(visible, lambda one: name_of(one.item)), list[Visible]()
         for patient, own in fetched.items():
             names = Slice(order=[name_of(one.item) for one in page if one.patient == patient])
@@ -303,7 +307,7 @@ class OverlayReading:
             is_open = chart.is_open_to(asker)
             if is_open:
                 items, remarks = await self._found(enquiry, member, resource_types, patient, parameters, fetched)
-                selection = await self._select(chart, asker, patient, items, part)
+                selection = await self._select(chart, asker, patient, part.ranked(items), part)
             else:
                 selection = chart.nothing(asker)
         decided = await self._decided(enquiry, asker, chart.rules, selection.asked)

@@ -1,15 +1,14 @@
 """Reading from vaults: a patient's sealed records at one or several custodians, as one chart (F-37)."""
 
-import json
 import math
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
 import trio
 
-from p2pledger.client.times import instant
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.fhir.compartments import RELATED_CLASSES
 from p2pledger.fhir.meta import with_meta
@@ -23,7 +22,9 @@ from p2pledger.gateway.backends.failover import Failover
 from p2pledger.gateway.backends.vault_sessions import SESSION_MS, Readable, VaultSessions, VaultUnreachable, served_part
 from p2pledger.gateway.bundles import remarks_of
 from p2pledger.gateway.http.errors import NEEDS_PATIENT, NO_LEDGER, NO_METHOD, NOT_FOUND, Ended, Fault
+from p2pledger.gateway.provenance import custodian_reference, provenance
 from p2pledger.gateway.search.matching import LocalSearch
+from p2pledger.gateway.search.ranking import Rank, clinical_rank, date_text
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.records.reader import OpenedRecord
@@ -44,7 +45,7 @@ _CLASSES_LIMITED = (
 _WRITTEN_MAX = 10_000
 _PART = 50
 """Records of an export that are opened together."""
-_PARTICIPANT = "http://terminology.hl7.org/CodeSystem/provenance-participant-type"
+_NO_PID = bytes(16)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +59,8 @@ class VaultCustodian:
     patience_s: float = math.inf
     """After so long an answer leaves without its records, and says so."""
     failover: Failover | None = None
+    is_foreign: bool = False
+    """Whether this is another organisation than the gateway's."""
 
     @property
     def is_from_copies(self) -> bool:
@@ -178,16 +181,30 @@ class VaultReading:
             raise refusal(enquiry, await self.desk.member(enquiry.caller))
         self._note(enquiry, asker, [(one, None) for one in readable[:1]])  # A search without results counts too.
         found = [one for one in readable if one.record.resource_type in resource_types and _is_named(one, parameters)]
-        found.sort(key=lambda one: one.record.clinical_date or "", reverse=True)
+        name, ranking = _names(found), part.ranking
+        found.sort(key=lambda one: date_text(one.record.clinical_date), reverse=True)
         if filters or enquiry.caller.scopes.has_conditions:
             if len(found) > _OPENED_MAX:
                 raise Ended(_TOO_MANY_TO_OPEN)
             fitting = search.results(await self._paired(enquiry, asker, found), lambda pair: pair[1].resource)
-            found, shown = [one for one, _ in fitting], part.of(fitting, lambda pair: _name(pair[0]))
+            if ranking is not None:
+                fitting = ranking.sorted(
+                    fitting, lambda pair: name(pair[0]), lambda pair: ranking.rank(pair[1].resource)
+                )
+            found, shown = [one for one, _ in fitting], part.of(fitting, lambda pair: name(pair[0]))
         else:
-            shown = await self._paired(enquiry, asker, part.of(found, _name))
-        provenance, order = tuple(self._provenance(one, enquiry) for one, _ in shown), tuple(map(_name, found))
-        return Visible(tuple(item for _, item in shown), len(found), False, provenance, remarks, order)
+            if ranking is not None:  # The chart index has the dates, so only the page's records are opened.
+                found = ranking.sorted(found, name, _clinical_rank)
+            shown = await self._paired(enquiry, asker, part.of(found, name))
+        return Visible(
+            tuple(item for _, item in shown),
+            len(found),
+            provenance=tuple(self._provenance(one, enquiry) for one, _ in shown),
+            remarks=remarks,
+            order=tuple(map(name, found)),
+            names=tuple(name(one) for one, _ in shown),
+            is_merged=len(self.houses) > 1,
+        )
 
     def _remarks(
         self, silent: Collection[str], readable: Sequence[Readable], resource_types: Sequence[str]
@@ -234,28 +251,36 @@ class VaultReading:
         return requester(enquiry, await self.desk.reader(enquiry.caller), self.desk, SESSION_MS)
 
     async def _readable(self, enquiry: RecordQuery, asker: Requester, patient: str) -> tuple[list[Readable], list[str]]:
-        """At all houses that know the patient, and which do not answer. Where none knows it, it takes as long."""
+        """Return what the reader may read at all custodians, and the names of those that do not answer.
+
+        Another custodian is contacted even if it does not know the patient, or its silence would reveal that it does.
+        """
         found, silent = dict[str, tuple[Readable, ...]](), list[str]()
 
-        async def at(house: VaultCustodian, pid: bytes) -> None:
+        async def at(house: VaultCustodian, pid: bytes | None) -> None:
             try:
                 with trio.fail_after(house.patience_s):
-                    found[house.name] = await self.sessions.records(asker, house.office, pid, enquiry.now_ms)
+                    if pid is not None:
+                        found[house.name] = await self.sessions.records(asker, house.office, pid, enquiry.now_ms)
+                    elif house.is_foreign:
+                        with suppress(Rejected):
+                            await house.office.allowed(asker.persona, _NO_PID, asker.purpose)
             except (Unavailable, PeerFault, trio.TooSlowError):
                 silent.append(house.name)
 
-        known = await self._charts(patient)
-        if not known or not enquiry.is_about(patient):
-            await self.pace.wait()
-            return [], []
+        pids = {house.name: pid for house, pid in await self._charts(patient) if enquiry.is_about(patient)}
         began = trio.current_time()
         async with trio.open_nursery() as nursery:
-            for house, pid in known:
-                nursery.start_soon(at, house, pid)
-        self.pace.took(trio.current_time() - began)
-        readable = [one for house, _ in known for one in found.get(house.name, ())]
+            for house in self.houses:
+                nursery.start_soon(at, house, pids.get(house.name))
+        if pids:
+            self.pace.took(trio.current_time() - began)
+        else:
+            await self.pace.wait()
+        readable = [one for house in self.houses for one in found.get(house.name, ())]
         if silent and not readable:
-            raise Ended(NO_LEDGER)
+            text = f"These custodians did not answer: {', '.join(sorted(silent))}."
+            raise Ended(replace(NO_LEDGER, text=text))
         return readable, silent
 
     async def _charts(self, patient: str) -> list[tuple[VaultCustodian, bytes]]:
@@ -289,20 +314,15 @@ class VaultReading:
                 enquiry.trail.opened(one.ticket.pid, [] if item is None else [item], [one.ticket.access_id])
 
     def _provenance(self, one: Readable, enquiry: RecordQuery) -> ExtractedResource:
-        """Which custodian has committed to a record, and to which."""
+        """Return a Provenance that names a record's custodian and its commitment on the chain."""
         record, house = one.record, next(house for house in self.houses if house.office is one.office)
-        who = {"system": "urn:p2pledger:organisation", "value": house.office.organisation.hex()}
-        what = {"system": "urn:p2pledger:record", "value": str(record.ref)}
-        kind = {"coding": [{"system": _PARTICIPANT, "code": "custodian"}]}
-        resource = {
-            "resourceType": "Provenance",
-            "id": f"{record.ref.batch_id.hex()}-{record.ref.index}",
-            "target": [{"reference": f"{record.resource_type}/{record.resource_id}/_history/{version_id(record.ref)}"}],
-            "recorded": instant(enquiry.now_ms),
-            "agent": [{"type": kind, "who": {"identifier": who, "display": house.name}}],
-            "entity": [{"role": "source", "what": {"identifier": what}}],
-        }
-        return ExtractedResource(0, json.dumps(resource, ensure_ascii=False).encode(), resource)
+        return provenance(
+            f"{record.ref.batch_id.hex()}-{record.ref.index}",
+            f"{record.resource_type}/{record.resource_id}/_history/{version_id(record.ref)}",
+            custodian_reference(house.office.organisation, house.name),
+            {"system": "urn:p2pledger:record", "value": str(record.ref)},
+            enquiry.now_ms,
+        )
 
 
 async def _in_last_version(ask: Callable[[], Awaitable[T]]) -> T:
@@ -334,6 +354,18 @@ def _is_named(one: Readable, parameters: Sequence[tuple[str, str]]) -> bool:
     return all(one.record.resource_id in value.split(",") for name, value in parameters if name == "_id")
 
 
-def _name(one: Readable) -> str:
-    """Return a name for paging. Two custodians can use the same id for different records."""
-    return f"{one.record.resource_type}/{one.record.resource_id}/{one.office.organisation.hex()}"
+def _clinical_rank(one: Readable) -> Rank:
+    return clinical_rank(one.record.resource_type, one.record.clinical_date)
+
+
+def _names(found: Sequence[Readable]) -> Callable[[Readable], str]:
+    """Return a function that gives each of these records its own name for paging, which a new version keeps.
+
+    Two custodians can use the same id, and so can two systems whose records one custodian has ingested.
+    """
+
+    def plain(one: Readable) -> str:
+        return f"{one.record.resource_type}/{one.record.resource_id}/{one.office.organisation.hex()}"
+
+    uses = Counter(map(plain, found))
+    return lambda one: plain(one) if uses[plain(one)] == 1 else f"{plain(one)}/{one.record.ref}"

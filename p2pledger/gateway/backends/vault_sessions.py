@@ -96,6 +96,7 @@ class Readable:
 @dataclass(slots=True)
 class _Session:
     until_ms: int = 0
+    denied_until_ms: int = 0
     records: tuple[Readable, ...] = ()
     office: CustodianClient | None = None
     is_outdated: bool = False
@@ -106,7 +107,9 @@ class _Session:
 class VaultSessions:
     """The accesses in use at one gateway."""
 
-    def __init__(self, chain: ChainId, ledgers: Ledgers, decisions: Decisions) -> None:
+    def __init__(self, chain: ChainId, ledgers: Ledgers, decisions: Decisions, denial_every_ms: int = 0) -> None:
+        """A reader who may see nothing of a chart gets at most one log entry for it in `denial_every_ms`."""
+        self._denial_every_ms = denial_every_ms
         self._chain, self._ledgers, self._decisions = chain, ledgers, decisions
         self._sessions: OrderedDict[tuple[bytes, str, bytes, bytes], _Session] = OrderedDict()
         self._cache = SealedCache()
@@ -120,9 +123,11 @@ class VaultSessions:
             self._sessions.popitem(last=False)
         async with session.lock:
             if session.until_ms <= now_ms or session.is_outdated:
-                session.records = await self._asked(
-                    asker, pid, office, await office.allowed(asker.persona, pid, asker.purpose)
-                )
+                parts = await office.allowed(asker.persona, pid, asker.purpose)
+                is_logged = not parts and now_ms < session.denied_until_ms
+                session.records = () if is_logged else await self._asked(asker, pid, office, parts)
+                if not is_logged:
+                    session.denied_until_ms = 0 if parts else now_ms + self._denial_every_ms
                 session.until_ms = asker.not_after_ms if session.records else 0
                 session.office, session.is_outdated = office, False
         return session.records

@@ -1,12 +1,14 @@
-"""Answers readers of other houses, whose own gateways ask for them (`house_wire`).
+"""Serve the upstream server's records to other members' staff, whose own gateways ask for them (see `wire.py`).
 
-They see what a consent of the patient, or the chain's default policy, lets them see, after the chain has decided it and
-our own node has said so. What they are offered depends on no record that they may not see.
+Such a reader sees what a consent or the chain's default policy allows, once our own node confirms the chain's decision.
+An offer depends on no record that the reader may not see.
 """
 
+from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import TypeVar
 
 import trio
 from msgspec.structs import replace
@@ -20,156 +22,204 @@ from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.chart_labels import Labeller
 from p2pledger.gateway.access.member_directory import MemberDirectory
 from p2pledger.gateway.access.precheck import Requester
-from p2pledger.gateway.access.query import Slice
-from p2pledger.gateway.access.visible import PatientChart
+from p2pledger.gateway.access.query import WHOLE, Slice, name_of
+from p2pledger.gateway.access.visible import ChartSelection, PatientChart
 from p2pledger.gateway.backends.overlay_records import patient_records
 from p2pledger.gateway.bundles import Writer, remarks_of
+from p2pledger.gateway.federation.guests import Guests
 from p2pledger.gateway.federation.wire import (
+    CHART_PATH,
+    OCTETS,
+    PATH,
     QUESTION_BYTES_MAX,
+    THE_PATIENT,
+    AskChart,
     AskHouse,
+    ChartNote,
+    ChartOffer,
+    ChartPage,
     HousePage,
-    HouseReply,
     Offer,
     OfferedPart,
     OfferNote,
     SealedPage,
+    listed_name,
+    name_hash,
     read_question,
+    read_signed,
 )
-from p2pledger.gateway.http.errors import DENIED, NO_UPSTREAM, Ended
+from p2pledger.gateway.http.errors import DENIED, NO_UPSTREAM, NOT_FOUND, Ended
 from p2pledger.gateway.http.middleware import Gate, HttpReply
-from p2pledger.gateway.r4 import ELSEWHERE, OVERLAY, Interface
+from p2pledger.gateway.r4 import DIRECTORY, OVERLAY, SHARED_TYPES, Interface
 from p2pledger.gateway.requests import NOBODY, parse, unsupported
 from p2pledger.gateway.routes.write import Enquire, body_of
+from p2pledger.gateway.search.ranking import Ranking
+from p2pledger.gateway.search.references import addresses_in, comma_lists, target_of
 from p2pledger.gateway.upstream import Upstream
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.health.consent.evaluator import Reader
 from p2pledger.primitives.codec import decode, encode
-from p2pledger.primitives.crypto import BoxKey, SigningKey, sha256
+from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import Bytes16, Bytes32, Bytes64, Millis
-from p2pledger.wallet.keyring import Persona
 
-PATH = "/$records-for-house"
-OCTETS = "application/octet-stream"
-_OFFER_MS = 60_000
-_CLOCKS_MS = 120_000
-"""By how much the clocks of two houses may differ."""
-_NOBODY = SigningKey(bytes(32))
-"""Signs what is never sent."""
+N = TypeVar("N", OfferNote, ChartNote)
 _PAUSES_S = (0.05, 0.1, 0.2, 0.4, 0.8)
 """Our own node may be a block behind the reader's."""
+_FOR_ALL_TYPES = ("_id", "_lastUpdated")
+_DUPLICATE = "This patient is merged with another Patient, whose records are not included."
+_NO_DIRECTORY = "Records that the results refer to could not be read."
+
+
+@dataclass(frozen=True, slots=True)
+class _Results:
+    """What the upstream server has for a request, before any consent is applied."""
+
+    items: Sequence[ExtractedResource] = ()
+    patient: str = ""
+    """Its id for the patient."""
+    warnings: Sequence[str] = ()
+    ranking: Ranking | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class _Disclosure:
+    """What the chain has allowed."""
+
+    results: _Results
+    items: Sequence[ExtractedResource]
+    total: int
+    reader_key: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class FederationHandler:
-    """Of one house in overlay mode. All calls raise Ended, and what asking the office raises."""
+    """Answers other members' requests for records in overlay mode."""
 
     upstream: Upstream
     desk: MemberDirectory
     labeller: Labeller
     writer: Writer
     welcome: frozenset[bytes]
-    """Organisations whose people may ask."""
+    """The organisations whose staff may ask."""
     key: bytes
-    """Seals notes: all gateways of the house have it."""
+    """Encrypts the notes of offers. All of an organisation's gateways share it."""
 
     def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
-        """Beside those of the records."""
-        return [Route(path + PATH, door.to(self._answer, PATH), methods=["POST"])]
+        """Return the routes, which need no token because the reader signs each request."""
+        handlers = {CHART_PATH: self._answer, PATH: self._answer_old_release}
+        return [Route(path + where, door.to(handler, where), methods=["POST"]) for where, handler in handlers.items()]
 
     async def _answer(self, request: HttpRequest) -> HttpReply:
-        data = await body_of(request, QUESTION_BYTES_MAX)
-        question = read_question(data, self.desk.ledger.founding.chain)
-        asker = await self._asker(question)
-        reply = await (self._disclosed(question, asker) if question.note else self._offered(question, asker))
-        return HttpReply(encode(reply), media_type=OCTETS)
+        ask = read_signed(AskChart, await body_of(request, QUESTION_BYTES_MAX), self.desk.ledger.founding.chain)
+        asker = await Guests(self.desk, self.welcome).requester(ask.search)
+        asked = _hashed(replace(ask, search=_first(ask.search)))
+        if ask.search.note:
+            note = self._opened(ChartNote, ask.search.note)
+            allowed = await self._allowed(ask, note.offer, asked)
+            if allowed is not None and allowed.total == note.offer.total:
+                return _sealed(allowed, await self._chart_page(ask, allowed, note.listed))
+        selection = await self._select(ask, asker)
+        listed = () if ask.names is not None else tuple(name_hash(ask.search.pid, one) for one in selection.order)
+        offered = _note(asked, ask, selection)
+        offer = self._offer(offered, ChartNote(offered, listed))
+        is_foreseen = any(one.is_foreseen for one in selection.asked.requests)
+        return HttpReply(encode(ChartOffer(offer, is_foreseen)), media_type=OCTETS)
 
-    async def _asker(self, question: AskHouse) -> Requester:
-        """Whom the chain knows by this key. Raises DENIED alike for all who may not ask."""
-        now_ms = self.desk.ledger.time.now_ms()
-        is_ours = question.custodian == self.desk.office.organisation
-        if not is_ours or abs(now_ms - question.asked_ms) > _CLOCKS_MS:
-            raise Ended(DENIED)
-        try:
-            found = await self.desk.office.reader(question.reader)
-        except Rejected as error:
-            raise Ended(DENIED) from error
-        if found.organisation not in self.welcome:
-            raise Ended(DENIED)
-        is_btg = question.purpose == "BTG"  # reason and colleague are that house's, and the chain's to judge
-        reader = Reader(found.did, found.organisation, found.roles, found.groups, found.may_break_glass, is_btg)
-        persona = Persona(found.organisation, found.did, _NOBODY, BoxKey(bytes(32)))
-        return Requester(persona, reader, question.purpose, now_ms + _OFFER_MS, b"given there" if is_btg else None)
+    async def _answer_old_release(self, request: HttpRequest) -> HttpReply:
+        ask = AskChart(read_question(await body_of(request, QUESTION_BYTES_MAX), self.desk.ledger.founding.chain))
+        asker = await Guests(self.desk, self.welcome).requester(ask.search)
+        asked = _hashed(_first(ask.search))
+        if ask.search.note:
+            allowed = await self._allowed(ask, self._opened(OfferNote, ask.search.note), asked)
+            if allowed is not None:
+                return _sealed(allowed, self._page(allowed, ()))
+        offered = _note(asked, ask, await self._select(ask, asker))
+        return HttpReply(encode(self._offer(offered, offered)), media_type=OCTETS)
 
     # Before the chain has decided
 
-    async def _offered(self, question: AskHouse, asker: Requester) -> Offer:
-        """What to ask the chain for."""
-        chart = await PatientChart.of(self.desk, question.pid, question.types[0])
-        if chart.is_open_to(asker):
-            items, patient, _ = await self._found(question)
-            lookup = await self.labeller.begin(patient or "", items, asker.purpose)
-            selection = await chart.select(asker, lookup, Slice(question.start, question.count))
-            if selection.remarks:  # An offer cannot say that it is incomplete.
-                raise Ended(NO_UPSTREAM)
-        else:
-            selection = chart.nothing(asker)
-        parts = tuple(
-            OfferedPart(request.operation, tuple(map(_hash, selection.shown(request.places))))
-            for request in selection.asked.requests
-        )
-        note = OfferNote(_asked(question), parts, selection.total)
-        return Offer(tuple(part.request for part in parts), bytes(SecretBox(self.key).encrypt(encode(note))))
+    async def _select(self, ask: AskChart, asker: Requester) -> ChartSelection:
+        """Choose the records to offer."""
+        if any(kind not in SHARED_TYPES for kind in ask.search.types):
+            raise unsupported("_type")
+        await self.desk.merged(await self.desk.patient(ask.search.pid) or NOBODY)  # A new link brings objections.
+        chart = await PatientChart.of(self.desk, ask.search.pid, ask.search.types[0])
+        if not chart.is_open_to(asker):
+            return chart.nothing(asker)
+        results = await self._results(ask)
+        lookup = await self.labeller.begin(results.patient, results.items, asker.purpose)
+        selection = await chart.select(asker, lookup, WHOLE if _discloses_ranks(ask) else _part(ask))
+        if selection.remarks:  # An offer cannot say that it is incomplete.
+            raise Ended(NO_UPSTREAM)
+        return selection
 
-    async def _found(self, question: AskHouse) -> tuple[list[ExtractedResource], str | None, Sequence[str]]:
-        """Return the upstream server's matching records, its id for the patient, and warnings."""
-        if any(kind not in ELSEWHERE.types for kind in question.types):
+    def _offer(self, offered: OfferNote, note: OfferNote | ChartNote) -> Offer:
+        return Offer(tuple(part.request for part in offered.parts), bytes(SecretBox(self.key).encrypt(encode(note))))
+
+    async def _results(self, ask: AskChart) -> _Results:
+        """Search the upstream server."""
+        search = ask.search
+        ranking = None if ask.sort is None else Ranking.of(search.types[0], ask.sort)
+        if ask.sort is not None and ranking is None:
+            raise unsupported("_sort")
+        interface = OVERLAY.in_front_of(await self.upstream.stated()) if search.parameters else OVERLAY
+        types = [one for one in search.types if one in interface.types]
+        patient = await self.desk.patient(search.pid)
+        if patient is None or not types:
+            return _Results()
+        given = [(name, value.replace(THE_PATIENT, f"Patient/{patient}")) for name, value in search.parameters]
+        items, warnings = await self._records(types, patient, _checked(interface, types, given))
+        if ask.names is not None:
+            wanted = set(ask.names)
+            items = [item for item in items if listed_name(search.pid, name_of(item)) in wanted]
+        return _Results(Slice(ranking=ranking).ranked(items), patient, warnings, ranking)
+
+    async def _records(
+        self, types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]]
+    ) -> tuple[list[ExtractedResource], Sequence[str]]:
+        try:
+            records, warnings = await patient_records(self.upstream, types, patient, parameters)
+        except Ended as ended:
+            if ended.fault is not NOT_FOUND:  # The server does not have this type.
+                raise
+            return [], ()
+        return [one.item for one in records], warnings
+
+    # After the chain has decided
+
+    def _opened(self, kind: type[N], note: bytes) -> N:
+        """Decrypt a note. Raises DENIED if it is not one of ours."""
+        try:
+            return decode(kind, SecretBox(self.key).decrypt(note), QUESTION_BYTES_MAX)
+        except (CryptoError, ValueError, InvalidInput) as error:
+            raise Ended(DENIED) from error
+
+    async def _allowed(self, ask: AskChart, note: OfferNote, asked: bytes) -> _Disclosure | None:
+        """Return what the chain has allowed, or None if those records have changed since. Raises DENIED for nothing."""
+        if note.question != asked:
             raise Ended(DENIED)
-        parameters = (
-            _checked(OVERLAY.in_front_of(await self.upstream.stated()), question) if question.parameters else ()
-        )
-        patient = await self.desk.patient(question.pid)
-        if patient is None:
-            return [], None, ()
-        records, warnings = await patient_records(self.upstream, question.types, patient, parameters)
-        return [one.item for one in records], patient, warnings
-
-    # Afterwards
-
-    async def _disclosed(self, question: AskHouse, asker: Requester) -> HouseReply:
-        """What the chain has allowed; a new offer where that has changed meanwhile. Raises DENIED for nothing."""
-        note = self._noted(question)
-        allowed, keys = set[bytes](), set[bytes]()
+        allowed, keys, denied = set[bytes](), set[bytes](), 0
         for part in note.parts:
-            request = await self._standing(question, part)
-            if request is not None:
+            request = await self._standing(ask.search, part)
+            if request is None:
+                denied += 1
+            else:
                 allowed.update(part.items)
                 keys.add(request.reader_eph_x25519)
         if len(keys) != 1:
             raise Ended(DENIED)
-        for access_id, slip in question.slips:
-            with suppress(Rejected):  # another reason than the chain has is none
+        for access_id, slip in ask.search.slips:
+            with suppress(Rejected):  # The reason does not match its commitment on the chain.
                 await self.desk.office.keep_slip(access_id, slip)
-        found, _, warnings = await self._found(question)
-        items = [item for item in found if _hash(item) in allowed]
-        if len(items) < len(allowed):
-            return await self._offered(replace(question, note=b"", slips=()), asker)
+        results = await self._results(ask)
+        items = [item for item in results.items if _hash(item) in allowed]
+        if len(items) < len(allowed) or (denied and _discloses_ranks(ask)):
+            return None
         missing = sum(len(part.items) for part in note.parts) - len(allowed)
-        page = HousePage(tuple(map(self.writer.resource, (*items, *remarks_of(warnings)))), note.total - missing)
-        return SealedPage(seal_to(keys.pop(), encode(page)))
-
-    def _noted(self, question: AskHouse) -> OfferNote:
-        """Raises DENIED for a note that is none of ours, or belongs to another question."""
-        try:
-            note = decode(OfferNote, SecretBox(self.key).decrypt(question.note), QUESTION_BYTES_MAX)
-        except (CryptoError, ValueError, InvalidInput) as error:
-            raise Ended(DENIED) from error
-        if note.question != _asked(question):
-            raise Ended(DENIED)
-        return note
+        return _Disclosure(results, items, note.total - missing, keys.pop())
 
     async def _standing(self, question: AskHouse, part: OfferedPart) -> AccessRequest | None:
-        """What the reader has asked the chain for, if it is what was offered, and the chain allows it."""
+        """Return the reader's request on the chain, if it is the one that was offered and the chain allows it."""
         found = await self.desk.office.access(part.request.access_id, question.reader)
         for pause_s in _PAUSES_S:
             if found.code != Code.E_NOT_FOUND:
@@ -180,25 +230,82 @@ class FederationHandler:
             return None
         return found.request
 
+    def _page(self, allowed: _Disclosure, warnings: Sequence[str]) -> HousePage:
+        remarks = remarks_of([*allowed.results.warnings, *warnings])
+        return HousePage(tuple(map(self.writer.resource, (*allowed.items, *remarks))), allowed.total)
 
-def _checked(interface: Interface, question: AskHouse) -> Sequence[tuple[str, str]]:
+    async def _chart_page(self, ask: AskChart, allowed: _Disclosure, listed: Sequence[bytes]) -> ChartPage:
+        pid, ranking, wanted = ask.search.pid, allowed.results.ranking, set(listed)
+        names = [name for name in map(name_of, allowed.results.items) if name_hash(pid, name) in wanted]
+        listing = tuple((listed_name(pid, name), () if ranking is None else ranking.ranks[name]) for name in names)
+        warnings = [_DUPLICATE] if await self.desk.merged(allowed.results.patient) else []
+        try:
+            directory = [] if ranking is None else await self._directory(allowed.items)
+        except Ended:
+            return ChartPage(self._page(allowed, [*warnings, _NO_DIRECTORY]), listing, ())
+        return ChartPage(self._page(allowed, warnings), listing, tuple(map(self.writer.resource, directory)))
+
+    async def _directory(self, items: Sequence[ExtractedResource]) -> list[ExtractedResource]:
+        """Return the records that these refer to and that belong to no patient."""
+        ids, found = defaultdict[str, set[str]](set), list[ExtractedResource]()
+        for address in (address for item in items for address in addresses_in(item.resource, "reference")):
+            target = target_of(address, self.upstream.base)
+            if target is not None and target[0] in DIRECTORY:
+                ids[target[0]].add(target[1])
+        for kind, wanted in sorted(ids.items()):
+            for some in comma_lists(wanted):
+                fetched = await self.upstream.search((kind,), [("_id", some)])
+                found += [one for one in fetched if one.resource_type == kind and one.resource.get("id") in wanted]
+        return found
+
+
+def _part(ask: AskChart) -> Slice:
+    return Slice(ask.search.start, ask.search.count)
+
+
+def _discloses_ranks(ask: AskChart) -> bool:
+    """Return whether the reply tells the dates or other sort keys of all results, so that the access must cover all."""
+    return ask.sort is not None and ask.names is None
+
+
+def _note(asked: Bytes32, ask: AskChart, selection: ChartSelection) -> OfferNote:
+    on_page = set(_part(ask).of(selection.order, str))
+    parts = (
+        OfferedPart(
+            one.operation, tuple(_hash(item) for item in selection.shown(one.places) if name_of(item) in on_page)
+        )
+        for one in selection.asked.requests
+    )
+    return OfferNote(asked, tuple(parts), selection.total)
+
+
+def _sealed(allowed: _Disclosure, page: HousePage | ChartPage) -> HttpReply:
+    return HttpReply(encode(SealedPage(seal_to(allowed.reader_key, encode(page)))), media_type=OCTETS)
+
+
+def _checked(interface: Interface, types: Sequence[str], given: Sequence[tuple[str, str]]) -> Sequence[tuple[str, str]]:
     """Return the parameters for the upstream server. Raises Ended unless all are plain filters or a sort order."""
-    if len(question.types) > 1:
-        raise Ended(DENIED)
-    asked = parse(interface, question.types[0], question.parameters, is_strict=True, patient=NOBODY).parameters
-    for name, value in question.parameters:
-        if value and (name, value) not in asked:
-            raise unsupported(name)
-    return asked
+    for kind in types if given else ():
+        if "search-type" not in interface.types[kind].interactions:
+            raise unsupported("_type")
+        accepted = parse(interface, kind, given, is_strict=True, patient=NOBODY).parameters
+        for name, value in given:
+            if (value and (name, value) not in accepted) or (len(types) > 1 and name not in _FOR_ALL_TYPES):
+                raise unsupported(name)
+    return [(name, value) for name, value in given if value]
 
 
-def _asked(question: AskHouse) -> Bytes32:
-    """The same for both times that somebody asks."""
-    return Bytes32(sha256(encode(replace(question, note=b"", slips=(), asked_ms=Millis(0)))))
+def _first(question: AskHouse) -> AskHouse:
+    """Return the part of a request that is the same before and after the chain has decided."""
+    return replace(question, note=b"", slips=(), asked_ms=Millis(0))
+
+
+def _hashed(question: AskHouse | AskChart) -> Bytes32:
+    return Bytes32(sha256(encode(question)))
 
 
 def _said(request: AccessRequest) -> bytes:
-    """All that a request says of records; the rest is the reader's."""
+    """Return what an access request says about records. The reader fills in the rest."""
     own = {"reader_eph_x25519": Bytes32(bytes(32)), "pop": Bytes64(bytes(64)), "not_after_ms": Millis(0)}
     return encode(replace(request, reason_commit=None, **own))
 

@@ -1,105 +1,192 @@
-"""What the gateways of two houses say to each other about records that stay where they are.
+"""The messages with which a gateway reads records from another member's gateway.
 
-1. A reader's gateway asks for records, signed by the reader: `AskHouse`.
-2. The house answers with the requests that the chain has to decide first, and a sealed note of them: `Offer`.
-3. The reader sends them to the chain, and asks again with that note. The house looks up what the chain has decided, and
-   answers with the records, sealed to the key that the chain has for this access: `SealedPage`.
+1. The reader's gateway asks for records, with the reader's signature: `AskChart`.
+2. The custodian replies with the access requests that the chain must decide first, and an encrypted note: `ChartOffer`.
+3. The reader's gateway submits them, and asks again with that note. The custodian looks up the chain's decisions, and
+   replies with the records, encrypted to the key that the chain has for this access: `SealedPage`.
 
-So nothing leaves before the patient's log has it, and nobody on the way can read it.
+So no record leaves before the patient's log has the access, and nobody on the way can read it.
+
+Release 0.2.0 has only `PATH`, where the same steps use `AskHouse`, `Offer` and `HousePage`. It pages by position, which
+can lose or repeat a record, so newer gateways ask it for all results at once. Those messages must never change.
 """
 
-from typing import Annotated, TypeAlias
+from typing import Annotated, TypeAlias, TypeVar
 
 from msgspec import Meta
 
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.primitives.codec import Record, Shape, decode, encode
-from p2pledger.primitives.crypto import Domain, SigningKey, signed_bytes, verify
+from p2pledger.primitives.crypto import Domain, SigningKey, sha256, signed_bytes, verify
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, ChainId, Millis
 
+PATH, CHART_PATH, FIND_PATH = "/$records-for-house", "/$chart-records", "/$find-patient"
+OCTETS = "application/octet-stream"
 QUESTION_BYTES_MAX = 1024 * 1024
 REPLY_BYTES_MAX = 64 * 1024 * 1024
 _SIGNATURE_BYTES = 64
-TEXT_MAX, PARAMETERS_MAX = 1024, 64
+TEXT_MAX, PARAMETERS_MAX, IDENTIFIERS_MAX = 1024, 64, 8
+THE_PATIENT = "Patient/$this"
+"""In a filter, this stands for the patient, whose id at the custodian the reader's gateway does not know."""
 _Text = Annotated[str, Meta(max_length=TEXT_MAX)]
 
 
 class AskHouse(Record, frozen=True, tag=1):
-    """Records of one patient, for a reader of another house."""
+    """Ask for records of one patient, for a reader at another organisation."""
 
     custodian: Bytes16
-    """Whom it is for; nobody else can use it."""
+    """The organisation that is asked. No other accepts this request."""
     reader: AccountKey
     pid: Bytes16
     purpose: Purpose
     asked_ms: Millis
     types: Annotated[tuple[_Text, ...], Meta(min_length=1, max_length=256)]
     parameters: Annotated[tuple[tuple[_Text, _Text], ...], Meta(max_length=PARAMETERS_MAX)]
-    """Of a search."""
+    """The filters and `_sort`."""
     start: U64 = 0
     count: U64 | None = None
-    """Of a page; None: all."""
+    """The page size, or None for all results."""
     note: Annotated[bytes, Meta(max_length=QUESTION_BYTES_MAX)] = b""
-    """What came with the offer; empty: the chain was not asked yet."""
+    """The note that came with the offer. Empty if the chain has not been asked yet."""
     slips: Annotated[tuple[tuple[Bytes16, Annotated[str, Meta(max_length=8192)]], ...], Meta(max_length=64)] = ()
-    """Of accesses that break the glass: what opens the reason, for the patient."""
+    """For each access that breaks the glass, the statement that discloses its reason to the patient."""
 
 
 class Offer(Record, frozen=True, tag=2):
-    """What to ask the chain for. Ids are the house's, all that is the reader's own is for the reader to fill in."""
+    """What to ask the chain for. The custodian chooses the access ids, and the reader fills in its own keys."""
 
     requests: Annotated[tuple[AccessRequest, ...], Meta(min_length=1)]
     note: bytes
 
 
 class SealedPage(Record, frozen=True, tag=3):
-    """A `HousePage` that the reader alone can open."""
+    """A `ChartPage` or `HousePage` that only the reader can decrypt."""
 
     data: bytes
 
 
 class HousePage(Record, frozen=True):
-    """Records as the house's server has them."""
+    """Records as the custodian's server has them."""
 
     items: tuple[bytes, ...]
     """Followed by an OperationOutcome if they may be incomplete. Release 0.2.0 then reports a failure to its reader."""
     total: U64
-    """How many may be seen on all pages."""
+    """The number of results on all pages that the reader may see."""
+
+
+class AskChart(Record, frozen=True, tag=4):
+    """Ask for a page of records in a way that lets later pages neither lose nor repeat one."""
+
+    search: AskHouse
+    sort: _Text | None = None
+    """For a merged chart: the order in which to rank the results (see `Ranking`)."""
+    names: tuple[_Text, ...] | None = None
+    """For a later page: the results to send, as the first page listed them."""
+
+    @property
+    def reader(self) -> AccountKey:
+        return self.search.reader
+
+
+class ChartOffer(Record, frozen=True, tag=5):
+    """The reply to an `AskChart` without a note."""
+
+    offer: Offer
+    is_foreseen: bool
+    """Whether the custodian expects the chain to allow anything."""
+
+
+class ChartPage(Record, frozen=True):
+    """The reply to an `AskChart` once the chain has allowed it."""
+
+    page: HousePage
+    listing: tuple[tuple[str, tuple[str, ...]], ...]
+    """On the first page, the name and the rank of every result. Ranks are empty unless `sort` was given."""
+    directory: tuple[bytes, ...]
+    """If `sort` was given, the medications, practitioners and so on that the page's records refer to."""
+
+
+class FindPatient(Record, frozen=True, tag=6):
+    """Ask for the pid of the patient who has one of these identifiers."""
+
+    custodian: Bytes16
+    reader: AccountKey
+    purpose: Purpose
+    asked_ms: Millis
+    identifiers: Annotated[tuple[tuple[_Text, _Text], ...], Meta(max_length=IDENTIFIERS_MAX)]
+    """Each is a system and a value."""
+    birth_date: _Text
+    """Empty if it is unknown."""
+
+
+class PatientFound(Record, frozen=True, tag=7):
+    """The reply to `FindPatient`. It is the same for an unknown patient and for one whose chart is closed."""
+
+    pid: Bytes16 | None
+    is_doubtful: bool = False
+    """A chart is open to the reader, but its birth date differs, or the identifiers also match somebody else."""
 
 
 HouseReply: TypeAlias = Offer | SealedPage
 HOUSE_REPLY: Shape[HouseReply] = Shape(HouseReply)
+CHART_REPLY: Shape[ChartOffer | SealedPage] = Shape(ChartOffer | SealedPage)
 
 
 class OfferedPart(Record, frozen=True):
-    """An access that was offered, and the records that it is about."""
+    """An access that was offered, and the records that will be sent under it."""
 
     request: AccessRequest
     items: tuple[Bytes16, ...]
-    """Hashes of their bytes."""
+    """The hashes of their bytes."""
 
 
 class OfferNote(Record, frozen=True):
-    """What a house lets its own offer remember, sealed: any of its gateways can answer the second question."""
+    """What the custodian needs to remember about an offer. It travels encrypted, so any of its gateways can go on."""
 
     question: Bytes32
-    """Hash of the first one."""
+    """The hash of the first request."""
     parts: tuple[OfferedPart, ...]
     total: U64
 
 
-def signed_question(question: AskHouse, reader: SigningKey, chain: ChainId) -> bytes:
-    """As it travels."""
+class ChartNote(Record, frozen=True):
+    """The note of a `ChartOffer`."""
+
+    offer: OfferNote
+    listed: tuple[bytes, ...]
+    """The `name_hash` of each result in the listing."""
+
+
+Q = TypeVar("Q", AskHouse, AskChart, FindPatient)
+
+
+def name_hash(pid: bytes, name: str) -> bytes:
+    """Return the short hash that stands for a record's `Type/id` in a listing."""
+    return sha256(pid + name.encode())[:8]
+
+
+def listed_name(pid: bytes, name: str) -> str:
+    """Return the name under which a listing has the record `Type/id`."""
+    return f"{name.partition('/')[0]}/{name_hash(pid, name).hex()}"
+
+
+def signed_question(question: AskHouse | AskChart | FindPatient, reader: SigningKey, chain: ChainId) -> bytes:
+    """Encode a request, with the reader's signature in front."""
     data = encode(question)
     return reader.sign(signed_bytes(Domain.HOUSE_QUESTION, chain, data)) + data
 
 
 def read_question(data: bytes, chain: ChainId) -> AskHouse:
-    """Raises InvalidInput for what is no question, or is not signed by its reader."""
+    """Decode a request of release 0.2.0. Raises as `read_signed` does."""
+    return read_signed(AskHouse, data, chain)
+
+
+def read_signed(kind: type[Q], data: bytes, chain: ChainId) -> Q:
+    """Decode a request. Raises InvalidInput if it is malformed, or not signed by its reader."""
     signature, rest = data[:_SIGNATURE_BYTES], data[_SIGNATURE_BYTES:]
-    question = decode(AskHouse, rest, QUESTION_BYTES_MAX)
+    question = decode(kind, rest, QUESTION_BYTES_MAX)
     if not verify(question.reader, signed_bytes(Domain.HOUSE_QUESTION, chain, rest), signature):
-        raise InvalidInput("the question is not signed by its reader")
+        raise InvalidInput("the request is not signed by its reader")
     return question

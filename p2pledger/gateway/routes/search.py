@@ -146,7 +146,7 @@ class SearchPages:
         )
         if cursor.path[-1] == "_history":
             return HttpReply(self.writer.history(items, total, own, following), headers)
-        provenance = shown.provenance if cursor.path[-1] == "$everything" and cursor.count else ()
+        provenance = shown.provenance if cursor.count and (shown.is_merged or cursor.path[-1] == "$everything") else ()
         beside = (*_merged([*remarks, *shown.remarks, *included.remarks]), *provenance, *new)
         if not shown.may_tell_total and not cursor.count:
             raise Ended(_TOO_MANY_TO_COUNT)

@@ -1,7 +1,7 @@
-"""`Patient/ID/$summary`: the emergency summary that a patient has left with the house, for staff that breaks the glass.
+"""Answer `Patient/ID/$summary` with an International Patient Summary of what the reader may see.
 
-The chain decides, as about other records. If it cannot, the office opens the summary all the same: the person signs for
-it first, and the patient's log has it later.
+Staff who break the glass get the patient's own emergency summary instead, if the patient has left one with us. That one
+can be opened even while the chain cannot decide: the reader signs for it first, and the log gets the entry later.
 """
 
 import json
@@ -18,7 +18,11 @@ from p2pledger.gateway.access.query import RecordQuery
 from p2pledger.gateway.access.timing import DecisionTiming
 from p2pledger.gateway.http.errors import DENIED, FHIR_JSON, LATER, NO_LEDGER, NOT_FOUND, Ended
 from p2pledger.gateway.http.middleware import Gate, HttpReply
-from p2pledger.gateway.requests import name_in
+from p2pledger.gateway.ips import BUNDLE_PROFILE, COMPOSITION_PROFILE
+from p2pledger.gateway.provenance import custodian_reference
+from p2pledger.gateway.requests import name_in, unsupported
+from p2pledger.gateway.routes.read import Fhir
+from p2pledger.gateway.routes.summary_records import SummaryRecords
 from p2pledger.gateway.routes.write import Enquire
 from p2pledger.health.access.emergency import sign_opening
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
@@ -31,35 +35,59 @@ _TRIES = 3
 
 @dataclass(frozen=True, slots=True)
 class SummaryHandler:
-    """Of one gateway."""
+    """The `$summary` operation of one gateway."""
 
     desk: MemberDirectory
     decisions: Decisions
     pace: DecisionTiming = field(default_factory=DecisionTiming)
+    fhir: Fhir | None = None
+    """The interface whose records are summarised. Without it, only emergency summaries are served."""
+    organisation: str = ""
+    """The name of our organisation, which is the summary's author."""
 
     def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
-        """Beside those of the records."""
+        """Return the operation's route."""
         where = "/Patient/{id}/$summary"
 
         async def answer(request: HttpRequest) -> HttpReply:
-            enquiry = await enquire(request, "Patient", "r")
-            return await self._summary(enquiry, name_in(request.path_params["id"]))
+            enquiry, patient = await enquire(request, "Patient", "r"), name_in(request.path_params["id"])
+            if not _asks_for_ips(request) and enquiry.named_purpose == "BTG" and not enquiry.caller.is_patient:
+                deposited = await self._deposited(enquiry, patient)
+                if deposited is not None:
+                    return deposited
+            return await self._generated(enquiry, patient)
 
         return [Route(path + where, door.to(answer, where), methods=["GET"])]
 
-    async def _summary(self, enquiry: RecordQuery, patient: str) -> HttpReply:
-        """Raises Ended: a refusal for who does not break the glass, NOT_FOUND where there is no summary."""
-        if enquiry.caller.is_patient:
-            raise Ended(DENIED)
+    async def _generated(self, enquiry: RecordQuery, patient: str) -> HttpReply:
+        """Return a summary of the records. Raises Ended as a search of the patient's chart does."""
+        fhir = self.fhir
+        if fhir is None:
+            raise Ended(NOT_FOUND)
+        records = SummaryRecords(fhir.interface, fhir.records, enquiry, patient, fhir.writer.upstream)
+        summary, is_journalled = await records.collect(
+            custodian_reference(self.desk.office.organisation, self.organisation)
+        )
+        document = summary.document(fhir.writer)
+        await enquiry.trail.shown("operation", summary.records)
+        return HttpReply(document, LATER if is_journalled else {})
+
+    async def _deposited(self, enquiry: RecordQuery, patient: str) -> HttpReply | None:
+        """Return the patient's emergency summary, or None if there is none. Raises Ended."""
         member = await self.desk.member(enquiry.caller)
-        if enquiry.named_purpose != "BTG" or not member.reader.may_break_glass:
+        if not member.reader.may_break_glass:
             raise refusal(enquiry, member)
         asker = requester(enquiry, member, self.desk, _ACCESS_MS)
         pid = await self.desk.pid(patient) if enquiry.is_about(patient) else None
         if pid is None:
             await self.pace.wait()
             raise Ended(NOT_FOUND)
-        prepared = await self._prepared(enquiry, asker, pid)
+        try:
+            prepared = await self._prepared(enquiry, asker, pid)
+        except Ended as ended:
+            if ended.fault is not NOT_FOUND:
+                raise
+            return None
         try:
             content = await self._allowed(asker, pid)
         except (Unavailable, PeerFault):
@@ -109,6 +137,15 @@ class SummaryHandler:
                     raise
             prepared = await self._prepared(enquiry, asker, pid)
         raise Ended(NO_LEDGER)
+
+
+def _asks_for_ips(request: HttpRequest) -> bool:
+    """Return whether the request names the IPS profile. Raises Ended for any other profile or parameter."""
+    for name, value in request.query_params.multi_items():
+        is_ips = name == "profile" and value.partition("|")[0] in (COMPOSITION_PROFILE, BUNDLE_PROFILE)
+        if not is_ips and name not in ("_format", "_pretty"):
+            raise unsupported(name)
+    return "profile" in request.query_params
 
 
 def _reply(content: bytes, headers: dict[str, str]) -> HttpReply:

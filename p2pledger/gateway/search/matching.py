@@ -65,7 +65,7 @@ class LocalSearch:
         """Return the matching records in order. Those without a value for a sort key come last."""
         found = [one for one in records if all(matches(resource_of(one)) for matches in self.filters)]
         for parameter, is_descending in reversed(self.sort_keys):
-            keyed = [(_sort_values(parameter, resource_of(one)), one) for one in found]
+            keyed = [(sort_values(parameter, resource_of(one)), one) for one in found]
             ranked = [((max if is_descending else min)(values), one) for values, one in keyed if values]
             ranked.sort(key=lambda pair: pair[0], reverse=is_descending)
             found = [one for _, one in ranked] + [one for values, one in keyed if not values]
@@ -210,7 +210,8 @@ def _ranges(value: Any) -> list[_Range]:
     return []
 
 
-def _sort_values(parameter: SearchParameter, resource: _Resource) -> list[Any]:
+def sort_values(parameter: SearchParameter, resource: _Resource) -> list[Any]:
+    """Return the values by which a record is sorted: times for a date, (system, code) for a token, or else texts."""
     values = parameter.values(resource)
     if parameter.kind == "date":
         return [start for value in values for start, _ in _ranges(value)]

@@ -30,7 +30,7 @@ OPERATIONS = {
         "everything": ("Patient/ann/$everything", 200),
         "export": ("Patient/ann/$export", 202),
         "accounting": ("Patient/ann/$accounting", 200),
-        "summary": ("Patient/ann/$summary", 403),
+        "summary": ("Patient/ann/$summary", 200),
         "ihe-pix": ("Patient/$ihe-pix?sourceIdentifier=urn:none|1", 404),
     },
     "Group": {"export": ("Group/ward/$export", 403)},

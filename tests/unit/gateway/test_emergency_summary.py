@@ -43,7 +43,7 @@ async def test_with_a_quorum_the_chain_decides(ward: Place) -> None:
     assert [(line.purpose, line.decision) for line in ward.log("ann")] == [("BTG", 0)]
     refused = [await summary(ward, who="dr-klein"), await ward.get("Patient/ann/$summary")]
     assert [one.status_code for one in refused] == [403, 403]
-    assert len(ward.log("ann")) == 1
+    assert [line.decision for line in ward.log("ann")] == [0, Code.E_NO_CONSENT]
 
 
 async def test_without_a_quorum_the_office_opens_it_and_the_log_has_it_later(ward: Place) -> None:
@@ -74,8 +74,7 @@ async def test_two_at_the_same_time_get_an_entry_each(ward: Place) -> None:
     assert (answers, [one.number for one in shelf(ward).unanchored()]) == ([200, 200], [1, 2])
 
 
-async def test_who_has_no_summary_looks_like_nobody(ward: Place) -> None:
-    """And no glass is broken for it."""
-    found = [await summary(ward, "ben"), await summary(ward, "nobody")]
-    assert [(one.status_code, one.content) for one in found] == [(404, found[0].content)] * 2
-    assert ward.log("ben") == []
+async def test_without_a_deposited_summary_the_records_are_summarised(ward: Place) -> None:
+    found = await summary(ward, "ben")
+    assert (found.json()["type"], (await summary(ward, "nobody")).status_code) == ("document", 404)
+    assert {(line.purpose, line.decision) for line in ward.log("ben")} == {("BTG", Code.OK)}

@@ -3,7 +3,7 @@
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +37,7 @@ from p2pledger.gateway.routes.export_files import ExportFolder
 from p2pledger.gateway.routes.export_jobs import Exports
 from p2pledger.gateway.routes.pix import PixHandler
 from p2pledger.gateway.routes.read import Fhir
+from p2pledger.gateway.routes.summary import SummaryHandler
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from tests.unit.client.chain import Chain
@@ -130,6 +131,7 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
             details=details,
             beside=[PixHandler(desk, reading, writer), ExportHandler(exports, VAULT, writer)],
         )
+        fhir = replace(fhir, beside=[*fhir.beside, SummaryHandler(desk, decisions, fhir=fhir, organisation="Berg")])
         await served(nursery, fhir.app("/r4", Gate(LimitsSection(request_s=120), CollectorRegistry())), port)
         yield VaultPlace(house, office, changes, issuer, http, base, details)
         details.close()

@@ -1,0 +1,154 @@
+"""Find a patient at another member by an identifier that both know, such as a national or insurance number.
+
+Nothing on the chain links a patient's ids at two custodians, and a patient without a wallet has no key that could. So
+the reader's gateway asks the custodian, as in IHE's Cross-Community Patient Discovery. The custodian gives out the pid
+only if the chart is open to that reader, so a patient who has not consented looks like one who was never there.
+"""
+
+import re
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+
+from starlette.requests import Request as HttpRequest
+from starlette.routing import Route
+
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.access.member_directory import MemberDirectory
+from p2pledger.gateway.access.precheck import Requester
+from p2pledger.gateway.access.visible import PatientChart
+from p2pledger.gateway.federation.guests import Guests
+from p2pledger.gateway.federation.wire import (
+    FIND_PATH,
+    IDENTIFIERS_MAX,
+    OCTETS,
+    QUESTION_BYTES_MAX,
+    TEXT_MAX,
+    FindPatient,
+    PatientFound,
+    read_signed,
+)
+from p2pledger.gateway.http.errors import NOT_FOUND, Ended
+from p2pledger.gateway.http.middleware import Gate, HttpReply
+from p2pledger.gateway.r4 import finds
+from p2pledger.gateway.requests import NOBODY, name_in
+from p2pledger.gateway.routes.write import Enquire, body_of
+from p2pledger.gateway.search.definitions import values_at
+from p2pledger.gateway.upstream import Upstream
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.ids import Bytes16
+
+_NO_PID = bytes(16)
+_Identifier = tuple[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class Demographics:
+    """Looks up what we tell another member about one of our patients."""
+
+    desk: MemberDirectory
+    upstream: Upstream | None
+    """None in vault mode, where the patient index has the identifiers."""
+
+    async def of(self, patient: str, systems: Collection[str]) -> tuple[tuple[_Identifier, ...], str]:
+        """Return the patient's identifiers in these systems, and the birth date if it is known. Raises Ended."""
+        if self.upstream is None:
+            known, birth_date = await self.desk.identifiers(f"{self.desk.people}|{patient}"), ""
+        else:
+            item = await _patient(self.upstream, patient)
+            known, birth_date = ((), "") if item is None else (_identifiers(item), _birth_date(item))
+        shared = [one for one in known if one[0] in systems and len(one[1]) <= TEXT_MAX][:IDENTIFIERS_MAX]
+        return tuple(shared), birth_date if shared else ""
+
+
+@dataclass(frozen=True, slots=True)
+class DiscoveryHandler:
+    """Answers other members' `FindPatient` requests in overlay mode."""
+
+    upstream: Upstream
+    desk: MemberDirectory
+    guests: Guests
+
+    def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
+        """Return the route, which needs no token because the reader signs the request."""
+        return [Route(path + FIND_PATH, door.to(self._answer, FIND_PATH), methods=["POST"])]
+
+    async def _answer(self, request: HttpRequest) -> HttpReply:
+        data = await body_of(request, QUESTION_BYTES_MAX)
+        question = read_signed(FindPatient, data, self.desk.ledger.founding.chain)
+        return HttpReply(encode(await self._find(question, await self.guests.requester(question))), media_type=OCTETS)
+
+    async def _find(self, question: FindPatient, asker: Requester) -> PatientFound:
+        matches = sorted(await self._matches(question.identifiers), key=_is_replaced)
+        ids = [str(one.resource.get("id")) for one in matches]
+        # Without a match, make the same requests as for a closed chart, so that the answer takes as long.
+        pids = [await self._open_pid(patient, asker) for patient in ids or [NOBODY]]
+        pid = next(filter(None, pids), None)
+        if pid is None or not matches:
+            return PatientFound(None)
+        is_one_person = len(ids) == 1 or set(ids) <= {ids[0], *await self.desk.merged(ids[0])}
+        if not is_one_person or not any(_may_be_same(question.birth_date, _birth_date(one)) for one in matches):
+            return PatientFound(None, is_doubtful=True)
+        return PatientFound(Bytes16(pid))
+
+    async def _matches(self, identifiers: Sequence[_Identifier]) -> list[ExtractedResource]:
+        """Return the upstream server's patients who have one of these identifiers now."""
+        usable = [(system, value) for system, value in identifiers if system and value]
+        if not usable:
+            return []
+        if finds(await self.upstream.stated(), "Patient", "identifier"):
+            tokens = ",".join("|".join(re.sub(r"([\\,|$])", r"\\\1", part) for part in one) for one in usable)
+            found = await self.upstream.search(("Patient",), [("identifier", tokens)])
+        else:
+            known = [one for system, value in usable for one in await self.desk.identifiers(f"{system}|{value}")]
+            ids = sorted({value for system, value in known if system == self.desk.people})
+            found = [item for one in ids if (item := await _patient(self.upstream, one)) is not None]
+        return [
+            one for one in found if one.resource_type == "Patient" and not set(usable).isdisjoint(_identifiers(one))
+        ]
+
+    async def _open_pid(self, patient: str, asker: Requester) -> bytes | None:
+        """Return a patient's pid if the chart is open to the reader.
+
+        A patient who is not enrolled yet is enrolled only if that would open the chart, because the reader's
+        organisation could see the enrolment on the chain.
+        """
+        pid = await self.desk.pid_at(self.desk.office.organisation, self.desk.people, patient)
+        if not await self._is_open(pid or _NO_PID, asker):
+            return None
+        if pid is not None:
+            return pid
+        pid = await self.desk.pid(patient)
+        return pid if pid is not None and await self._is_open(pid, asker) else None
+
+    async def _is_open(self, pid: bytes, asker: Requester) -> bool:
+        return (await PatientChart.of(self.desk, pid, "Patient")).is_open_to(asker)
+
+
+async def _patient(upstream: Upstream, patient: str) -> ExtractedResource | None:
+    try:
+        item = await upstream.read("Patient", name_in(patient))
+    except Ended as ended:
+        if ended.fault is not NOT_FOUND:
+            raise
+        return None
+    return item if item.resource_type == "Patient" else None
+
+
+def _identifiers(patient: ExtractedResource) -> tuple[_Identifier, ...]:
+    """Return the identifiers that are still in use. An old one may have been given to somebody else."""
+    named = (one for one in values_at(patient.resource, ["identifier"]) if isinstance(one, dict))
+    pairs = ((one.get("system"), one.get("value")) for one in named if one.get("use") != "old")
+    return tuple((system, value) for system, value in pairs if isinstance(system, str) and isinstance(value, str))
+
+
+def _is_replaced(patient: ExtractedResource) -> bool:
+    return "replaced-by" in values_at(patient.resource, ["link", "type"])
+
+
+def _birth_date(patient: ExtractedResource) -> str:
+    return str(patient.resource.get("birthDate") or "")[:10]
+
+
+def _may_be_same(one: str, other: str) -> bool:
+    """Return whether two birth dates agree as far as both are known."""
+    return one.startswith(other) or other.startswith(one)

@@ -1,0 +1,58 @@
+"""HAPI's validator accepts `$summary` against HL7's IPS 2.0 profiles, and a merged searchset against R4."""
+
+import json
+from pathlib import Path
+
+import pytest
+import trio
+
+from p2pledger.demo.r4_server import sample
+from tests.peers.conftest import BUILT, java
+from tests.unit.gateway.place import place_in
+from tests.unit.gateway.test_summary import condition, prescription
+from tests.unit.gateway.two_hospitals import lakeside, person
+from tests.unit.gateway.vaults import vault_place
+
+pytestmark = [pytest.mark.system, pytest.mark.extended("peers")]
+IPS = BUILT / "ips"
+
+
+async def of_two_hospitals(folder: Path) -> dict[str, bytes]:
+    async with place_in(folder) as city, lakeside(city) as lake:
+        patient = lake.behind.load(sample("Fidel_Bins"))
+        assert patient is not None
+        lake.enrol(patient)
+        lake.consent(patient)
+        lake.behind.put(person(patient, "756.1"))
+        city.patient("17", prescription("Medication/9"), condition("asthma"))
+        city.behind.put({"resourceType": "Medication", "id": "9", "code": {"text": "Warfarin"}})
+        city.behind.put(person("17", "756.1"))
+        city.consent("17", to=lake.home)
+        lake.patient("empty")
+        lake.consent("empty")
+        paths = {"merged": f"Patient/{patient}/$summary", "empty": "Patient/empty/$summary"}
+        paths["searchset"] = f"MedicationRequest?patient={patient}&_include=MedicationRequest:medication"
+        return {name: (await lake.get(path)).raise_for_status().content for name, path in paths.items()}
+
+
+async def of_a_vault(folder: Path) -> bytes:
+    async with vault_place(folder) as place:
+        chart = sample("Fidel_Bins")
+        patient = json.loads(chart)["entry"][0]["resource"]["id"]
+        await place.office.take_in(chart, [(patient, await place.writing.desk.pid("ann"))])
+        return (await place.ask("GET", "Patient/ann/$summary")).raise_for_status().content
+
+
+async def test_the_validator_accepts_summaries_and_refuses_one_without_allergies(tmp_path: Path) -> None:
+    for name in ("overlay", "vault"):
+        (tmp_path / name).mkdir()
+    found = await of_two_hospitals(tmp_path / "overlay") | {"vault": await of_a_vault(tmp_path / "vault")}
+    broken = json.loads(found["empty"])
+    del broken["entry"][0]["resource"]["section"][1]
+    found["broken"] = json.dumps(broken).encode()  # Only the IPS profile forbids this, so it shows that it is applied.
+    for name, data in found.items():
+        (tmp_path / f"{name}.json").write_bytes(data)
+    command = [*java("Validator"), str(IPS), *(str(tmp_path / f"{name}.json") for name in found)]
+    errors = (await trio.run_process(command, capture_stdout=True)).stdout.decode().splitlines()
+    assert [one for one in errors if not one.startswith("broken")] == []
+    assert any("sectionAllergies" in one for one in errors)

@@ -1,0 +1,84 @@
+"""`$summary` gives an International Patient Summary of what the reader may see, and never claims that there is none."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from p2pledger.gateway.ips import COMPOSITION_PROFILE
+from tests.unit.gateway.place import Place
+from tests.unit.gateway.test_merged_chart import cut_off
+from tests.unit.gateway.test_overlay import HIV
+from tests.unit.gateway.two_hospitals import lakeside, person
+from tests.unit.gateway.vaults import vault_place
+
+pytestmark = pytest.mark.slow
+PROBLEMS, ALLERGIES, MEDICATION = "11450-4", "48765-2", "10160-0"
+
+
+def condition(name: str, status: str = "active", **more: Any) -> dict[str, Any]:
+    clinical = {"coding": [{"system": "http://terminology.hl7.org/CodeSystem/condition-clinical", "code": status}]}
+    return {"resourceType": "Condition", "id": name, "clinicalStatus": clinical, "code": {"text": name}, **more}
+
+
+def prescription(medication: str) -> dict[str, Any]:
+    order = {"status": "active", "intent": "order", "medicationReference": {"reference": medication}}
+    return {"resourceType": "MedicationRequest", "id": "1", **order}
+
+
+def sections(document: dict[str, Any]) -> dict[str, dict[str, Any]]:
+    assert document.get("type") == "document", document
+    return {one["code"]["coding"][0]["code"]: one for one in document["entry"][0]["resource"]["section"]}
+
+
+def listed(section: dict[str, Any]) -> list[str]:
+    return [one["reference"] for one in section.get("entry", ())]
+
+
+async def test_a_summary_has_the_current_records_of_both_hospitals(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each names its source, a medication comes with its prescription, and a source that fails is named."""
+    async with lakeside(place) as lake:
+        place.patient("17", prescription("Medication/9"), condition("virus", **HIV))
+        place.behind.put({"resourceType": "Medication", "id": "9", "code": {"text": "Warfarin <5 mg> & more"}})
+        lake.patient("ann", condition("asthma"), condition("cold", "resolved"))
+        place.behind.put(person("17", "756.1"))
+        lake.behind.put(person("ann", "756.1"))
+        assert (await lake.get("Patient/ann/$summary")).status_code == 403
+        place.consent("17", to=lake.home)
+        lake.consent("ann")
+        answer = await lake.get(f"Patient/ann/$summary?profile={COMPOSITION_PROFILE}")
+        found = sections(answer.json())
+        assert (listed(found[PROBLEMS]), listed(found[MEDICATION])) == (
+            ["Condition/asthma"],
+            ["MedicationRequest/at-city.1"],
+        )
+        assert (
+            "Warfarin &lt;5 mg&gt; &amp; more</td><td>active</td><td></td><td>City" in found[MEDICATION]["text"]["div"]
+        )
+        assert f"{lake.url}/Medication/at-city.9" in [one["fullUrl"] for one in answer.json()["entry"]]
+        assert "virus" not in answer.text
+        assert (await lake.get("Patient/ann/$summary?profile=urn:other")).status_code == 400
+        cut_off(monkeypatch)
+        for section in sections((await lake.get("Patient/ann/$summary")).json()).values():
+            assert "Records of City may be missing" in section["text"]["div"]
+            assert listed(section) or section["emptyReason"]["coding"][0]["code"] == "unavailable"
+
+
+async def test_a_summary_from_a_vault_resolves_the_references_of_the_ingested_bundle(tmp_path: Path) -> None:
+    drug, about = "0a3c9f0e-58d1-4c6b-9d57-2f1a0c7be111", {"subject": {"reference": "Patient/ann"}}
+    async with vault_place(tmp_path) as place:
+        await place.take(
+            person("ann", "756.1"),
+            condition("asthma", **about),
+            {"resourceType": "Medication", "id": drug, "code": {"text": "Warfarin"}},
+            prescription(f"urn:uuid:{drug}") | about,
+        )
+        document = (await place.ask("GET", "Patient/ann/$summary")).json()
+        found = sections(document)
+        assert (listed(found[PROBLEMS]), listed(found[ALLERGIES])) == (["Condition/asthma"], [])
+        assert "Warfarin" in found[MEDICATION]["text"]["div"] and "urn:uuid" not in json.dumps(document)
+        narrow = sections((await place.ask("GET", "Patient/ann/$summary", scope="user/Patient.rs")).json())
+        assert listed(narrow[PROBLEMS]) == [] and "token does not allow" in narrow[PROBLEMS]["text"]["div"]
