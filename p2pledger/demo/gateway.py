@@ -26,7 +26,7 @@ from p2pledger.demo.issuer import Issuer
 from p2pledger.demo.participants import DAY_MS, MEMBERS, PATIENCE_S, A, B, now_ms
 from p2pledger.demo.r4_server import BASE, R4Server, sample
 from p2pledger.demo.service import vault_service
-from p2pledger.gateway.config import VaultsSection, load_config
+from p2pledger.gateway.config import LimitsSection, VaultsSection, load_config
 from p2pledger.gateway.federation.client import RemoteGateway
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.http.server import serve_at
@@ -44,6 +44,8 @@ DOCTOR, PATIENT = "dr-weber", "patient"
 RULES = {"heartbeat_ms": 1_000, "checkpoint_interval": 2}
 """Genesis parameters that make proofs available within seconds. The defaults suit a long-running chain."""
 _SSN, _ID_ELSEWHERE = "http://hl7.org/fhir/sid/us-ssn", "4711"
+_LIMITS = LimitsSection(request_s=50, decision_s=10, upstream_s=30)
+"""One machine runs everything, and may be slow."""
 _TOKEN_S = 12 * 3600
 Say = Callable[[str], None]
 
@@ -218,7 +220,7 @@ def _examples(consents: str, does_not: str) -> list[Example]:
 
 def _setup(cluster: Cluster, member: str, own: Path, port: int, office: VaultAddress) -> GatewaySetup:
     """Return the setup of a gateway that prefers its member's node."""
-    config = replace(load_config(own), listen=f"127.0.0.1:{port}", ops_listen="127.0.0.1:0")
+    config = replace(load_config(own), listen=f"127.0.0.1:{port}", ops_listen="127.0.0.1:0", limits=_LIMITS)
     card = next(card for card in cluster.founding.genesis.cards if card.name == member)
     nodes = cluster.addresses([member, *(name for name in cluster.names if name != member)])
     return GatewaySetup(own, config, cluster.founding, card, nodes, office)

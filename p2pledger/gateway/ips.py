@@ -109,7 +109,7 @@ class Summary:
         resources = [editable(one) for one in (*self.records, *custodians.values())]
         if self.patient is None:
             resources.insert(0, {"resourceType": "Patient", "id": self.patient_id})
-        resources[0].setdefault("name", [_ABSENT])  # IPS requires both, if only to say that they are unknown.
+        resources[0].setdefault("name", [{"text": "(not available)"}])  # IPS requires a name and a birth date.
         if "birthDate" not in resources[0]:
             resources[0].setdefault("_birthDate", _ABSENT)
         by_id = {str(one.get("id")): f"{one['resourceType']}/{one.get('id')}" for one in resources}

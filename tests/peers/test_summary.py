@@ -36,10 +36,8 @@ async def of_two_hospitals(folder: Path) -> dict[str, bytes]:
 
 
 async def of_a_vault(folder: Path) -> bytes:
+    """This vault has a Synthea chart from the start."""
     async with vault_place(folder) as place:
-        chart = sample("Fidel_Bins")
-        patient = json.loads(chart)["entry"][0]["resource"]["id"]
-        await place.office.take_in(chart, [(patient, await place.writing.desk.pid("ann"))])
         return (await place.ask("GET", "Patient/ann/$summary")).raise_for_status().content
 
 

@@ -45,7 +45,9 @@ async def test_a_chart_in_a_vault_reads_as_fhir(tmp_path: Path) -> None:
             assert (await get("AllergyIntolerance/unknown")).status_code == 404
             chart = (await get(f"Patient/{patient}/$everything")).json()
             kinds = Counter(entry["search"]["mode"] for entry in chart["entry"])
-            assert kinds == {"match": 50, "include": 50}
+            assert kinds == {"match": 50, "include": 50}, [
+                one for one in chart["entry"] if one["search"]["mode"] == "outcome"
+            ]
 
 
 async def test_care_goes_on_while_two_of_four_members_are_gone(tmp_path: Path) -> None:

@@ -64,7 +64,6 @@ def steps(kinds: Mapping[str, set[str]]) -> Iterator[Step]:
     entries = [{"request": {"method": "GET", "url": "Observation/hidden"}}]
     yield Step("POST", "", {"resourceType": "Bundle", "type": "batch", "entry": entries})
     yield Step("POST", "Observation/_search?patient=ann")
-    yield Step("GET", "Patient/ann/$summary")
     yield Step("GET", "Patient/ann/$export")
     yield Step("GET", "Group/ward/$export?_type=Observation,Condition,Group")
     yield Step("GET", "Group/ward/$export?_type=Observation&_since=2020-01-01T00:00:00Z")

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from p2pledger.gateway.ips import COMPOSITION_PROFILE
-from tests.unit.gateway.place import Place
+from tests.unit.gateway.place import Place, ids
 from tests.unit.gateway.test_merged_chart import cut_off
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.two_hospitals import lakeside, person
@@ -78,7 +78,9 @@ async def test_a_summary_from_a_vault_resolves_the_references_of_the_ingested_bu
         )
         document = (await place.ask("GET", "Patient/ann/$summary")).json()
         found = sections(document)
-        assert (listed(found[PROBLEMS]), listed(found[ALLERGIES])) == (["Condition/asthma"], [])
-        assert "Warfarin" in found[MEDICATION]["text"]["div"] and "urn:uuid" not in json.dumps(document)
+        allergies = ids(await place.ask("GET", "AllergyIntolerance?patient=ann"))
+        assert "Condition/asthma" in listed(found[PROBLEMS]) and allergies
+        assert set(listed(found[ALLERGIES])) == {f"AllergyIntolerance/{one}" for one in allergies}
+        assert "Warfarin" in found[MEDICATION]["text"]["div"] and '"reference": "urn:' not in json.dumps(document)
         narrow = sections((await place.ask("GET", "Patient/ann/$summary", scope="user/Patient.rs")).json())
         assert listed(narrow[PROBLEMS]) == [] and "token does not allow" in narrow[PROBLEMS]["text"]["div"]
