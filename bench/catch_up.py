@@ -68,7 +68,7 @@ async def come_back(cluster: Cluster) -> tuple[int, float, float]:
             continue
         process = cluster.members[late].process
         spent = None if process is None else usage(process.pid)
-        assert spent is not None, cluster.members[late].last_words()
+        assert spent is not None, cluster.members[late].log_tail()
         print(f"{time.monotonic() - began_s:7.1f} s  height {height:,}  {spent.cpu_s:.1f} s of CPU time", flush=True)
         if height >= tip:
             return height, time.monotonic() - began_s, spent.cpu_s

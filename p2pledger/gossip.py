@@ -220,7 +220,7 @@ class PooledBatch:
     transactions: list[Transaction]
     data: bytes
     held_since_ms: int
-    came_ms: int | None = None
+    arrived_ms: int | None = None
     """The wall-clock time at which the batch arrived, or None if it is our own or was loaded from disk."""
     is_own: bool = False
 

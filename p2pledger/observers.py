@@ -158,7 +158,7 @@ class ServedObservers:
         """Remove an observer whose link is down."""
         self._served.pop(node, None)
 
-    def unwelcome(self, now_ms: int) -> list[NodeId]:
+    def no_longer_admitted(self, now_ms: int) -> list[NodeId]:
         """Return the served observers that have been delisted or whose pass has expired."""
         return [
             node

@@ -267,7 +267,7 @@ class VirtualNode:
         effects += self._handle(engine, verified)
         wake_ms = engine.next_wake()
         if wake_ms is not None and wake_ms <= cluster.now_ms:
-            effects += self._handle(engine, [on.Woke()])
+            effects += self._handle(engine, [on.WakeUpFired()])
         yield from self._perform(engine, effects)
 
     def _verification_ms(self, result: on.EngineEvent) -> float:
@@ -287,14 +287,14 @@ class VirtualNode:
             executed = sum(len(effect.receipts) for effect in effects if isinstance(effect, on.BlockExecuted))
             self.executed += executed
             yield from self._compute(executed * cluster.transaction_ms * (1 - costs.verify_share))
-            for effect in filter(on.goes_ahead, effects):
+            for effect in filter(on.skips_write_barrier, effects):
                 self._perform_one(engine, effect)
             if writes := [effect.write for effect in effects if isinstance(effect, on.Write)]:
                 self.commits += 1
                 yield from self._compute(costs.commit_us / 1000)
                 yield costs.sync_ms
                 self._ledger.apply(writes)
-            rest = [effect for effect in effects if not on.goes_ahead(effect)]
+            rest = [effect for effect in effects if not on.skips_write_barrier(effect)]
             effects = [follow for effect in rest for follow in self._perform_one(engine, effect)]
 
     def _perform_one(self, engine: Engine, effect: on.EngineEffect) -> list[on.EngineEffect]:

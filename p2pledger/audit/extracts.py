@@ -16,7 +16,7 @@ from p2pledger.client.verify import check_final, check_history, check_value, sta
 from p2pledger.consensus.anchor import ReceiptEvidence, check_receipt
 from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.health import state_keys
-from p2pledger.health.medicines.stock import LEVELS_MAX, Fate, decode_lot, decode_pack, decode_unit
+from p2pledger.health.medicines.stock import LEVELS_MAX, UnitStatus, decode_lot, decode_pack, decode_unit
 from p2pledger.health.registry import decode_event
 from p2pledger.health.vitals import VitalsAnchored, decode_gateway
 from p2pledger.network.api import StateReply
@@ -184,7 +184,7 @@ def _package(proofs: ExtractProofs, charters: EpochConfigs) -> Iterator[_Line]:
     yield *state.at, "package", f"{unit.fate.name.lower().replace('_', ' ')}, since block {unit.since}"
     recalled = "recalled" if lot.is_recalled else "not recalled"
     yield *state.at, "lot", f"{recalled}; maker {lot.maker.hex()}, use by {instant(min(lot.expires_ms, TIME_MS_MAX))}"
-    if unit.fate > Fate.HELD_BACK:  # its pack has gone on without it
+    if unit.fate > UnitStatus.HELD_BACK:  # its pack has gone on without it
         return
     pack = decode_pack(state.next(state_keys.pack(unit.pack)))
     while pack.inside is not None:

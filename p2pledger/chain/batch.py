@@ -7,6 +7,7 @@ number. The chain contains each (origin, sequence) at most once.
 from collections.abc import Callable, Iterable, Sequence
 
 from p2pledger.chain.transaction import Transaction, parse, refusals
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import Domain, SigningKey, sha256, signed_bytes, verify
@@ -14,7 +15,7 @@ from p2pledger.primitives.errors import InvalidInput, Rejected
 from p2pledger.primitives.ids import U64, BatchId, ChainId, NodeId, Signature
 
 
-class JunkBatch(InvalidInput):
+class InvalidBatch(InvalidInput):
     """A signed batch contains malformed or badly signed transactions. Its origin is at fault, whoever delivered it."""
 
     def __init__(self, origin: NodeId, reason: str) -> None:
@@ -77,7 +78,7 @@ def check_batch(
 ) -> list[Transaction]:
     """Verify every signature in a batch and return its transactions. Each node takes this costly step once per batch.
 
-    Raise InvalidInput if the origin did not sign the batch, and JunkBatch at the first invalid transaction.
+    Raise InvalidInput if the origin did not sign the batch, and InvalidBatch at the first invalid transaction.
     """
     statement = _statement(chain, batch.origin, batch.sequence, transactions_hash(batch.transactions))
     if not verify(batch.origin, statement, batch.signature):
@@ -93,5 +94,8 @@ def check_batch(
             if refusal is not None:
                 raise refusal
     except InvalidInput as error:
-        raise JunkBatch(batch.origin, str(error)) from error
+        raise InvalidBatch(batch.origin, str(error)) from error
     return transactions
+
+
+__getattr__ = names_of(__name__)

@@ -123,7 +123,7 @@ class Machines(Cluster):
             await self._suffer(fault, victims)
             ended = set(victims) - set(self.running)
             if ended:
-                raise ChaosFailure(f"these nodes exited by themselves: {', '.join(ended)}\n{self.last_words()}")
+                raise ChaosFailure(f"these nodes exited by themselves: {', '.join(ended)}\n{self.log_tail()}")
 
     async def _suffer(self, fault: Fault, victims: Sequence[str]) -> None:
         match fault.kind:

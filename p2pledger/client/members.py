@@ -77,10 +77,10 @@ async def membership(ledger: LedgerClient) -> Membership:
             "this chain runs protocol version 1, which cannot change members or parameters; "
             "adopt version 2 first (see 'p2pledger chain upgrade status')"
         )
-    before, adopted = epoch_configs.decode_charter(data), None
+    before, adopted = epoch_configs.decode_epoch_config(data), None
     height, data = await ledger.state(keys.ADOPTED)  # replies may be from different checkpoints; use this one
     if data is not None:
-        adopted = epoch_configs.decode_charter(data)
+        adopted = epoch_configs.decode_epoch_config(data)
     has_begun = adopted is not None and adopted.first <= height + 1
     if adopted is not None and not has_begun and before.epoch + 1 != adopted.epoch:
         raise Unavailable("the validator set is changing and some nodes have not caught up yet; try again")
@@ -136,7 +136,7 @@ def waiting(proposal: Proposal, present: NextEpochConfig, periods: Periods) -> P
     """
     subjects = proposals.subjects(proposal.change, present)
     voters = {seat.organisation for seat in present.validators} - subjects
-    agreeing = proposals.seats_held(voters.intersection(proposal.agree), present)
+    agreeing = proposals.count_validators_of(voters.intersection(proposal.agree), present)
     due_ms = periods.due_ms(proposal, present)
     seats = _next_set(proposal, present)
     ready = proposal.ready if proposal.epoch == present.epoch else ()  # readiness is reset in each epoch

@@ -97,7 +97,7 @@ class AcceptedBlocks:
             if height == self.base[0] or header.hash in self.checking:
                 continue
             parent = self.parent_of(header, window, certified)
-            if parent is not None and window.vouches_for(parent):
+            if parent is not None and window.is_valid_parent(parent):
                 self.checking.add(header.hash)
                 yield header, parent
 

@@ -4,6 +4,7 @@ from typing import Literal, TypeAlias
 
 from p2pledger.chain.block import Header
 from p2pledger.consensus.messages import Certificate, Signed
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.ids import BlockHash, Epoch, Height, ValidatorId, View
 
@@ -104,7 +105,7 @@ class PeerStatus(Value, frozen=True):
     committed: Height
 
 
-class InquiryAnswered(Value, frozen=True):
+class RestartQueryAnswered(Value, frozen=True):
     """A validator's answer to our inquiry after a restart: our newest signed messages that it holds, verified (P20)."""
 
     author: ValidatorId
@@ -125,5 +126,8 @@ Event: TypeAlias = (
     | PrimaryUnfair
     | ValidatorWaits
     | PeerStatus
-    | InquiryAnswered
+    | RestartQueryAnswered
 )
+
+
+__getattr__ = names_of(__name__)

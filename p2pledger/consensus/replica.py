@@ -274,7 +274,7 @@ class Replica:
             yield from self._on_commit_certificate(self.lock)
         yield from self._advance()
 
-    def _on_inquiry_answered(self, event: on.InquiryAnswered) -> Iterator[Effect]:
+    def _on_inquiry_answered(self, event: on.RestartQueryAnswered) -> Iterator[Effect]:
         """Check whether a peer holds a message of ours that is missing from our journal (P20)."""
         for message in (verified.signed.message for verified in event.own):
             if (message.epoch, message.author) == (self.epoch, self.me):
@@ -336,7 +336,7 @@ class Replica:
                 return self._on_validator_waits(event)
             case on.PeerStatus():
                 return self._on_peer_status(event)
-            case on.InquiryAnswered():
+            case on.RestartQueryAnswered():
                 return self._on_inquiry_answered(event)
             case _:
                 assert_never(event)

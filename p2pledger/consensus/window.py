@@ -57,7 +57,7 @@ class Window:
             self.headers[header.hash] = header
             self.held.add(header.hash)
 
-    def vouches_for(self, header: Header) -> bool:
+    def is_valid_parent(self, header: Header) -> bool:
         """Tell whether a block is committed, or is valid and complete, so that its children may be validated (P3)."""
         return header.hash == self.committed.hash or header.hash in self.held
 

@@ -196,7 +196,7 @@ class VaultProcess:
         """The organisations that may store replicas here, by node key."""
         self._node = node
         self.replicas = replicas = replicas_of(home, vault)
-        self.look_at_members()
+        self.reload_members()
         self._records = RecordService(vault, replicas, node.judge, self._note)
         self._own = OwnRecords(vault, self._current, node.now_ms)
         self._tell, self._alarms = trio.open_memory_channel[IntegrityAlert](ALARMS_MAX)
@@ -262,7 +262,7 @@ class VaultProcess:
                 nursery.start_soon(self._dispatcher.patients.send_always)
                 if self.home.config.vault.gateways:
                     nursery.start_soon(self._dispatcher.staff.check_always)
-                    nursery.start_soon(self._dispatcher.staff.enter_always)
+                    nursery.start_soon(self._dispatcher.staff.retry_deferred_forever)
                     nursery.start_soon(self._dispatcher.summaries.anchor_always)
                 ports = {"vault": port, "ops": ops.port}
                 _replace(
@@ -291,9 +291,9 @@ class VaultProcess:
             except ConfigError as error:
                 log.warning("account_key_not_read", reason=str(error))
             await self._node.refresh_members()
-            self.look_at_members()
+            self.reload_members()
 
-    def look_at_members(self) -> None:
+    def reload_members(self) -> None:
         """Reload the custodians' and our replica holders' keys from the epoch cache in the home directory."""
         self.members.clear()
         self.members.update((node, one) for node, one in custodians(self.home).items() if node != self.home.node)

@@ -73,7 +73,7 @@ class Member:
             return {}
         return ports
 
-    def last_words(self, lines: int = 15) -> str:
+    def log_tail(self, lines: int = 15) -> str:
         """Return the last lines of the node's log."""
         if not self.log.exists():
             return "(no log)"
@@ -244,13 +244,13 @@ class Cluster:
                 continue
             checks = await self._get(member, "/readyz?verbose")
             raise Unavailable(
-                f"{name!r} is not ready after {timeout_s:g} s:\n{checks or 'no answer'}\n{member.last_words()}"
+                f"{name!r} is not ready after {timeout_s:g} s:\n{checks or 'no answer'}\n{member.log_tail()}"
             )
 
     async def _is_ready(self, member: Member) -> bool:
         if not member.is_running:
             status = None if member.process is None else member.process.returncode
-            raise ProcessFailed(f"{member.name!r} ended with status {status}:\n{member.last_words()}")
+            raise ProcessFailed(f"{member.name!r} ended with status {status}:\n{member.log_tail()}")
         return await self._get(member, "/readyz") == "ok\n"
 
     async def ops(self, name: str, target: str) -> str:
@@ -306,7 +306,7 @@ class Cluster:
         for member in chosen:
             status = await self.wait_end(member.name, timeout_s)
             if status != 0:
-                raise ProcessFailed(f"{member.name!r} ended with status {status} on SIGTERM:\n{member.last_words()}")
+                raise ProcessFailed(f"{member.name!r} ended with status {status} on SIGTERM:\n{member.log_tail()}")
 
     def pids(self) -> dict[str, int]:
         """Return the process ids of the running nodes, by member name."""
@@ -314,7 +314,7 @@ class Cluster:
             name: member.process.pid for name, member in self.members.items() if member.process and member.is_running
         }
 
-    def let_go(self) -> list[int]:
+    def detach(self) -> list[int]:
         """Detach the running nodes so that they outlive this object, and return their process ids."""
         pids = [member.process.pid for member in self.members.values() if member.process and member.is_running]
         for member in self.members.values():
@@ -332,12 +332,12 @@ class Cluster:
             while process.poll() is None:
                 await trio.sleep(POLL_S)
         if process.returncode is None:
-            raise Unavailable(f"{name!r} is still running after {timeout_s:g} s:\n{self.member(name).last_words()}")
+            raise Unavailable(f"{name!r} is still running after {timeout_s:g} s:\n{self.member(name).log_tail()}")
         return process.returncode
 
-    def last_words(self) -> str:
+    def log_tail(self) -> str:
         """Return the end of every member's log, to help diagnose a failure."""
-        return "\n\n".join(f"--- {name}\n{member.last_words()}" for name, member in self.members.items())
+        return "\n\n".join(f"--- {name}\n{member.log_tail()}" for name, member in self.members.items())
 
     def events(self, name: str) -> Iterator[Mapping[str, object]]:
         """Yield the JSON events in a member's log."""

@@ -31,7 +31,7 @@ from p2pledger.gateway.federation.client import RemoteGateway
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.http.server import serve_at
 from p2pledger.gateway.serve import run
-from p2pledger.gateway.wiring import GatewaySetup, hand_over, office_of
+from p2pledger.gateway.wiring import GatewaySetup, hand_over, open_custodian_client
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.connection import VaultAddress
@@ -228,7 +228,7 @@ def _setup(cluster: Cluster, member: str, own: Path, port: int, office: VaultAdd
 
 async def _with_records_in_vault(setup: GatewaySetup, system: str, patients: Mapping[str, Wallet]) -> GatewaySetup:
     """Ingest the sample charts into the hospital's vault, and return a setup that serves them from there."""
-    async with office_of(setup) as office:
+    async with open_custodian_client(setup) as office:
         for (identifier, wallet), name in zip(patients.items(), (OPEN, CLOSED), strict=True):
             pid = wallet.at(setup.card.organisation).did
             with trio.fail_after(PATIENCE_S):

@@ -44,7 +44,7 @@ async def tell_profile(console: Console, profile: ProfileName) -> None:
                 await cluster.wait_ready()
                 await STORIES[profile](CommandRunner(narrator, cluster, Path(root) / "desks"))
             except Exception:
-                narrator.say(escape(cluster.last_words()))
+                narrator.say(escape(cluster.log_tail()))
                 raise
     narrator.say(f"\nAll {narrator.checked} checks passed in {time.monotonic() - started:.0f} s.")
 

@@ -53,7 +53,7 @@ async def tell(console: Console, folder: Path | None, keep: bool) -> None:
             try:
                 await _play(stage)
             except Exception:
-                narrator.say(escape(cluster.last_words()))
+                narrator.say(escape(cluster.log_tail()))
                 raise
             if keep:
                 await _leave_running(stage)
@@ -224,5 +224,5 @@ async def _leave_running(stage: DemoStage) -> None:
         narrator.say(f"  p2pledger --home {member.home} {office} status      # {name}")
     first = cluster.member(A)
     narrator.say(f"  p2pledger --home {first.home} --organisation-keys {first.layout.office} chain block tail")
-    pids = " ".join(str(pid) for pid in cluster.let_go())
+    pids = " ".join(str(pid) for pid in cluster.detach())
     narrator.say(f"To stop the nodes, run `kill {pids}`. Then remove {stage.folder}")

@@ -90,7 +90,7 @@ class CertificateBackfill:
 
     # Filling gaps
 
-    def look_later(self) -> None:
+    def schedule_check(self) -> None:
         """Schedule the next check for long runs of blocks without a commit certificate."""
         self._timers.after(DEADLINE, LOOK_MS)
 
@@ -107,7 +107,7 @@ class CertificateBackfill:
         """
         self._asked = None
         if self._is_busy() or not self._router.links:
-            self.look_later()
+            self.schedule_check()
             return
         if not self._questions:
             self._look()
@@ -140,7 +140,7 @@ class CertificateBackfill:
             self._certified, self._is_short = self._base, False
             self._timers.after(DEADLINE, AGAIN_MS)
         else:
-            self.look_later()
+            self.schedule_check()
         self._tried.clear()
         self._missed.clear()
 

@@ -188,7 +188,7 @@ class Dissemination:
         key = batch_id(data)
         if not self._lacks(key):
             return
-        if self.quota.is_known_junk(key):
+        if self.quota.is_known_invalid(key):
             return
         batch = parse_batch(data)
         if batch.origin not in self.origins and not (key in self._needed and self._is_known(batch.origin)):
@@ -210,15 +210,15 @@ class Dissemination:
         """Tell whether another batch fits in an origin's share of the pool, counting those being verified."""
         return not self.pool.is_full(origin, sum(size for by, size in self._verifying.values() if by == origin))
 
-    def on_bad(self, key: BatchId | None, junk_of: NodeId | None = None) -> None:
+    def on_bad(self, key: BatchId | None, faulty_origin: NodeId | None = None) -> None:
         """Forget a batch that failed or skipped verification.
 
         Peers may resend it, unless its origin signed invalid content.
         """
         if key is not None:
             self._verifying.pop(key, None)
-            if junk_of is not None:
-                self.quota.convict(junk_of, key)
+            if faulty_origin is not None:
+                self.quota.convict(faulty_origin, key)
 
     def on_verified(self, event: BatchVerified, wanted: Iterable[Header]) -> None:
         """Add a verified batch to the pool if a pending block names it or it can still be ordered."""
@@ -232,7 +232,7 @@ class Dissemination:
         if is_wanted or is_open:
             now = self._timers.now
             pooled = PooledBatch(
-                event.id, event.batch, event.transactions, event.data, now.monotonic_ms, came_ms=now.wall_ms
+                event.id, event.batch, event.transactions, event.data, now.monotonic_ms, arrived_ms=now.wall_ms
             )
             self.pool.add(pooled, is_wanted)
 
@@ -307,7 +307,7 @@ class Dissemination:
         Call this before `ordered` removes the batches from the pool.
         """
         waited = [self.pool.get(key) for key in header.batches]
-        came = [None if pooled is None else pooled.came_ms for pooled in waited]
+        came = [None if pooled is None else pooled.arrived_ms for pooled in waited]
         self.quota.judge(header.time_ms, bodies, came, effects)
 
     def ordered(self, header: Header, bodies: Bodies) -> None:

@@ -27,7 +27,7 @@ EACH_MS = 60_000
 class EmptyBlockAllowance:
     """The primary's record of how many empty blocks each validator has requested, against its allowance."""
 
-    pulse: PeerActivity
+    peer_activity: PeerActivity
     timers: Timers
     _paid_ms: dict[NodeId, int] = field(default_factory=dict)
     """The time until which each validator's allowance is used up. Each block adds `EACH_MS`."""
@@ -37,7 +37,7 @@ class EmptyBlockAllowance:
         """Decide whether to propose an empty block at this height for waiting validators, and charge them if so."""
         now = self.timers.monotonic_ms
         latest = now + (AT_ONCE - 1) * EACH_MS
-        waiting = [one for one in self.pulse.waiting_for(height) if self._paid_ms.get(one, now) <= latest]
+        waiting = [one for one in self.peer_activity.waiting_for(height) if self._paid_ms.get(one, now) <= latest]
         if not waiting:
             return False
         if now < self._due_ms:

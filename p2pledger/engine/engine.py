@@ -45,7 +45,7 @@ from p2pledger.engine.ports import (
 from p2pledger.engine.primary_watch import PrimaryWatch
 from p2pledger.engine.proposer import Proposer
 from p2pledger.engine.rate_limit import RateLimit
-from p2pledger.engine.restart_queries import Inquiries
+from p2pledger.engine.restart_queries import RestartQueries
 from p2pledger.engine.signature_checks import SignatureChecker
 from p2pledger.engine.statesync.transfers import Transfers
 from p2pledger.engine.timers import Timers
@@ -75,7 +75,7 @@ class Engine:
         mempool: Mempool | None = None,
         *,
         life: int,
-        shelf: StagingStore | None = None,
+        staging: StagingStore | None = None,
         is_observer: bool = False,
     ) -> None:
         """Wire up a node's parts.
@@ -105,7 +105,7 @@ class Engine:
         self.evidence = Evidence(charter, self.me, self._account, executor, timers, lambda: self.is_at_tip)
         self._limit = RateLimit(timers)
         self._serving = ObserverFeed(self.router, ledger, timers, self._limit)
-        self._transfers = Transfers(founding, executor, ledger, shelf, self.router, timers, self._limit)
+        self._transfers = Transfers(founding, executor, ledger, staging, self.router, timers, self._limit)
         self.flushing = FlushPolicy(executor, ledger, timers, self._transfers.shown)
         self._set_up_epoch(charter)
 
@@ -116,7 +116,7 @@ class Engine:
         seat = self.validator if self.validator in charter.validators else None
         replica, timers, router, executor = Replica(charter, seat), self._timers, self.router, self.executor
         self.replica = replica
-        self.pulse = PeerActivity(replica, timers)
+        self.peer_activity = PeerActivity(replica, timers)
         self._watch = PrimaryWatch(replica, self._batches, timers)
         self._following = ViewFollower(replica, router, timers, self._tell)
         catchup = self._catchup = Catchup(
@@ -126,9 +126,9 @@ class Engine:
         self.syncer.follows = self._is_observer and seat is None
         self._heads = PeerHeights(self.charters, replica, router, self._ledger, catchup, self._following, self._tell)
         self._proposing = Proposer(
-            replica, executor, self._batches, timers, self._tell, catchup.known_header, self.pulse
+            replica, executor, self._batches, timers, self._tell, catchup.known_header, self.peer_activity
         )
-        self._inquiries = Inquiries(self.charters, replica, (self._life + charter.epoch) % 2**64)
+        self._inquiries = RestartQueries(self.charters, replica, (self._life + charter.epoch) % 2**64)
         self.speech = MessageSender(replica, router, self._inquiries, lambda: self._stopped)
         for part in (self._account, self._batches, self.evidence, router):
             part.follow(charter)
@@ -160,11 +160,11 @@ class Engine:
         self._batches.resume(tip == self.founding.header.height, open_headers)
         done = [*missed, *self._perform(self.replica.start())]
         self._timers.after("announce", ANNOUNCE_MS)
-        self._catchup.certificates.look_later()
+        self._catchup.certificates.schedule_check()
         return done
 
     def next_wake(self) -> int | None:
-        """Return the monotonic time at which the driver must send `Woke`, or None."""
+        """Return the monotonic time at which the driver must send `WakeUpFired`, or None."""
         return self._timers.next()
 
     @property
@@ -198,7 +198,7 @@ class Engine:
             case on.FromPeer():
                 return self._on_body(event.node, event.node, event.body)
             case on.MessageVerified():
-                self._following.hears(event.verified.signed.message)
+                self._following.on_peer_message(event.verified.signed.message)
                 return self._tell(replica_event.Received(event.verified))
             case on.MessageBad():
                 return self._on_bad(event)
@@ -209,14 +209,14 @@ class Engine:
                 return self._on_own(event)
             case on.Submitted():
                 return iter((self.admission.answer(event, now),))
-            case on.DutiesOwed():
-                return self._account.on_owed(event)
-            case on.Woke():
+            case on.DutiesDue():
+                return self._account.on_duties_due(event)
+            case on.WakeUpFired():
                 return self._on_woke()
             case on.LinkUp():
                 return self._on_link_up(event.node)
             case on.LinkDown():
-                self.pulse.loses(event.node)
+                self.peer_activity.loses(event.node)
                 self._following.loses(event.node)
                 return transmit(self.router.link_down(event.node))
             case on.Flushed() | on.Archived():
@@ -315,10 +315,10 @@ class Engine:
     def _reset_watches(self) -> None:
         """Restart the timeouts with which we watch the primary and the other validators."""
         self._watch.view_changed()
-        self._following.start_anew()
+        self._following.reset_waiting()
 
     def _on_own(self, event: on.OwnSigned) -> Iterator[EngineEffect]:
-        self.pulse.hears(self.me, wire.Agreement(event.signed))
+        self.peer_activity.on_peer_message(self.me, wire.Agreement(event.signed))
         yield from self.speech.own(event)
         yield from self._tell(replica_event.Received(replica_event.Verified(event.signed)))
 
@@ -345,7 +345,7 @@ class Engine:
         yield from self._perform(self.replica.start())
         for node in sorted(self.router.links):
             yield from self.speech.greet(node)
-        self._catchup.certificates.look_later()
+        self._catchup.certificates.schedule_check()
 
     # Peers
 
@@ -365,7 +365,7 @@ class Engine:
         """Handle a peer's message. `link` delivered it and `origin` wrote it; they differ if it was relayed."""
         if link in self.router.served and not isinstance(message, wire.ObserverQuestion):
             return
-        self.pulse.hears(origin, message)
+        self.peer_activity.on_peer_message(origin, message)
         match message:
             case wire.Agreement():
                 if self.replica.wants_message(message.signed):
@@ -425,8 +425,8 @@ class Engine:
 
     def _on_bad(self, event: on.MessageBad) -> Iterator[EngineEffect]:
         is_current = event.epoch == self.charters.newest.epoch
-        self._batches.on_bad(event.batch, event.junk_of if is_current else None)
-        blamed = event.node if event.is_forged else event.junk_of or event.node
+        self._batches.on_bad(event.batch, event.faulty_origin if is_current else None)
+        blamed = event.node if event.is_forged else event.faulty_origin or event.node
         yield Note("message_rejected", (("node", blamed.hex()), ("reason", event.reason)))
         if event.is_forged and event.node in self.router.links:
             yield Disconnect(event.node, event.reason)
@@ -434,7 +434,7 @@ class Engine:
     def _update_work(self) -> Iterator[EngineEffect]:
         """Tell the replica when a block becomes needed, or is no longer needed, so it can run its timer (P8)."""
         has_work = bool(len(self.pool) or len(self.admission.mempool)) or self._proposing.wants_empty_block()
-        if self.pulse.set_has_work(has_work):
+        if self.peer_activity.set_has_work(has_work):
             yield from self._tell(replica_event.WorkChanged(has_work))
 
     # Committing
@@ -453,11 +453,11 @@ class Engine:
         """Execute, append and report a committed block. Both consensus and block sync use this one path."""
         header = record.header
         effects = self.executor.apply(header, bodies)
-        self.pulse.block_came(header.height)
+        self.peer_activity.on_block(header.height)
         self._limit.chain_grew(sum(len(data) for batch, _ in bodies for data in batch.transactions))
         yield Write(AppendBlock(self._catchup.certificates.beside(record)))
-        self._serving.block_came()
-        yield from self._ending.look_ahead(header, self.replica, self._tell)
+        self._serving.on_block()
+        yield from self._ending.check_epoch_end(header, self.replica, self._tell)
         self._batches.judge(header, bodies, effects)
         self._batches.ordered(header, bodies)
         yield on.BlockExecuted(header.height, effects.receipts, effects.receipt_keys, effects.root, effects.alarms)
@@ -486,7 +486,7 @@ class Engine:
     # Time
 
     def _on_woke(self) -> Iterator[EngineEffect]:
-        if self._timers.has_overslept(self.replica.parameters.timeout_ms // 2):  # This node was paused (P8).
+        if self._timers.woke_up_late(self.replica.parameters.timeout_ms // 2):  # This node was paused (P8).
             self._reset_watches()
             self._timers.postpone("progress", self.replica.parameters.timeout_ms)
         for name in self._timers.take_due():

@@ -49,7 +49,7 @@ class EpochEndWatcher:
         following = self._executor.next_charter
         return NO_END if following is None else Height(following.first - 1)
 
-    def look_ahead(self, header: Header, replica: Replica, tell: Tell) -> Iterator[EngineEffect]:
+    def check_epoch_end(self, header: Header, replica: Replica, tell: Tell) -> Iterator[EngineEffect]:
         """Check a block that was just executed, and tell the replica where the epoch ends before it can
         vote past it.
         """

@@ -12,6 +12,7 @@ from p2pledger.engine.ports import LedgerWrite, StateFlush
 from p2pledger.execution.contract import Duty
 from p2pledger.gossip import Transmission
 from p2pledger.messages import ConditionAnswer, ConditionRequest, ForwardAnswer, ForwardRequest
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.crypto import Ed25519Signer
 from p2pledger.primitives.errors import ConfigError, Rejected
@@ -69,7 +70,7 @@ class MessageBad(Value, frozen=True):
     batch: BatchId | None = None
     is_forged: bool = True
     """False if the sender is not to blame: our queue was full, or a newer protocol version accepts the batch."""
-    junk_of: NodeId | None = None
+    faulty_origin: NodeId | None = None
     """The origin of the batch, if it signed the batch in spite of its invalid transactions."""
     epoch: Epoch | None = None
     """The epoch under whose protocol version the batch is invalid."""
@@ -100,7 +101,7 @@ class Submitted(Value, frozen=True):
     transactions: Sequence[Transaction]
 
 
-class DutiesOwed(Value, frozen=True):
+class DutiesDue(Value, frozen=True):
     """Operations that this validator must submit, as one transaction signed with its node key."""
 
     operations: Sequence[Duty]
@@ -108,7 +109,7 @@ class DutiesOwed(Value, frozen=True):
     """Other keys of this node that must also sign."""
 
 
-class Woke(Value, frozen=True):
+class WakeUpFired(Value, frozen=True):
     """The engine's wake-up timer has fired, so one of its deadlines may have passed."""
 
 
@@ -135,8 +136,8 @@ EngineEvent: TypeAlias = (
     | BatchVerified
     | OwnSigned
     | Submitted
-    | DutiesOwed
-    | Woke
+    | DutiesDue
+    | WakeUpFired
     | Flushed
     | Archived
 )
@@ -228,7 +229,7 @@ class HandOver(Value, frozen=True):
     message: ConditionRequest | ConditionAnswer | ForwardRequest | ForwardAnswer
 
 
-class Shelve(Value, frozen=True):
+class WriteStagingRows(Value, frozen=True):
     """Write rows to the state sync staging store durably, before any later effect. None deletes a row."""
 
     rows: Mapping[bytes, bytes | None]
@@ -266,13 +267,16 @@ EngineEffect: TypeAlias = (
     | Flush
     | Archive
     | HandOver
-    | Shelve
+    | WriteStagingRows
     | Reopen
     | Note
     | Stop
 )
 
 
-def goes_ahead(effect: EngineEffect) -> bool:
+def skips_write_barrier(effect: EngineEffect) -> bool:
     """Tell whether an effect is performed without waiting for the Writes that the engine returned with it."""
     return isinstance(effect, Transmit) and effect.is_ahead
+
+
+__getattr__ = names_of(__name__)

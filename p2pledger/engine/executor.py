@@ -132,7 +132,7 @@ class Executor:
         base = self._store.height()
         check_not_ahead(base, tip)
         self.executed = self.checkpoint = base
-        self._past.goes_on(base, ())
+        self._past.on_executed(base, ())
         if base > 0:
             self.last = self._header(base)
             self._recall_roots(base)
@@ -239,7 +239,7 @@ class Executor:
         parent_is_empty = self.last.is_empty
         self.last = header
         self.executed = header.height
-        self._past.goes_on(header.height, bodies)
+        self._past.on_executed(header.height, bodies)
         if self._note_significant(header, parent_is_empty):
             self._update_tree(header.height)
         self._forget_below(Height(header.executed_height - 1))

@@ -11,7 +11,7 @@ from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.engine.admission import Admission
-from p2pledger.engine.events import DutiesOwed, EngineEffect, Note
+from p2pledger.engine.events import DutiesDue, EngineEffect, Note
 from p2pledger.engine.executor import Executor
 from p2pledger.engine.timers import Timers
 from p2pledger.execution import keys
@@ -54,7 +54,7 @@ class NodeAccount:
         self._nonce = nonce
         return transaction
 
-    def on_owed(self, event: DutiesOwed) -> Iterator[EngineEffect]:
+    def on_duties_due(self, event: DutiesDue) -> Iterator[EngineEffect]:
         """Submit validator-only operations (duties) for a component outside the engine. A rejection is only logged."""
         if not self._admission.has_seat:
             return  # Peers do not accept this node's batches at present.

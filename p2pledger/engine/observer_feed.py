@@ -48,7 +48,7 @@ class ObserverFeed:
             self._waiting[node] = start
             self._router.served[node] = Height(start - 1)
 
-    def block_came(self) -> None:
+    def on_block(self) -> None:
         """Schedule the replies to waiting observers for a block that is being written."""
         if self._waiting and not self._timers.is_set(DEADLINE):
             self._timers.after(DEADLINE, SOON_MS)

@@ -66,7 +66,7 @@ class OriginQuota:
         self._drift_ms = drift_ms
         self._junk.clear()
 
-    def is_known_junk(self, batch: BatchId) -> bool:
+    def is_known_invalid(self, batch: BatchId) -> bool:
         """Tell whether this exact batch has already been found to be junk in this epoch."""
         return batch in self._junk
 
@@ -83,18 +83,18 @@ class OriginQuota:
         self,
         time_ms: Millis,
         bodies: Sequence[tuple[Batch, Sequence[Transaction]]],
-        came_ms: Sequence[int | None],
+        arrived_ms: Sequence[int | None],
         effects: BlockEffects,
     ) -> None:
         """Score the batches of a block executed at `time_ms` as good or junk, and adjust their origins' pool shares.
 
-        `came_ms` has each batch's wall-clock arrival time.
+        `arrived_ms` has each batch's wall-clock arrival time.
         """
         results: dict[TransactionId, tuple[int | None, bool]] = {
             done.receipt.transaction: (done.receipt.code, key != NOT_INDEXED)
             for done, key in zip(effects.receipts, effects.receipt_keys, strict=True)
         }
-        for (batch, transactions), came in zip(bodies, came_ms, strict=True):
+        for (batch, transactions), came in zip(bodies, arrived_ms, strict=True):
             useful, junk = self._count(batch.origin, transactions, time_ms, came, results)
             if batch.origin == self._me:
                 continue
@@ -110,7 +110,7 @@ class OriginQuota:
         origin: NodeId,
         transactions: Sequence[Transaction],
         time_ms: Millis,
-        came_ms: int | None,
+        arrived_ms: int | None,
         results: Mapping[TransactionId, tuple[int | None, bool]],
     ) -> tuple[int, int]:
         """Count a batch's useful transactions, and those that no correct origin would have included."""
@@ -131,18 +131,18 @@ class OriginQuota:
             elif code is None or code in NEVER_ADMITTED:
                 junk += 1
             elif code == Code.E_TX_EXPIRED:
-                junk += self._was_hopeless(body.expires_ms, time_ms, came_ms)
+                junk += self._was_hopeless(body.expires_ms, time_ms, arrived_ms)
             elif code not in NOBODYS_FAULT:
                 useful += 1
             if has_used_nonce and through is None:
                 decided[place] = origin
         return useful, junk
 
-    def _was_hopeless(self, expires_ms: Millis, time_ms: Millis, came_ms: int | None) -> bool:
+    def _was_hopeless(self, expires_ms: Millis, time_ms: Millis, arrived_ms: int | None) -> bool:
         """Tell whether an expiry time was already invalid, by more than the clock drift, when the batch arrived."""
         if expires_ms > time_ms + limits.EXPIRY_AHEAD_MS_MAX + self._drift_ms:
             return True
-        return came_ms is not None and expires_ms + self._drift_ms < came_ms
+        return arrived_ms is not None and expires_ms + self._drift_ms < arrived_ms
 
     def _forget(self) -> None:
         if len(self._decided) > DECIDED_REMEMBERED:

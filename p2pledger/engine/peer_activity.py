@@ -55,7 +55,7 @@ class PeerActivity:
         self._moved_ms = timers.monotonic_ms
         """When the last block was committed, or work arrived after an idle period."""
 
-    def hears(self, origin: NodeId, message: PeerMessage) -> None:
+    def on_peer_message(self, origin: NodeId, message: PeerMessage) -> None:
         """Record a message from a validator, whether direct, relayed or this node's own."""
         signs = self.members.get(origin)
         if signs is None:
@@ -91,7 +91,7 @@ class PeerActivity:
         if signs is not None:
             signs.heard_ms = signs.committed = signs.clock_ms = signs.promised = None
 
-    def block_came(self, height: Height) -> None:
+    def on_block(self, height: Height) -> None:
         """Record a committed block. One from block sync does not count as a missed vote for anybody (P21)."""
         self._moved_ms = self._timers.monotonic_ms
         is_fetched = height > self._replica.committed
@@ -119,13 +119,15 @@ class PeerActivity:
     def keepers_of(self, height: Height) -> list[NodeId]:
         """Return the reachable nodes that have not reported dropping the block at this height."""
         now_ms = self._timers.monotonic_ms
-        return [node for node, signs in self.members.items() if signs.gone < height and self.hears_from(node, now_ms)]
+        return [
+            node for node, signs in self.members.items() if signs.gone < height and self.is_peer_active(node, now_ms)
+        ]
 
     def heights(self) -> list[Height]:
         """Return the committed height that each of the other validators reports."""
         return [signs.committed for signs in self.members.values() if signs.committed is not None]
 
-    def hears_from(self, node: NodeId, now_ms: int) -> bool:
+    def is_peer_active(self, node: NodeId, now_ms: int) -> bool:
         """Tell whether a node has sent anything recently, directly or by relay."""
         heard_ms = self.members[node].heard_ms
         return heard_ms is not None and now_ms - heard_ms < self._silence_ms

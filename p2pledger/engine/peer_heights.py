@@ -57,7 +57,7 @@ class PeerHeights:
         if status.epoch < replica.epoch:
             certificate = end_of(status.epoch, self.charters, self.ledger)
         elif (author := replica.validators.of_node(node)) is not None:
-            self.following.hears_status(author, status)
+            self.following.on_peer_status(author, status)
             yield from self.tell(PeerStatus(author, status.epoch, status.view, status.is_active, status.committed))
             return
         elif status.committed >= replica.committed and node not in self.router.served:

@@ -210,7 +210,7 @@ class StateStore(Protocol):
     def snapshot(self) -> "StateSnapshot":
         """Open a consistent read view. Close it after use."""
 
-    def let_go(self, upto: Height, keys: Sequence[tuple[int, int]]) -> None:
+    def drop_receipts(self, upto: Height, keys: Sequence[tuple[int, int]]) -> None:
         """Drop the receipts and effects leaves of all blocks up to a height. Existing snapshots are not affected.
 
         `keys` lists the (account number, nonce) under which those receipts are indexed.

@@ -81,7 +81,7 @@ class Proposer:
         timers: Timers,
         tell: Tell,
         find_header: FindHeader,
-        pulse: PeerActivity,
+        peer_activity: PeerActivity,
     ) -> None:
         self._replica = replica
         self._executor = executor
@@ -89,7 +89,7 @@ class Proposer:
         self._timers = timers
         self._tell = tell
         self._find_header = find_header
-        self._awaited = EmptyBlockAllowance(pulse, timers)
+        self._awaited = EmptyBlockAllowance(peer_activity, timers)
         self._build: do.BuildProposal | None = None
         self._checks: dict[BlockHash, do.CheckProposal] = {}
         self._wanted: dict[BlockHash, Header] = {}

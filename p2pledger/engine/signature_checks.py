@@ -7,7 +7,7 @@ sent again.
 
 from collections.abc import Iterable, Sequence
 
-from p2pledger.chain.batch import Batch, JunkBatch, batch_id, check_batch, parse_batch
+from p2pledger.chain.batch import Batch, InvalidBatch, batch_id, check_batch, parse_batch
 from p2pledger.chain.epoch_config import EpochConfig, EpochConfigs
 from p2pledger.chain.transaction import ProofsIn, Transaction, no_proofs, refusals
 from p2pledger.consensus.verification import verify_message
@@ -37,7 +37,7 @@ class SignatureChecker:
         try:
             batch = parse_batch(job.data)
             transactions = self._checked(batch, charter.rules)
-        except JunkBatch as error:
+        except InvalidBatch as error:
             is_forged = not self._may_hold_later(batch, charter)
             return MessageBad(job.node, str(error), key, is_forged, error.origin, charter.epoch)
         except InvalidInput as error:

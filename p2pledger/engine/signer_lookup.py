@@ -23,7 +23,7 @@ class SignerLookup:
         self._known: dict[TransactionId, tuple[AccountKey, ...]] = {}
         self._executed = charters.founding.header.height
 
-    def goes_on(self, height: Height, bodies: Sequence[tuple[Batch, Sequence[Transaction]]]) -> None:
+    def on_executed(self, height: Height, bodies: Sequence[tuple[Batch, Sequence[Transaction]]]) -> None:
         """Record the block that has just been executed."""
         self._executed, self._bodies = height, bodies
 

@@ -34,7 +34,7 @@ class Timers:
         if name in self._deadlines:
             self.after(name, delay_ms)
 
-    def has_overslept(self, by_ms: int) -> bool:
+    def woke_up_late(self, by_ms: int) -> bool:
         """Tell whether this wake-up is more than `by_ms` late although the previous one was on time.
 
         That means that the process or its machine was paused. A node that is late repeatedly is merely slow, and gets

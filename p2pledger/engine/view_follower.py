@@ -55,7 +55,7 @@ class ViewFollower:
 
     # Incoming messages
 
-    def start_anew(self) -> None:
+    def reset_waiting(self) -> None:
         """Forget which validators were waiting in the next view, because the view changed or this node was paused."""
         self._since_ms.clear()
         self._wished_ms.clear()
@@ -66,11 +66,11 @@ class ViewFollower:
         if author is not None:
             self._since_ms.pop(author, None)
 
-    def hears_status(self, author: ValidatorId, status: Status) -> None:
+    def on_peer_status(self, author: ValidatorId, status: Status) -> None:
         """Update how long a validator has been waiting in the next view, from its status message."""
         self._hears(author, status.epoch, None if status.is_active else status.view, status.committed)
 
-    def hears(self, message: Message) -> None:
+    def on_peer_message(self, message: Message) -> None:
         """Update how long a validator has been waiting in the next view, from its VIEW-CHANGE.
 
         Ignore other messages.

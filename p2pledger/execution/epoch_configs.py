@@ -9,6 +9,7 @@ from p2pledger.chain.epoch_config import EpochConfig, NextEpochConfig, first_epo
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.validators import Validator
 from p2pledger.execution import keys
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.ids import Bytes16, Epoch, Height, ValidatorId
@@ -55,10 +56,10 @@ def introduced(charter: EpochConfig, since: Mapping[ValidatorId, Epoch]) -> Writ
 @remembered
 def _charter(key: bytes, state: StateView) -> NextEpochConfig | None:
     data = state.get(key)
-    return None if data is None else decode_charter(data)
+    return None if data is None else decode_epoch_config(data)
 
 
-def decode_charter(data: bytes) -> NextEpochConfig:
+def decode_epoch_config(data: bytes) -> NextEpochConfig:
     """Decode an epoch configuration from the state value at `keys.CHARTER` or `keys.ADOPTED`."""
     return decode(NextEpochConfig, data, limits.STATE_VALUE_BYTES_MAX)
 
@@ -105,6 +106,9 @@ def came(organisation: Bytes16, epoch: Epoch, state: StateView) -> list[Validato
     return [ValidatorId(key[1:]) for key, sat in found if (sat.organisation, sat.since) == (organisation, epoch)]
 
 
-def seat_in(validator: ValidatorId, charter: NextEpochConfig) -> Validator | None:
+def validator_in_epoch(validator: ValidatorId, charter: NextEpochConfig) -> Validator | None:
     """Return a validator's entry in an epoch configuration, or None if it is not a validator in that epoch."""
     return next((seat for seat in charter.validators if seat.id == validator), None)
+
+
+__getattr__ = names_of(__name__)

@@ -59,7 +59,7 @@ class RecordedEvidence(Record, frozen=True):
 
 def fault_of(evidence: ValidatorEvidence, chain: ChainId, state: StateView) -> Code:
     """Return OK if the evidence proves an equivocation, or else E_NOT_FOUND, E_EVIDENCE or E_SIG."""
-    if not validator_set.sat_in(evidence.validator, evidence.first.epoch, state):
+    if not validator_set.was_validator_in(evidence.validator, evidence.first.epoch, state):
         return Code.E_NOT_FOUND
     if not contradict(evidence.first, evidence.second):
         return Code.E_EVIDENCE

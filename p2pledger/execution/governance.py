@@ -207,7 +207,7 @@ class Governance:
             raise Refused(Code.E_NOT_YET)
         charter = self._following(proposal.change, present, call)
         validator = _speaks_for(NodeId(call.author), charter)
-        if epoch_configs.seat_in(validator, present) is None and AccountKey(validator) not in call.cosigners:
+        if epoch_configs.validator_in_epoch(validator, present) is None and AccountKey(validator) not in call.cosigners:
             raise Refused(Code.E_COSIGNERS)
         if validator in proposal.ready:
             raise Refused(Code.E_DUP)
@@ -231,7 +231,7 @@ class Governance:
 
     def _voter(self, call: Call, present: NextEpochConfig, state: StateView) -> Bytes16:
         organisation = self.electorate.organisation_of(call.author, state)
-        if organisation is None or not proposals.seats_held([organisation], present):
+        if organisation is None or not proposals.count_validators_of([organisation], present):
             raise Refused(Code.E_ROLE)
         return organisation
 
@@ -242,7 +242,7 @@ class Governance:
             raise Refused(Code.E_STATE if was_made else Code.E_NOT_FOUND)
         if call.time_ms > self.periods.until_ms(proposal, present):
             raise Refused(Code.E_EXPIRED)
-        return proposals.pursued(proposal, state)
+        return proposals.with_current_keys(proposal, state)
 
     def _check(
         self, change: Change, present: NextEpochConfig, others: list[Proposal], call: Call, state: StateView
@@ -296,7 +296,7 @@ class Governance:
         change = proposal.change
         subjects = proposals.subjects(change, present)
         agree = [one for one in proposal.agree if one not in subjects and self.electorate.may_vote(one, state)]
-        if not proposals.is_own(change, proposal.organisation, present) and proposals.seats_held(
+        if not proposals.is_own(change, proposal.organisation, present) and proposals.count_validators_of(
             agree, present
         ) < quorum(len(present.validators)):
             return replace(proposal, agreed_ms=None, ready=(), epoch=present.epoch)

@@ -169,7 +169,7 @@ def needs_notice(proposal: Proposal, present: NextEpochConfig) -> bool:
     return bool(change.coming) and not is_own(change, proposal.organisation, present)
 
 
-def pursued(proposal: Proposal, state: StateView) -> Proposal:
+def with_current_keys(proposal: Proposal, state: StateView) -> Proposal:
     """Update a proposed removal to the validators' current keys, so that a member cannot evade it by changing keys."""
     change = proposal.change
     if not isinstance(change, SeatsChange):
@@ -192,7 +192,7 @@ def _present_key(validator: ValidatorId, taken: set[ValidatorId], author: Bytes1
     return validator
 
 
-def seats_held(organisations: Iterable[Bytes16], present: NextEpochConfig) -> int:
+def count_validators_of(organisations: Iterable[Bytes16], present: NextEpochConfig) -> int:
     """Count the validators that these organisations own."""
     holders = set(organisations)
     return sum(seat.organisation in holders for seat in present.validators)

@@ -11,6 +11,7 @@ from p2pledger.chain.new_member import NodeCredentials
 from p2pledger.chain.validators import Validator
 from p2pledger.execution import epoch_configs, keys
 from p2pledger.execution.contract import Application
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Value, decode, encode
 from p2pledger.primitives.ids import AccountKey, Epoch, NodeId, ValidatorId
@@ -121,10 +122,13 @@ def _seats(state: StateView) -> list[tuple[ValidatorId, Seat]]:
     return [(ValidatorId(key[len(keys.SEAT) :]), decode(Seat, data, _SEAT_BYTES_MAX)) for key, data in found]
 
 
-def sat_in(validator: ValidatorId, epoch: Epoch, state: StateView) -> bool:
+def was_validator_in(validator: ValidatorId, epoch: Epoch, state: StateView) -> bool:
     """Tell whether a consensus key was a validator in an epoch."""
     known = epoch_configs.sat(validator, state)
     if known is not None:
         return known.since <= epoch and (known.until is None or epoch < known.until)
     seat = seat_of(validator, state)
     return seat is not None and seat.since == epoch  # The validator set has never changed.
+
+
+__getattr__ = names_of(__name__)

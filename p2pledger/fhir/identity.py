@@ -58,7 +58,7 @@ def source_of(item: ExtractedResource, stated: str = "") -> str:
     return made_at and _ORIGIN + made_at
 
 
-def clearer(source: str, other: str) -> str:
+def more_informative(source: str, other: str) -> str:
     """Return the more informative of two descriptions of the same source FHIR server."""
     return source if source and not source.startswith(_ORIGIN) else other or source
 

@@ -122,7 +122,7 @@ class OriginResolver:
             return self._of_role(contained) if contained is not None else (UNKNOWN,)
         if name in self._roles:
             return self._of_role(self._roles[name])
-        if is_somebody(name) or name == UNKNOWN:
+        if is_individual_author(name) or name == UNKNOWN:
             return (name,)
         return (name, UNKNOWN)
 
@@ -165,7 +165,7 @@ class OriginResolver:
         return next((self._own[name] for name in names if name in self._own), UNKNOWN)
 
 
-def is_somebody(author: str) -> bool:
+def is_individual_author(author: str) -> bool:
     """Return whether an author is a person, organisation or device, rather than a role or a team."""
     return author.split("/", maxsplit=1)[0] in _ACTOR_TYPES
 

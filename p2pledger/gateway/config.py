@@ -308,8 +308,8 @@ def _check_credentials(overlay: OverlaySection) -> None:
     _check_url("overlay.oauth.token_url", overlay.oauth.token_url.partition("?")[0], ("https",))
 
 
-def _named(table: str, remits: Mapping[Any, RoleLimitsSection]) -> Iterator[tuple[str, RoleLimitsSection]]:
-    return ((f"{table}.{name}", remit) for name, remit in remits.items())
+def _named(table: str, role_limits: Mapping[Any, RoleLimitsSection]) -> Iterator[tuple[str, RoleLimitsSection]]:
+    return ((f"{table}.{name}", remit) for name, remit in role_limits.items())
 
 
 def _check_types(name: str, types: Sequence[str]) -> None:

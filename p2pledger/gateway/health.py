@@ -20,7 +20,8 @@ from p2pledger.gateway.federation.exchange import NO_HOUSE
 from p2pledger.gateway.http.client import client, get
 from p2pledger.gateway.http.errors import FHIR_JSON, NO_UPSTREAM, NOT_FOUND, Ended
 from p2pledger.gateway.upstream import SEARCH_REFUSED, Upstream
-from p2pledger.gateway.wiring import GatewaySetup, Running, office_of, opened
+from p2pledger.gateway.wiring import GatewaySetup, Running, open_custodian_client, opened
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.vault.connection import VaultAddress, open_vault
 from p2pledger.vault.custodian_wire import AllowedReply, ListAllowed
@@ -37,7 +38,7 @@ def checks(running: Running) -> Mapping[str, Check]:
     found: dict[str, Check] = {
         "identity provider (tokens.issuer)": running.fhir.provider.described,
         "a node (ledger.nodes)": running.ledger.status,
-        "office (ledger.office, and vault.gateways there)": partial(running.desk.pid, "nobody"),
+        "office (ledger.office, and vault.gateways there)": partial(running.directory.pid, "nobody"),
         "journal": partial(trio.to_thread.run_sync, running.journal.check),
     }
     if running.upstream is not None:
@@ -95,48 +96,48 @@ async def _read_chart(upstream: Upstream, resource_types: Sequence[str], patient
         raise Ended(NO_UPSTREAM, " ".join([*found.warnings, *hint]))
 
 
-async def check_house(house: GatewaySetup) -> dict[str, str]:
+async def check_gateway(setup: GatewaySetup) -> dict[str, str]:
     """Check a gateway that need not be running: its readiness, the staff list, other members, and a whole chart.
 
     Raise ConfigError.
     """
-    async with opened(house) as running, office_of(house) as office, client(_CHECK_S) as http:
+    async with opened(setup) as running, open_custodian_client(setup) as office, client(_CHECK_S) as http:
         others: dict[str, Check] = {
-            f"another house (houses.{one.name})": partial(_answers, http, one.base) for one in house.houses
+            f"another house (houses.{one.name})": partial(_answers, http, one.base) for one in setup.houses
         }
         others["staff list (vault.staff there)"] = office.check_staff_list
-        links, nothing = office.links, ListAllowed(house.card.organisation, bytes(16), "TREAT")
-        others |= _each_alone(house, running)
-        for one in house.custodians:
+        links, nothing = office.links, ListAllowed(setup.card.organisation, bytes(16), "TREAT")
+        others |= _each_alone(setup, running)
+        for one in setup.custodians:
             others[f"another vault (vault.custodians.{one.name})"] = partial(
                 links.ask, one.office, nothing, AllowedReply
             )
-        for whose, where in house.stand_ins.items():
-            name = next((f"custodians.{one.name}." for one in house.custodians if one.organisation == whose), "")
+        for whose, where in setup.stand_ins.items():
+            name = next((f"custodians.{one.name}." for one in setup.custodians if one.organisation == whose), "")
             others[f"stand-in (vault.{name}stand_in)"] = partial(
                 links.ask, where, AskStandIn(whose, nothing), AllowedReply
             )
         found = await findings(running, others)
-        if running.upstream is not None and house.config.mode == "overlay":
+        if running.upstream is not None and setup.config.mode == "overlay":
             read = partial(_read_chart, running.upstream, running.fhir.interface.chart_types, running.test_patient)
             found["a whole chart (overlay.test_patient)"] = await _finding(read, _CHART_S)
         return found
 
 
-def _each_alone(house: GatewaySetup, running: Running) -> dict[str, Check]:
+def _each_alone(setup: GatewaySetup, running: Running) -> dict[str, Check]:
     """Return a check for each node and vault service that has an alternative, which would hide its failure."""
     found: dict[str, Check] = {}
-    for node in running.ledger.nodes if len(house.nodes) > 1 else ():
+    for node in running.ledger.nodes if len(setup.nodes) > 1 else ():
         found[f"{node} (ledger.nodes)"] = partial(running.ledger.status, node)
-    for first, others in house.further_services.items():
+    for first, others in setup.further_services.items():
         for address in (first, *others):
-            found[f"{address} (office, offices)"] = partial(_service_answers, house, address)
+            found[f"{address} (office, offices)"] = partial(_service_answers, setup, address)
     return found
 
 
-async def _service_answers(house: GatewaySetup, address: VaultAddress) -> None:
-    async with open_vault(address, house.staff_keys().persona("", GATEWAY).signing, house.founding.chain) as connection:
-        await connection.ask(ListAllowed(house.card.organisation, bytes(16), "TREAT"), AllowedReply)
+async def _service_answers(setup: GatewaySetup, address: VaultAddress) -> None:
+    async with open_vault(address, setup.staff_keys().persona("", GATEWAY).signing, setup.founding.chain) as connection:
+        await connection.ask(ListAllowed(setup.card.organisation, bytes(16), "TREAT"), AllowedReply)
 
 
 async def _answers(http: httpx2.AsyncClient, base: str) -> None:
@@ -178,3 +179,6 @@ def ops_app(running: Running) -> Starlette:
         return PlainTextResponse(generate_latest(registry))
 
     return Starlette(routes=[Route("/livez", livez), Route("/readyz", readyz), Route("/metrics", metrics)])
+
+
+__getattr__ = names_of(__name__)

@@ -167,17 +167,20 @@ async def _at(own: OwnGateway, custodian: OwnCustodian, base: str, task_status: 
         office = CustodianClient(
             VaultConnectionPool(nursery, founding.chain, persona.signing), custodian.office, persona.organisation
         )
-        desk = WalletDirectory(office, ledger, persona, await _name_of(office, persona))
+        directory = WalletDirectory(office, ledger, persona, await _name_of(office, persona))
         ledgers, folder = Ledgers(ledger), own.folder / persona.organisation.hex()
         sessions = VaultSessions(founding.chain, ledgers, Decisions(ledgers, Journal(folder), None))
-        records, writer = VaultReading([VaultCustodian(office, custodian.name, "")], desk, sessions), Writer(base, None)
+        records, writer = (
+            VaultReading([VaultCustodian(office, custodian.name, "")], directory, sessions),
+            Writer(base, None),
+        )
         exports = Exports(ExportFolder(folder / "exports", own.now_s), records, writer, nursery, own.now_s)
         interface = VAULT.for_patients()
         fhir = Fhir(
             base=base,
             interface=interface,
-            provider=OwnToken(own.token, desk.patient, own.now_s),
-            desk=desk,
+            provider=OwnToken(own.token, directory.patient, own.now_s),
+            directory=directory,
             records=records,
             changes=ReadOnly(),
             writer=writer,

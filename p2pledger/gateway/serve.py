@@ -26,18 +26,18 @@ _log = structlog.get_logger()
 _STOP_S = 10
 
 
-async def run(house: GatewaySetup, task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED) -> None:
+async def run(setup: GatewaySetup, task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED) -> None:
     """Serve until SIGTERM, which lets it finish what it has begun. `task_status`: where the FHIR interface is."""
-    config, stopping = house.config, trio.Event()
-    async with opened(house) as running, trio.open_nursery() as nursery:
-        app = public_app(house, running)
-        reports = LateReports(running.desk, house.staff_keys(), running.decisions, running.journal)
+    config, stopping = setup.config, trio.Event()
+    async with opened(setup) as running, trio.open_nursery() as nursery:
+        app = public_app(setup, running)
+        reports = LateReports(running.directory, setup.staff_keys(), running.decisions, running.journal)
         nursery.start_soon(
-            send_always, running.desk.office, running.ledger, running.journal, running.decisions, reports
+            send_always, running.directory.office, running.ledger, running.journal, running.decisions, reports
         )
         nursery.start_soon(running.details.send_always)
-        nursery.start_soon(running.teller.tell_always)
-        nursery.start_soon(NodeWatch(running.ledger, house.own_node).watch_always)
+        nursery.start_soon(running.subscription_sender.tell_always)
+        nursery.start_soon(NodeWatch(running.ledger, setup.own_node).watch_always)
         await nursery.start(running.exports.clean_always)
         await nursery.start(serve_at, ops_app(running), _server(config.ops_listen, config, is_open=False))
         async with trio.open_nursery() as open_port:
@@ -78,12 +78,12 @@ async def run_own(own: OwnGateway, port: int, started: Callable[[list[str]], Non
         nursery.cancel_scope.cancel()
 
 
-def public_app(house: GatewaySetup, running: Running) -> Bounded:
+def public_app(setup: GatewaySetup, running: Running) -> Bounded:
     """What others reach: the FHIR interface, and the relay for browsers where the settings allow it."""
-    config = house.config
+    config = setup.config
     app = running.fhir.app(config.path, Gate(config.limits, running.registry))
     if config.relay:
-        app.router.routes.append(BrowserRelay(house.nodes).route())
+        app.router.routes.append(BrowserRelay(setup.nodes).route())
     return Bounded(CrossOrigin(app, config.path, config.cors_origins), Room(config.limits.memory_mib * 1024 * 1024))
 
 

@@ -67,6 +67,7 @@ from p2pledger.gateway.routes.subscription_store import SubscriptionFolder, allo
 from p2pledger.gateway.routes.summary import SummaryHandler
 from p2pledger.gateway.routes.write import Routed
 from p2pledger.gateway.upstream import Upstream
+from p2pledger.moved import names_of
 from p2pledger.node.home.home import load_seed
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.vault.connection import VaultAddress
@@ -170,7 +171,7 @@ class Running:
     """What a running gateway consists of."""
 
     fhir: Fhir
-    desk: MemberDirectory
+    directory: MemberDirectory
     ledger: LedgerClient
     """In the gateway's own name."""
     journal: Journal
@@ -178,7 +179,7 @@ class Running:
     upstream: Upstream | None
     registry: CollectorRegistry
     exports: Exports
-    teller: SubscriptionSender
+    subscription_sender: SubscriptionSender
     test_patient: str = ""
     enrolment_tried: trio.Event = field(default_factory=trio.Event)
     """Set once the gateway has tried to register its own key, which it does in the background."""
@@ -190,91 +191,103 @@ class Running:
 
 
 @asynccontextmanager
-async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
+async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
     """All parts, with their connections; raises ConfigError."""
-    config, limits = house.config, house.config.limits
-    staff_keys, judges, journal = house.staff_keys(), house.judges(), Journal(house.folder / "journal")
+    config, limits = setup.config, setup.config.limits
+    staff_keys, judges, journal = setup.staff_keys(), setup.judges(), Journal(setup.folder / "journal")
     own = staff_keys.persona("", GATEWAY)
-    epochs = Epochs(house.founding, house.folder / "passages")
-    nodes = sorted(house.nodes, key=lambda node: node != house.own_node)
+    epochs = Epochs(setup.founding, setup.folder / "passages")
+    nodes = sorted(setup.nodes, key=lambda node: node != setup.own_node)
     async with (
-        open_ledger(house.founding, nodes, own.signing, house.timeouts(), house.now_s, epochs=epochs) as ledger,
+        open_ledger(setup.founding, nodes, own.signing, setup.timeouts(), setup.now_s, epochs=epochs) as ledger,
         client(limits.upstream_s) as http,
-        house.upstream(http) as upstream,
+        setup.upstream(http) as upstream,
         trio.open_nursery() as nursery,
     ):
-        links = house.vault_links(nursery)
-        office = CachingCustodianClient(links, house.office, house.card.organisation)
+        links = setup.vault_links(nursery)
+        office = CachingCustodianClient(links, setup.office, setup.card.organisation)
         marking = CompartmentHandles(office.organisation, office.handles, upstream)
-        enrolment = house.patients(upstream, office)
-        desk = MemberDirectory(office, house.card.account, ledger, staff_keys, marking, house.people, enrolment)
-        tried, details = trio.Event(), DetailQueue(house.folder / "journal", staff_keys.details_key(), office)
-        nursery.start_soon(_enter, desk, staff_keys, tried)
-        decisions, sessions = _deciders(house, ledger, journal)
+        enrolment = setup.patients(upstream, office)
+        directory = MemberDirectory(office, setup.card.account, ledger, staff_keys, marking, setup.people, enrolment)
+        tried, details = trio.Event(), DetailQueue(setup.folder / "journal", staff_keys.details_key(), office)
+        nursery.start_soon(_enter, directory, staff_keys, tried)
+        decisions, sessions = _deciders(setup, ledger, journal)
         records: OverlayReading | VaultReading
         changes: OverlayWriting | VaultWriting
         base = config.base.rstrip("/")
         writer, guests = Writer(base, None if upstream is None else upstream.base), list[Routed]()
         if config.mode == "overlay" and upstream is not None:
             labeller = Labeller(upstream, judges, limits.request_s / 2, limits.listed_records)
-            records = OverlayReading(upstream, desk, decisions, labeller, SharedAccesses(decisions))
-            changes = OverlayWriting(upstream, desk, records, base)
-            if house.welcome:
+            records = OverlayReading(upstream, directory, decisions, labeller, SharedAccesses(decisions))
+            changes = OverlayWriting(upstream, directory, records, base)
+            if setup.welcome:
                 guests.append(
-                    FederationHandler(upstream, desk, labeller, writer, house.welcome, staff_keys.offer_key())
+                    FederationHandler(upstream, directory, labeller, writer, setup.welcome, staff_keys.offer_key())
                 )
-                guests.append(DiscoveryHandler(upstream, desk, Guests(desk, house.welcome)))
+                guests.append(DiscoveryHandler(upstream, directory, Guests(directory, setup.welcome)))
         else:
-            records = VaultReading(list(_custodians(house, links, office)), desk, sessions)
-            changes = VaultWriting(desk, records, ChainRules(ledger))
-        chart, remotes = _sources(house, records, _Parts(desk, decisions, sessions, links, http))
+            records = VaultReading(list(_custodians(setup, links, office)), directory, sessions)
+            changes = VaultWriting(directory, records, ChainRules(ledger))
+        chart, remotes = _sources(setup, records, _Parts(directory, decisions, sessions, links, http))
         interface = OVERLAY if config.mode == "overlay" else VAULT
-        exports = Exports(house.export_folder(), records, writer, nursery, house.now_s)
-        told = SubscriptionFolder(house.folder / "subscriptions")
-        teller = SubscriptionSender(told, desk, http, allowed_by(config.subscriptions), house.now_s)
-        guests.append(PixHandler(desk, records, writer))
+        exports = Exports(setup.export_folder(), records, writer, nursery, setup.now_s)
+        told = SubscriptionFolder(setup.folder / "subscriptions")
+        subscription_sender = SubscriptionSender(told, directory, http, allowed_by(config.subscriptions), setup.now_s)
+        guests.append(PixHandler(directory, records, writer))
         beside: list[Routed] = [ExportHandler(exports, interface, writer), *guests]
         if config.subscriptions:
             interface = interface.with_subscriptions()
-            beside.append(SubscriptionHandler(teller, writer))
+            beside.append(SubscriptionHandler(subscription_sender, writer))
         servers = [base, upstream.base] if config.mode == "overlay" and upstream is not None else [base]
         fhir = Fhir(
             base=base,
             interface=interface,
-            provider=Provider(config.tokens, partial(_fetched, http), house.now_s, config.services, servers),
-            desk=desk,
+            provider=Provider(config.tokens, partial(_fetched, http), setup.now_s, config.services, servers),
+            directory=directory,
             records=chart,
             changes=changes,
             writer=writer,
             cursors=Cursors(staff_keys.cursor_key()),
             started=datetime.now(UTC).isoformat(timespec="seconds"),
-            now_s=house.now_s,
-            remits=RoleLimitTable.of(config),
+            now_s=setup.now_s,
+            role_limits=RoleLimitTable.of(config),
             smart_capabilities=config.tokens.smart_capabilities,
             has_cors=bool(config.cors_origins),
             details=details,
         )
-        beside.append(SummaryHandler(desk, decisions, fhir=fhir, organisation=house.card.name))
+        beside.append(SummaryHandler(directory, decisions, fhir=fhir, organisation=setup.card.name))
         fhir = replace(fhir, beside=[*beside, *(_elsewhere(fhir, one.house, one) for one in remotes)])
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
         with closing(details):
-            yield Running(fhir, desk, ledger, journal, decisions, upstream, registry, exports, teller, patient, tried)
+            yield Running(
+                fhir,
+                directory,
+                ledger,
+                journal,
+                decisions,
+                upstream,
+                registry,
+                exports,
+                subscription_sender,
+                patient,
+                tried,
+            )
         nursery.cancel_scope.cancel()
 
 
-def _deciders(house: GatewaySetup, ledger: LedgerClient, journal: Journal) -> tuple[Decisions, VaultSessions]:
+def _deciders(setup: GatewaySetup, ledger: LedgerClient, journal: Journal) -> tuple[Decisions, VaultSessions]:
     """Return what asks the chain about accesses, and what keeps the accesses to vaults."""
     ledgers = Ledgers(ledger)
-    decisions = Decisions(ledgers, journal, house.own_node)
-    is_merged = house.config.vault.merge or house.custodians or any(one.is_merged for one in house.houses)
-    return decisions, VaultSessions(house.founding.chain, ledgers, decisions, DENIAL_EVERY_MS if is_merged else 0)
+    decisions = Decisions(ledgers, journal, setup.own_node)
+    is_merged = setup.config.vault.merge or setup.custodians or any(one.is_merged for one in setup.houses)
+    return decisions, VaultSessions(setup.founding.chain, ledgers, decisions, DENIAL_EVERY_MS if is_merged else 0)
 
 
 @dataclass(frozen=True, slots=True)
 class _Parts:
     """What reading from other sources needs."""
 
-    desk: MemberDirectory
+    directory: MemberDirectory
     decisions: Decisions
     sessions: VaultSessions
     links: FailoverLinks
@@ -282,42 +295,46 @@ class _Parts:
 
 
 def _sources(
-    house: GatewaySetup, own: OverlayReading | VaultReading, parts: _Parts
+    setup: GatewaySetup, own: OverlayReading | VaultReading, parts: _Parts
 ) -> tuple[RecordReading, list[RemoteGatewayReader]]:
     """Return the chart that readers see, merged from the configured sources, and a reader for each other gateway."""
-    config, desk = house.config, parts.desk
+    config, directory = setup.config, parts.directory
     upstream, patience_s = (
         own.upstream if isinstance(own, OverlayReading) else None,
         _OTHERS_SHARE * config.limits.request_s,
     )
-    remotes = [RemoteGatewayReader(one, desk, parts.decisions, parts.http, upstream=upstream) for one in house.houses]
+    remotes = [
+        RemoteGatewayReader(one, directory, parts.decisions, parts.http, upstream=upstream) for one in setup.houses
+    ]
     others = [
         ChartSource(one.member or one.name, one.organisation, reader, one.base, Aliases(one.name, one.base), patience_s)
-        for one, reader in zip(house.houses, remotes, strict=True)
+        for one, reader in zip(setup.houses, remotes, strict=True)
         if one.is_merged
     ]
-    for vault in _custodians(house, parts.links, desk.office) if upstream is not None and config.vault.merge else ():
+    for vault in (
+        _custodians(setup, parts.links, directory.office) if upstream is not None and config.vault.merge else ()
+    ):
         if vault.people:
             title, name = f"the vault of {vault.office.address.name}", vault.name if vault.is_foreign else OWN_VAULT
-            reading = VaultReading([vault], desk, parts.sessions)
+            reading = VaultReading([vault], directory, parts.sessions)
             others.append(ChartSource(title, vault.office.organisation, reading, None, Aliases(name, None), patience_s))
-    ours = ChartSource(house.card.name, house.card.organisation, own, config.base.rstrip("/"))
+    ours = ChartSource(setup.card.name, setup.card.organisation, own, config.base.rstrip("/"))
     return MergedReading(ours, others) if others else own, remotes
 
 
-def _custodians(house: GatewaySetup, links: FailoverLinks, own: CustodianClient) -> Iterator[VaultCustodian]:
+def _custodians(setup: GatewaySetup, links: FailoverLinks, own: CustodianClient) -> Iterator[VaultCustodian]:
     """Ours first. Stand-ins become known to the links; a request has time left for them, and for the other houses."""
-    request_s = house.config.limits.request_s
-    found = [VaultCustodian(own, house.card.name, house.config.vault.people)]
-    for other in house.custodians:
+    request_s = setup.config.limits.request_s
+    found = [VaultCustodian(own, setup.card.name, setup.config.vault.people)]
+    for other in setup.custodians:
         office = CustodianClient(links, other.office, other.organisation)
         found.append(
             VaultCustodian(office, other.name, other.people, patience_s=_OTHERS_SHARE * request_s, is_foreign=True)
         )
     for one in found:
         whose, address = one.office.organisation, one.office.address
-        if whose in house.stand_ins:
-            links.failovers[address] = Failover(whose, house.stand_ins[whose], patience_s=0.3 * request_s)
+        if whose in setup.stand_ins:
+            links.failovers[address] = Failover(whose, setup.stand_ins[whose], patience_s=0.3 * request_s)
         yield replace(one, failover=links.failovers.get(address))
 
 
@@ -338,12 +355,12 @@ def _elsewhere(fhir: Fhir, other: RemoteGateway, records: RemoteGatewayReader) -
 
 
 @asynccontextmanager
-async def office_of(house: GatewaySetup) -> AsyncIterator[CustodianClient]:
+async def open_custodian_client(setup: GatewaySetup) -> AsyncIterator[CustodianClient]:
     """Connect to our custodian service as the gateway. Exceptions from the block propagate unwrapped."""
     failure: Exception | None = None
     async with trio.open_nursery() as nursery:
         try:
-            yield CustodianClient(house.vault_links(nursery), house.office, house.card.organisation)
+            yield CustodianClient(setup.vault_links(nursery), setup.office, setup.card.organisation)
         except Exception as error:  # A nursery would wrap it in a group.
             failure = error
         nursery.cancel_scope.cancel()
@@ -352,27 +369,30 @@ async def office_of(house: GatewaySetup) -> AsyncIterator[CustodianClient]:
 
 
 @asynccontextmanager
-async def upstream_patients(house: GatewaySetup) -> AsyncIterator[UpstreamPatients | None]:
+async def upstream_patients(setup: GatewaySetup) -> AsyncIterator[UpstreamPatients | None]:
     """Connect to the upstream server and the custodian service for a command. Yield None if nobody is enrolled."""
     async with (
-        client(house.config.limits.upstream_s) as http,
-        house.upstream(http) as upstream,
-        office_of(house) as office,
+        client(setup.config.limits.upstream_s) as http,
+        setup.upstream(http) as upstream,
+        open_custodian_client(setup) as office,
     ):
-        yield house.patients(upstream, office)
+        yield setup.patients(upstream, office)
 
 
-async def hand_over(house: GatewaySetup, cards: Sequence[ConsentCard]) -> None:
+async def hand_over(setup: GatewaySetup, cards: Sequence[ConsentCard]) -> None:
     """Consent cards to the house's office. Raises Rejected for one that belongs to no consent, Unavailable."""
-    async with office_of(house) as office:
+    async with open_custodian_client(setup) as office:
         for card in cards:
             await office.keep_card(card)
 
 
-async def _enter(desk: MemberDirectory, staff_keys: StaffKeys, tried: trio.Event) -> None:
+async def _enter(directory: MemberDirectory, staff_keys: StaffKeys, tried: trio.Event) -> None:
     """Register the gateway's own key on the chain, because nodes give unknown keys a low rate limit."""
     try:
-        await desk.enrol(staff_keys.persona("", GATEWAY), GATEWAY, staff_keys.attestation("", GATEWAY))
+        await directory.enrol(staff_keys.persona("", GATEWAY), GATEWAY, staff_keys.attestation("", GATEWAY))
     except P2PLedgerError as error:
         _log.warning("gateway_not_enrolled", reason=str(error))
     tried.set()
+
+
+__getattr__ = names_of(__name__)

@@ -23,7 +23,7 @@ from p2pledger.health.medicines.contracts import (
     UnitsEnd,
     UnitsHold,
 )
-from p2pledger.health.medicines.stock import Contact, Fate, ShortHandle
+from p2pledger.health.medicines.stock import Contact, ShortHandle, UnitStatus
 from p2pledger.health.vocabulary import Handle
 from p2pledger.medicines.client import PackageNames, batches
 from p2pledger.medicines.epcis.context import expanded, prefixes_of
@@ -115,24 +115,24 @@ class PackOrder:
 
 @dataclass(frozen=True, slots=True)
 class ContentsOrder:
-    """An order to set the status of every package inside a pack, at any depth. `Fate.THERE` clears a hold."""
+    """An order to set the status of every package inside a pack, at any depth. `UnitStatus.THERE` clears a hold."""
 
     pack: str
-    fate: Fate
+    fate: UnitStatus
 
 
 FateOperation = UnitsDispense | UnitsEnd | UnitsHold
 Order = UnitsCommission | Repacking | Unpacking | PackOrder | ContentsOrder | FateOperation | LotRecall
 
 
-def fate_operations(units: Iterable[Handle], fate: Fate) -> list[FateOperation]:
+def fate_operations(units: Iterable[Handle], fate: UnitStatus) -> list[FateOperation]:
     """Return the operations that set these packages' status, such as dispensed, destroyed or on hold."""
     ordered = tuple(sorted(set(units)))
-    if fate is Fate.DISPENSED:
+    if fate is UnitStatus.DISPENSED:
         return [UnitsDispense(ordered[at : at + DISPENSED_MAX], None) for at in range(0, len(ordered), DISPENSED_MAX)]
-    if fate in (Fate.THERE, Fate.HELD_BACK):
-        return [UnitsHold(batch, fate is Fate.HELD_BACK) for batch in batches(ordered)]
-    return [UnitsEnd(batch, "destroyed" if fate is Fate.DESTROYED else "inactive") for batch in batches(ordered)]
+    if fate in (UnitStatus.THERE, UnitStatus.HELD_BACK):
+        return [UnitsHold(batch, fate is UnitStatus.HELD_BACK) for batch in batches(ordered)]
+    return [UnitsEnd(batch, "destroyed" if fate is UnitStatus.DESTROYED else "inactive") for batch in batches(ordered)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -302,7 +302,7 @@ class _Planner:
             self.packs.add(parent)
             for child in _printed(event, event.child_epcs) if meaning_of(event).packs else ():
                 self.cases.setdefault(_name(child), parent)
-        elif meaning_of(event).fate in (Fate.DESTROYED, Fate.INACTIVE):
+        elif meaning_of(event).fate in (UnitStatus.DESTROYED, UnitStatus.INACTIVE):
             self.rejects.update(map(_name, _printed(event, _listed(event))))
 
     def plan(self, event: Event) -> EventPlan:
@@ -334,7 +334,7 @@ class _Planner:
             note = "a case or pallet enters the ledger when something is packed into it"
         containment = self._containment(meaning, parent, listed)
         labels = tuple(
-            one for one in subject.packages if meaning.fate is Fate.DISPENSED and (one.lot or one.expires_ms)
+            one for one in subject.packages if meaning.fate is UnitStatus.DISPENSED and (one.lot or one.expires_ms)
         )
         return EventPlan((*found, *recalls), containment, note, "partially_dispensed" in meaning.dispositions, labels)
 
@@ -465,7 +465,9 @@ class _Planner:
             return [], "the ledger does not track quantities without serial numbers" if quantities else None
         prefixes, recalls = prefixes_of(event.context), list[Order]()
         for one in quantities:
-            is_recall = meaning.fate is Fate.HELD_BACK and "recalled" in meaning.dispositions and one.quantity is None
+            is_recall = (
+                meaning.fate is UnitStatus.HELD_BACK and "recalled" in meaning.dispositions and one.quantity is None
+            )
             lot = printed_in(expanded(one.epc_class, prefixes)) if is_recall else Gs1Code()
             if lot.gtin is None or lot.lot is None:
                 raise InvalidInput(
@@ -506,7 +508,7 @@ def _why_final(meaning: EventMeaning, is_listed: bool) -> str | None:
     """Return why an event cannot be undone automatically and what to do instead, or None if it can."""
     if meaning.commissions:
         return "commissioning cannot be undone. Decommission the packages with 'medicine end --as inactive'"
-    if meaning.fate is Fate.HELD_BACK:
+    if meaning.fate is UnitStatus.HELD_BACK:
         return "others may have their own reasons for the hold. Use 'medicine hold --clear' or 'medicine recall --end'"
     if meaning.fate is not None:
         return "the ledger cannot bring back a package that was dispensed, destroyed or decommissioned"

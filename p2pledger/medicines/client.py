@@ -18,7 +18,7 @@ from p2pledger.health import state_keys as keys
 from p2pledger.health.identity.directory import Organisation
 from p2pledger.health.medicines import stock
 from p2pledger.health.medicines.contracts import UNITS_MAX, UnitsCommission
-from p2pledger.health.medicines.stock import Fate, Lot, Pack, ShortHandle, Unit
+from p2pledger.health.medicines.stock import Lot, Pack, ShortHandle, Unit, UnitStatus
 from p2pledger.health.medicines.trade_keys import (
     DISPENSERS,
     KEYS_PER_PERIOD,
@@ -252,7 +252,7 @@ async def check(
 async def is_with_us(ledger: LedgerClient, unit: Handle, trader: Trader, time_ms: int) -> bool:
     """Return whether any of our keys holds a package or is about to receive it."""
     found = await unit_of(ledger, unit)
-    if found is None or found.fate > Fate.HELD_BACK:
+    if found is None or found.fate > UnitStatus.HELD_BACK:
         return False
     whole = await outermost_pack(ledger, found.pack)
     return any(one is not None and trader.key_of(one, time_ms) is not None for one in (whole.owner, whole.to))
@@ -286,9 +286,9 @@ def _verdict(
         return Code.E_UNKNOWN_UNIT, "the lot on the package differs from the one that the manufacturer recorded"
     if printed.expires_ms is not None and printed.expires_ms != lot.expires_ms:
         return Code.E_UNKNOWN_UNIT, "the expiry date on the package differs from the one that the manufacturer recorded"
-    if unit.fate > Fate.HELD_BACK:
+    if unit.fate > UnitStatus.HELD_BACK:
         return Code.E_UNIT_GONE, f"already {unit.fate.name.lower()}"
-    if unit.fate == Fate.HELD_BACK:
+    if unit.fate == UnitStatus.HELD_BACK:
         return Code.E_HELD_BACK, "put on hold by its holder, its manufacturer or an agency"
     if lot.is_recalled:
         return Code.E_RECALLED, "the lot is recalled"

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal, TypeAlias
 
-from p2pledger.health.medicines.stock import Fate
+from p2pledger.health.medicines.stock import UnitStatus
 from p2pledger.medicines.epcis.context import expanded, prefixes_of
 from p2pledger.medicines.epcis.events import (
     AggregationEvent,
@@ -28,18 +28,18 @@ _HANDOVERS: Mapping[str | None, Handover] = {
     "void_shipping": "void_shipping",
     "receiving": "receiving",
 }
-_ENDING_STEPS: Mapping[str | None, Fate] = {
-    "dispensing": Fate.DISPENSED,
-    "retail_selling": Fate.DISPENSED,
-    "destroying": Fate.DESTROYED,
-    "decommissioning": Fate.INACTIVE,
+_ENDING_STEPS: Mapping[str | None, UnitStatus] = {
+    "dispensing": UnitStatus.DISPENSED,
+    "retail_selling": UnitStatus.DISPENSED,
+    "destroying": UnitStatus.DESTROYED,
+    "decommissioning": UnitStatus.INACTIVE,
 }
 _ENDING_DISPOSITIONS = {
-    "dispensed": Fate.DISPENSED,
-    "partially_dispensed": Fate.DISPENSED,
-    "retail_sold": Fate.DISPENSED,
-    "destroyed": Fate.DESTROYED,
-    "inactive": Fate.INACTIVE,
+    "dispensed": UnitStatus.DISPENSED,
+    "partially_dispensed": UnitStatus.DISPENSED,
+    "retail_sold": UnitStatus.DISPENSED,
+    "destroyed": UnitStatus.DESTROYED,
+    "inactive": UnitStatus.INACTIVE,
 }
 _HOLDING_STEPS = {"holding", "sampling"}
 _UNFIT = {"damaged", "disposed", "expired", "no_pedigree_match", "non_conformant", "non_sellable_other"}
@@ -57,7 +57,7 @@ class EventMeaning:
     packs: bool = False
     unpacks: bool = False
     handover: Handover | None = None
-    fate: Fate | None = None
+    fate: UnitStatus | None = None
     """The new status of the packages, including those inside the packs that the event names."""
     dispositions: frozenset[str] = frozenset()
 
@@ -75,7 +75,7 @@ def meaning_of(event: Event) -> EventMeaning:
     step, dispositions = _word(event.biz_step, STEPS, event), _dispositions(event)
     action = None if isinstance(event, TransformationEvent) else event.action
     handover, fate = _HANDOVERS.get(step), _fate(event, step, dispositions)
-    is_ended = fate not in (None, Fate.HELD_BACK)
+    is_ended = fate not in (None, UnitStatus.HELD_BACK)
     commissions = packs = unpacks = False
     match event:
         case ObjectEvent():
@@ -110,25 +110,25 @@ def meaning_of(event: Event) -> EventMeaning:
 def ends_tracking(event: Event) -> bool:
     """Return whether an event dispenses, destroys or decommissions what it names."""
     try:
-        return meaning_of(event).fate not in (None, Fate.HELD_BACK)
+        return meaning_of(event).fate not in (None, UnitStatus.HELD_BACK)
     except InvalidInput:  # It was stored without being carried out.
         return event.biz_step in _ENDING_STEPS
 
 
-def _fate(event: Event, step: str | None, dispositions: frozenset[str]) -> Fate | None:
+def _fate(event: Event, step: str | None, dispositions: frozenset[str]) -> UnitStatus | None:
     ends = {_ENDING_DISPOSITIONS[one] for one in dispositions if one in _ENDING_DISPOSITIONS}
     if step in _ENDING_STEPS:
         ends.add(_ENDING_STEPS[step])
     if isinstance(event, ObjectEvent) and event.action == "DELETE":  # EPCIS: the objects no longer exist.
-        ends.add(Fate.INACTIVE)
+        ends.add(UnitStatus.INACTIVE)
     if len(ends) > 1:
-        ends.discard(Fate.INACTIVE)  # The other end says more.
-    if len(ends) > 1 or (ends and dispositions & _FIT) or (Fate.DISPENSED in ends and dispositions & _UNFIT):
+        ends.discard(UnitStatus.INACTIVE)  # The other end says more.
+    if len(ends) > 1 or (ends and dispositions & _FIT) or (UnitStatus.DISPENSED in ends and dispositions & _UNFIT):
         raise InvalidInput(f"the disposition {' and '.join(sorted(dispositions))} contradicts the rest of the event")
     if ends:
         return ends.pop()
     is_held = dispositions & _UNFIT or (step in _HOLDING_STEPS and not dispositions & _FIT)
-    return Fate.HELD_BACK if is_held else None
+    return UnitStatus.HELD_BACK if is_held else None
 
 
 def _dispositions(event: Event) -> frozenset[str]:

@@ -30,10 +30,10 @@ from p2pledger.health.medicines.contracts import (
 )
 from p2pledger.health.medicines.stock import (
     ContentKind,
-    Fate,
     Pack,
     ShortHandle,
     Unit,
+    UnitStatus,
     decode_lot,
     decode_pack,
     has_ended,
@@ -341,7 +341,7 @@ class _Resolver:
             unit = await self._unit(handle)
             if has_ended(unit):
                 is_ours = await self._own_key(unit.pack) is not None
-                if self._skips_done and is_ours and (unit.fate is fate or fate is Fate.HELD_BACK):
+                if self._skips_done and is_ours and (unit.fate is fate or fate is UnitStatus.HELD_BACK):
                     continue
                 raise OrderRefused(
                     Code.E_UNIT_GONE, f"the package with the handle {handle.hex()} is already {unit.fate.name.lower()}"
@@ -354,19 +354,19 @@ class _Resolver:
             for operation in fate_operations(units, fate)
         ]
 
-    async def _signer(self, pack: ShortHandle, fate: Fate) -> SigningKey:
-        if fate not in (Fate.THERE, Fate.HELD_BACK):
+    async def _signer(self, pack: ShortHandle, fate: UnitStatus) -> SigningKey:
+        if fate not in (UnitStatus.THERE, UnitStatus.HELD_BACK):
             return await self._holder(pack)
         # Manufacturers and agencies may also hold back what others have.
         return await self._own_key(pack) or self._executor.trader.wallet.account
 
-    async def _contents(self, names: Sequence[str], fate: Fate) -> Sequence[Handle]:
+    async def _contents(self, names: Sequence[str], fate: UnitStatus) -> Sequence[Handle]:
         """Return all packages that remain in these packs, at any depth."""
         packs: dict[ShortHandle, Pack] = {}
         for name in names:
             handle, packs[handle] = await self._existing(name)
             await self._signer(handle, fate)
-            if fate is Fate.DISPENSED and not packs[handle].units and not self._skips_done:
+            if fate is UnitStatus.DISPENSED and not packs[handle].units and not self._skips_done:
                 raise OrderRefused(Code.E_UNIT_GONE, f"{name} has no packages left")
         total = sum([pack.units for one, pack in packs.items() if len(packs.keys() & await self._around(one)) == 1])
         return await self._units_in(await self._nested(list(packs)), total)
@@ -452,16 +452,16 @@ class _Resolver:
         return data is not None and decode_lot(data).is_recalled
 
 
-def _fate_of(order: Order) -> Fate:
+def _fate_of(order: Order) -> UnitStatus:
     match order:
         case ContentsOrder():
             return order.fate
         case UnitsHold():
-            return Fate(order.is_held_back)
+            return UnitStatus(order.is_held_back)
         case UnitsEnd():
-            return Fate.DESTROYED if order.end == "destroyed" else Fate.INACTIVE
+            return UnitStatus.DESTROYED if order.end == "destroyed" else UnitStatus.INACTIVE
         case _:
-            return Fate.DISPENSED
+            return UnitStatus.DISPENSED
 
 
 async def moves(ledger: LedgerClient, repacking: Repacking) -> list[UnitsMove]:

@@ -38,16 +38,16 @@ from p2pledger.engine.events import (
     Now,
     OwnSigned,
     Reopen,
-    Shelve,
     SignMessage,
     Stop,
     Submitted,
     Transmit,
     VerifyBatch,
     VerifyMessage,
-    Woke,
+    WakeUpFired,
     Write,
-    goes_ahead,
+    WriteStagingRows,
+    skips_write_barrier,
 )
 from p2pledger.engine.ports import AppendBlock, LedgerStore, LedgerWrite, StagingStore, StateStore
 from p2pledger.network import link as link_event
@@ -123,12 +123,12 @@ class Driver:
     metrics: Metrics
     verify_threads: int
     on_executed: Callable[[BlockExecuted], None]
-    surroundings: NodeEnvironment = field(default_factory=NodeEnvironment)
+    environment: NodeEnvironment = field(default_factory=NodeEnvironment)
     on_handed_over: Callable[[HandOver], None] = lambda _: None
     """Receives peer messages that are for the node rather than the engine, such as status reports."""
     on_archive: Callable[[Archive], None] = lambda _: None
     """A callback that archives old blocks, and then posts the event Archived."""
-    shelf: StagingStore | None = None
+    staging: StagingStore | None = None
     """The staging store for state sync. None disables state sync."""
     state_writes: trio.Lock = field(default_factory=trio.Lock)
     """The lock to hold while writing to the state store, which allows one writer at a time."""
@@ -157,14 +157,14 @@ class Driver:
         self.verifier = Verifier(self.engine.checker, self.post, self.verify_threads)
 
     @property
-    def news_waiting(self) -> int:
+    def events_waiting(self) -> int:
         """The number of events not yet handled."""
         return len(self._inbox)
 
     @property
     def now(self) -> Now:
         """The current time on the monotonic and wall clocks."""
-        return self.surroundings.now()
+        return self.environment.now()
 
     # Called by other tasks on this thread
 
@@ -214,7 +214,7 @@ class Driver:
             effects += self._handle_events()
             wake = self.engine.next_wake()
             if wake is not None and wake <= self.now.monotonic_ms:
-                effects += self._handle((Woke(),))
+                effects += self._handle((WakeUpFired(),))
             if len(self._inbox) < INBOX_HIGH:
                 self._room.set()
             await self._perform(effects)
@@ -280,18 +280,21 @@ class Driver:
         """Perform one turn's effects, including those that follow from our own signed messages."""
         await self._persist_signing_ban()
         while effects:
-            for effect in filter(goes_ahead, effects):
+            for effect in filter(skips_write_barrier, effects):
                 self._perform_one(effect)
             writes = [effect.write for effect in effects if isinstance(effect, Write)]
             if writes:
                 await self._write(writes)
-            shelved = {
-                key: value for effect in effects if isinstance(effect, Shelve) for key, value in effect.rows.items()
+            staging_rows = {
+                key: value
+                for effect in effects
+                if isinstance(effect, WriteStagingRows)
+                for key, value in effect.rows.items()
             }
-            if shelved and self.shelf is not None:
-                await self._disk("store", partial(self.shelf.put, shelved))
+            if staging_rows and self.staging is not None:
+                await self._disk("store", partial(self.staging.put, staging_rows))
             follow: list[EngineEffect] = []
-            for effect in filterfalse(goes_ahead, effects):
+            for effect in filterfalse(skips_write_barrier, effects):
                 follow += self._perform_one(effect)
             effects = follow
             await self._persist_signing_ban()
@@ -301,9 +304,9 @@ class Driver:
         replica, floor = self.engine.replica, self.floor
         first, found = replica.recovery.first_start, replica.recovery.found
         if found is not None and not floor.covers(*found, replica.epoch):
-            await self.surroundings.disk(partial(floor.note_forgotten, *found, replica.epoch))
+            await self.environment.disk(partial(floor.note_forgotten, *found, replica.epoch))
         if first != floor.first_start:
-            await self.surroundings.disk(partial(floor.note_first_start, first))
+            await self.environment.disk(partial(floor.note_first_start, first))
 
     async def _write(self, writes: list[LedgerWrite]) -> None:
         started = time.perf_counter()
@@ -317,7 +320,7 @@ class Driver:
             # (P20).
             if is_due and replica.recovery.allows(replica.view):
                 self._floor_at = int(tip)
-                await self.surroundings.disk(partial(self.floor.raise_to, tip, replica.view, replica.epoch))
+                await self.environment.disk(partial(self.floor.raise_to, tip, replica.view, replica.epoch))
 
     async def _disk(self, phase: str, write: Callable[[], None]) -> None:
         def timed() -> None:
@@ -325,11 +328,11 @@ class Driver:
             write()
             self.cpu_s[phase] += time.thread_time() - began_s  # each phase has one writer, so there is no race
 
-        await self.surroundings.disk(timed)
+        await self.environment.disk(timed)
 
     def _perform_one(self, effect: EngineEffect) -> Iterable[EngineEffect]:
         match effect:
-            case Write() | Shelve():
+            case Write() | WriteStagingRows():
                 pass
             case SignMessage():
                 signature = self.signer.sign(effect.message)
@@ -464,7 +467,7 @@ class _LinkEventSink:
     line: trio.StrictFIFOLock = field(default_factory=trio.StrictFIFOLock)
 
     def send_nowait(self, event: link_event.LinkEvent) -> None:
-        if self.driver.news_waiting >= INBOX_HIGH or self.line.locked():
+        if self.driver.events_waiting >= INBOX_HIGH or self.line.locked():
             raise trio.WouldBlock
         self.driver.hear(event)
 

@@ -44,12 +44,12 @@ class HealthServices:
         """Connect the components. `home` returns the node's home with its current settings."""
         assert stores.keys is not None, "the key stores are opened for every chain of the health application"
         self._home, self._engine, self._metrics = home, engine, metrics
-        surroundings = driver.surroundings
+        environment = driver.environment
         self.sharing = ThresholdKeyTask(
             engine,
             stores.keys.shares,
             stores.keys.releases,
-            surroundings,
+            environment,
             metrics,
             post=driver.post,
             news=receipts.news,
@@ -59,7 +59,7 @@ class HealthServices:
         self.depositing = DepositHandler(
             engine,
             stores.keys.deposits,
-            surroundings,
+            environment,
             metrics,
             post=driver.post,
             next_block=receipts.next_block,
@@ -72,8 +72,8 @@ class HealthServices:
             one_time_holder_of=self.depositing.holder_of,
             write_down=self.sharing.write_down,
             next_block=receipts.next_block,
-            now=surroundings.now,
-            random=surroundings.transport.random_bytes,
+            now=environment.now,
+            random=environment.transport.random_bytes,
             metrics=metrics,
             started_at=stores.ledger.tip(),
             threads=driver.verify_threads,

@@ -75,24 +75,24 @@ class MemberNode:
     """One member's node, built on its opened stores."""
 
     def __init__(
-        self, home: Home, stores: Stores, surroundings: NodeEnvironment | None = None, *, seats: float = 1.0
+        self, home: Home, stores: Stores, environment: NodeEnvironment | None = None, *, seats: float = 1.0
     ) -> None:
         """Connect the components. `seats` is the fraction of the configured connections that may be open."""
         self.home = home
-        surroundings = surroundings or NodeEnvironment()
+        environment = environment or NodeEnvironment()
         self.metrics: Metrics = make_metrics()
         self.board = HealthBoard()
         self._rules = rules_of(home)
-        self.engine = _engine(home, self._rules, stores, surroundings)
-        self.receipts = Receipts(self.engine, stores.ledger, surroundings.now)
+        self.engine = _engine(home, self._rules, stores, environment)
+        self.receipts = Receipts(self.engine, stores.ledger, environment.now)
         peers = founding_peers(home)
-        self.links = _links(home, peers, link_settings(home.config, seats), surroundings)
+        self.links = _links(home, peers, link_settings(home.config, seats), environment)
         self.links.speak(self.engine.replica.charter.rules)
         promised = 1 + stores.has_promised
-        observing = self.observing = ObserverTask(home, self.engine, surroundings, self.links.counters)
+        observing = self.observing = ObserverTask(home, self.engine, environment, self.links.counters)
         self.watch = HealthMonitor(
             self.engine,
-            surroundings.now,
+            environment.now,
             lambda: scarce_mib(self.home),
             self.links.failures,
             promised,
@@ -101,20 +101,20 @@ class MemberNode:
         self.roster = PeerDirectory(home, self.engine, self.links)
         own_report = OwnReport(self.engine, stores.ledger, self.watch, home, observing.facts)
         self.reports = PeerReports(own_report, self.links)
-        self.voice = _voice(home, stores, self.engine, self.links, surroundings)
+        self.voice = _voice(home, stores, self.engine, self.links, environment)
         """The link to the remote signer, or None if this node signs its own votes."""
         if self.voice is not None:
             self.watch.unsigned = self.voice.failure
         self._standby_home = home.spared if self.voice is None else None
         """The member's own home, while this node is a standby that follows the chain as an observer."""
         self._standby = None if self._standby_home is None else StandbyTask(self._standby_home)
-        self.driver = self._driver(stores, surroundings)
+        self.driver = self._driver(stores, environment)
         self.archiving = Archiver(home.founding, stores.ledger, stores.state, lambda: self.home.archives, self.driver)
         self.driver.on_archive = self.archiving.ask
         self.watch.unarchived = lambda: self.archiving.failure
         self.health = self._health_services(stores)
         """The health application's tasks and handlers, or None if the chain runs another application."""
-        self.clients = self._client_port(stores, surroundings, seats)
+        self.clients = self._client_port(stores, environment, seats)
         self._readings = MetricsCollector(
             home,
             self.engine,
@@ -130,7 +130,7 @@ class MemberNode:
         self.compaction_due = trio.Event()
         """Set to end this run, so that the next one starts with compacted stores."""
 
-    def _driver(self, stores: Stores, surroundings: NodeEnvironment) -> Driver:
+    def _driver(self, stores: Stores, environment: NodeEnvironment) -> Driver:
         own_signer = ConsensusSigner(self.home.keys.consensus, self.home.founding.chain)
         driver = Driver(
             engine=self.engine,
@@ -142,9 +142,9 @@ class MemberNode:
             metrics=self.metrics,
             verify_threads=self.home.config.verify_threads(os.cpu_count() or 1),
             on_executed=self.receipts.on_executed,
-            surroundings=surroundings,
+            environment=environment,
             on_handed_over=self._dispatch,
-            shelf=stores.shelf,
+            staging=stores.staging,
             observers=self.observing.links,
         )
         if self.voice is not None:
@@ -158,9 +158,9 @@ class MemberNode:
 
         return HealthServices(lambda: self.home, stores, self.engine, self.driver, self.receipts, self.metrics)
 
-    def _client_port(self, stores: Stores, surroundings: NodeEnvironment, seats: float) -> ClientServer:
+    def _client_port(self, stores: Stores, environment: NodeEnvironment, seats: float) -> ClientServer:
         self.forwarding = Forwarding(
-            self.engine, lambda node, body: self.observing.links.send_many((node,), body), surroundings.now, self.driver
+            self.engine, lambda node, body: self.observing.links.send_many((node,), body), environment.now, self.driver
         )
         intake = SubmissionHandler(self.engine, self.receipts, self.metrics, self.driver, self.forwarding.hand_in)
         self.server = LedgerServer(
@@ -179,7 +179,7 @@ class MemberNode:
             taker=self.server.take,
             feeder=feeder,
             settings=client_settings(self.home.config, seats),
-            transport=surroundings.transport,
+            transport=environment.transport,
             dialect=dialect,
         )
 
@@ -290,7 +290,7 @@ class MemberNode:
             self.health.start(nursery)
         ready = ReadyForChange(self.engine, self.home.keys.consensus, self.driver, self.receipts, max(self._rules))
         nursery.start_soon(ready.run)
-        nursery.start_soon(erase_ended_key, self.home, self.engine, self.receipts, self.driver.surroundings)
+        nursery.start_soon(erase_ended_key, self.home, self.engine, self.receipts, self.driver.environment)
 
     def _write_ports(self) -> None:
         path = self.home.layout.ports
@@ -309,7 +309,7 @@ class MemberNode:
 
     @property
     def _stands_by(self) -> bool:
-        return self._standby_home is not None or (self.voice is not None and not self.voice.is_speaking)
+        return self._standby_home is not None or (self.voice is not None and not self.voice.is_active_copy)
 
     def _facts(self) -> HealthFacts:
         if not self._stands_by:
@@ -343,7 +343,7 @@ class MemberNode:
             await trio.sleep(POST_EVERY_S)
 
 
-def _engine(home: Home, rules: Rulebook, stores: Stores, surroundings: NodeEnvironment) -> Engine:
+def _engine(home: Home, rules: Rulebook, stores: Stores, environment: NodeEnvironment) -> Engine:
     engine = Engine(
         home.founding,
         rules,
@@ -351,10 +351,10 @@ def _engine(home: Home, rules: Rulebook, stores: Stores, surroundings: NodeEnvir
         home.validator,
         stores.ledger,
         stores.state,
-        surroundings.now(),
+        environment.now(),
         Mempool(home.config.mempool.transactions_max, home.config.mempool.bytes_max),
-        life=int.from_bytes(surroundings.transport.random_bytes(7), "big"),
-        shelf=stores.shelf,
+        life=int.from_bytes(environment.transport.random_bytes(7), "big"),
+        staging=stores.staging,
         is_observer=bool(home.config.observers.sources),
     )
     if not home.config.signer.at:
@@ -364,16 +364,16 @@ def _engine(home: Home, rules: Rulebook, stores: Stores, surroundings: NodeEnvir
 
 
 def _voice(
-    home: Home, stores: Stores, engine: Engine, links: PeerLinks, surroundings: NodeEnvironment
+    home: Home, stores: Stores, engine: Engine, links: PeerLinks, environment: NodeEnvironment
 ) -> SignerClient | None:
     at = home.config.signer_at
     if at is None:
         return None
-    life = Bytes16(surroundings.transport.random_bytes(16))
+    life = Bytes16(environment.transport.random_bytes(16))
     return SignerClient(at, home.keys.node, engine, stores.ledger, links, life, waits_elsewhere=home.spared is not None)
 
 
-def _links(home: Home, peers: dict[NodeId, Peer], settings: LinkSettings, surroundings: NodeEnvironment) -> PeerLinks:
+def _links(home: Home, peers: dict[NodeId, Peer], settings: LinkSettings, environment: NodeEnvironment) -> PeerLinks:
     own, chain = home.keys.node, home.founding.chain
     return PeerLinks(
         own,
@@ -382,7 +382,7 @@ def _links(home: Home, peers: dict[NodeId, Peer], settings: LinkSettings, surrou
         peers,
         dial=dialed(home, peers),
         settings=settings,
-        transport=surroundings.transport,
+        transport=environment.transport,
     )
 
 
@@ -415,7 +415,7 @@ def _report(node: MemberNode) -> str:
     lines = [
         f"engine: height {node.engine.executor.executed}, pool {len(node.engine.pool)} batches, "
         f"mempool {len(node.engine.admission.mempool)} transactions, links {len(node.engine.router.links)}",
-        f"driver: {node.driver.news_waiting} events waiting, {node.links.unsent_bytes} bytes not yet sent to peers",
+        f"driver: {node.driver.events_waiting} events waiting, {node.links.unsent_bytes} bytes not yet sent to peers",
         f"verifier: {verifier.votes_waiting} votes, {verifier.batches_waiting} batches and "
         f"{verifier.submissions_waiting} submissions waiting",
     ]
@@ -451,7 +451,7 @@ async def serve(node: MemberNode) -> bool:
 
     Return True if the caller must open and run the node again: after state sync, for compaction, or on a failover.
     """
-    goes_on = False
+    on_executed = False
     try:
         with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
             async with trio.open_nursery() as nursery:
@@ -463,6 +463,6 @@ async def serve(node: MemberNode) -> bool:
                     nursery.cancel_scope.cancel()
                     break
     except* (StateTaken, CompactionDue, Superseded):
-        goes_on = True
+        on_executed = True
         extend_watchdog()
-    return goes_on
+    return on_executed

@@ -35,12 +35,12 @@ class ObserverTask:
     The driver sends messages through `links`; `run` does everything else.
     """
 
-    def __init__(self, home: Home, engine: Engine, surroundings: NodeEnvironment, counters: LinkCounters) -> None:
+    def __init__(self, home: Home, engine: Engine, environment: NodeEnvironment, counters: LinkCounters) -> None:
         """Create the task. `counters` are shared with the node's other links."""
         self._engine = engine
-        self._now = surroundings.now
+        self._now = environment.now
         self.guests = ServedObservers(engine.chain, home.keys.node)
-        self.sources = ObserverSources(engine.me, lambda below: _random_below(surroundings, below))
+        self.sources = ObserverSources(engine.me, lambda below: _random_below(environment, below))
         self.links = ObserverLinks(
             home.keys.node,
             home.card.certificate,
@@ -48,7 +48,7 @@ class ObserverTask:
             self._receive,
             self.guests.leave,
             counters,
-            surroundings.observers,
+            environment.observers,
         )
         self.settle(home)
 
@@ -120,7 +120,7 @@ class ObserverTask:
     def _maintain_links(self, nursery: trio.Nursery) -> None:
         """Drop the links that are no longer wanted, and dial the sources that are missing."""
         now, served, syncer = self._now(), self.guests.served, self._engine.syncer
-        for node in self.guests.unwelcome(now.wall_ms):
+        for node in self.guests.no_longer_admitted(now.wall_ms):
             self.links.drop(node, "no member admits this observer any more")
         if not syncer.follows:
             return
@@ -163,8 +163,8 @@ async def _hand_over(frames: link_event.Frames, driver: Driver) -> None:
     await driver.room()
 
 
-def _random_below(surroundings: NodeEnvironment, below: int) -> int:
-    return int.from_bytes(surroundings.transport.random_bytes(4), "big") % below
+def _random_below(environment: NodeEnvironment, below: int) -> int:
+    return int.from_bytes(environment.transport.random_bytes(4), "big") % below
 
 
 __getattr__ = names_of(__name__)

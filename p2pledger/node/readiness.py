@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 import trio
 
 from p2pledger.engine.engine import Engine
-from p2pledger.engine.events import DutiesOwed
+from p2pledger.engine.events import DutiesDue
 from p2pledger.execution import readiness
 from p2pledger.execution.contract import Call
 from p2pledger.execution.governance import Ready
@@ -62,7 +62,7 @@ class ReadyForChange:
         for number, announcement in announcements.items():
             if self._due_ms.get(number, now_ms) <= now_ms:
                 self._due_ms[number] = now_ms + SAY_AGAIN_MS
-                self.driver.post(DutiesOwed((announcement,), cosigners))
+                self.driver.post(DutiesDue((announcement,), cosigners))
 
     def _owed(self, cosigners: tuple[AccountKey, ...]) -> list[Ready]:
         engine, executor = self.engine, self.engine.executor

@@ -23,7 +23,7 @@ from typing import Any
 
 from p2pledger.fhir.compartments import CLASSES
 from p2pledger.fhir.identity import are_several
-from p2pledger.fhir.origins import IN_THE_NAME_OF, UNKNOWN, is_somebody
+from p2pledger.fhir.origins import IN_THE_NAME_OF, UNKNOWN, is_individual_author
 from p2pledger.fhir.pcf import NamedReference, PcfConsent
 from p2pledger.fhir.sensitivity import FIRST, IMPLIED, SENSITIVE
 from p2pledger.health.records.commitments import RecordRef, record_handle
@@ -184,7 +184,7 @@ def with_upstream(names: Names, custodian: Custodian, pid: bytes, references: It
         added[f"record/{reference}"] = record_handle(ref.batch_id, ref.index)
         if reference.startswith("Encounter/"):
             added[f"encounter/{reference}"] = handle("encounter", reference)
-        if is_somebody(reference):
+        if is_individual_author(reference):
             added[f"author/{reference}"] = handle("author", reference)
         if reference.startswith("Organization/"):
             added[f"author/{IN_THE_NAME_OF}{reference}"] = handle("author", IN_THE_NAME_OF + reference)
@@ -231,7 +231,7 @@ def _authors(entries: Iterable[ManifestEntry]) -> dict[str, list[str]]:
     named, unclear = {UNKNOWN}, set[str]()
     for entry in entries:
         if entry.encounter is None:  # release 0.1.0 did not look up the person behind a role
-            unclear |= {author for author in entry.authors if not is_somebody(author)}
+            unclear |= {author for author in entry.authors if not is_individual_author(author)}
         for author in entry.authors:
             named |= {author, author.removeprefix(IN_THE_NAME_OF)}
     named |= {IN_THE_NAME_OF + author for author in named if author.startswith("Organization/")}

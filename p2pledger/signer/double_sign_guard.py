@@ -68,7 +68,7 @@ class DoubleSignGuard:
         """Everything that the key has signed above the height that its node has reported as committed."""
         return KeyJournal(self.facts.tip, self.certificate, tuple(self.facts.journal))
 
-    def entrust(self, life: bytes) -> KeyJournal | None:
+    def set_active_run(self, life: bytes) -> KeyJournal | None:
         """Make the node process with the run id `life` the only one that may sign.
 
         Return the key's journal if this process takes over from another, or else None.

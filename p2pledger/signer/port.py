@@ -120,7 +120,7 @@ class SignerPort:
         if notary.speaker == question.life:
             return VoiceGiven(question.id, None, self.register.floor.lost)
         async with self._turn:
-            journal = notary.entrust(question.life)
+            journal = notary.set_active_run(question.life)
             await trio.to_thread.run_sync(partial(self.register.keep, {}))
         log.info("speaker_changed", life=question.life, height=notary.facts.tip)
         return VoiceGiven(question.id, journal, self.register.floor.lost)

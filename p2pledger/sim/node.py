@@ -26,15 +26,15 @@ from p2pledger.engine.events import (
     Now,
     OwnSigned,
     Reopen,
-    Shelve,
     SignMessage,
     Stop,
     Transmit,
     VerifyBatch,
     VerifyMessage,
-    Woke,
+    WakeUpFired,
     Write,
-    goes_ahead,
+    WriteStagingRows,
+    skips_write_barrier,
 )
 from p2pledger.engine.executor import genesis_flush
 from p2pledger.engine.ports import AppendBlock, KeepCharter, LedgerWrite, PutBody, PutJournal, StateFlush
@@ -66,7 +66,7 @@ BOUNDARIES: dict[type, str] = {
     Answer: "before an answer",
     BlockExecuted: "before receipts are told",
     Flush: "before a flush",
-    Shelve: "before the shelf",
+    WriteStagingRows: "before the shelf",
     Reopen: "before a state goes in",
     Note: "before a report",
     Disconnect: "before a report",
@@ -95,7 +95,7 @@ class _WatchedState:
 
     def __init__(self, node: "SimNode") -> None:
         self.flush = node.flush
-        self.let_go = node.state.let_go
+        self.drop_receipts = node.state.drop_receipts
         self.receipt_bytes = node.state.receipt_bytes
         self.height = node.state.height
         self.snapshot = node.state.snapshot
@@ -159,7 +159,7 @@ class SimNode:
         self._chance = world.chance[f"node {index}"]
         self.ledger = MemoryLedgerStore(self._founding.chain, self._founding.header.hash)
         self.state = MemoryStateStore()
-        self.shelf = MemoryStagingStore()
+        self.staging = MemoryStagingStore()
         self.archives: list[list[ArchivePart]] = []
         """The archives of its old blocks. They survive the loss of its disk."""
         self.memory = SignFloorState.of(self.ledger)
@@ -183,7 +183,7 @@ class SimNode:
         self.instance = Instance(self.index, self.incarnation > 1, self._world.rulebook, self._world.divergences)
         if self.state.is_new:
             self.flush(genesis_flush(self.instance.rulebook, self._founding))
-        if install_staged_state(self.shelf, _WatchedLedger(self), _WatchedState(self)) is not None:
+        if install_staged_state(self.staging, _WatchedLedger(self), _WatchedState(self)) is not None:
             self._observer.reached["state taken"] += 1
         if self.ledger.journal():
             self._observer.reached["restart with a journal"] += 1
@@ -197,7 +197,7 @@ class SimNode:
             _WatchedState(self),
             self.moment(),
             life=self._world.chance[f"lives of {self.index}"].getrandbits(63),
-            shelf=self.shelf,
+            staging=self.staging,
             is_observer=self._world.is_observer(self.index),
         )
         replica = self.engine.replica
@@ -249,7 +249,7 @@ class SimNode:
     def _empty(self) -> None:
         identity = self.incarnation.to_bytes(16, "big")
         self.ledger = MemoryLedgerStore(self._founding.chain, self._founding.header.hash, identity)
-        self.state, self.shelf = MemoryStateStore(), MemoryStagingStore()
+        self.state, self.staging = MemoryStateStore(), MemoryStagingStore()
 
     def crash_for_a_while(self) -> None:
         """Crash the node, and schedule its restart."""
@@ -265,7 +265,7 @@ class SimNode:
         """Restore the node's home from a backup. The node must be down."""
         assert self.engine is None
         self.ledger, self.state, self.memory = copy.ledger.copied(), copy.state.copied(), copy.memory
-        self.shelf = MemoryStagingStore()
+        self.staging = MemoryStagingStore()
         self._observer.put_back(self.index, copy.life)
 
     def renew_disk(self) -> None:
@@ -301,7 +301,7 @@ class SimNode:
         self.stalled_until = max(self.stalled_until, self._world.now + ms)
         if not self._backlog:
             self._world.at(self.stalled_until - self._world.now, self._catch_up)
-        self._backlog.appendleft(Woke())
+        self._backlog.appendleft(WakeUpFired())
 
     # Turns
 
@@ -323,7 +323,7 @@ class SimNode:
 
     def handle(self, event: EngineEvent) -> None:
         """Pass an event to the engine and perform its effects, then do the same for any events that result at once."""
-        if isinstance(event, Woke):
+        if isinstance(event, WakeUpFired):
             self.wake_at = None
         engine = self.engine
         if engine is None:
@@ -354,7 +354,7 @@ class SimNode:
             if self.instance.raised is not None:
                 raise explain.contract_raised(self._world, self, self.instance.raised) from self.instance.raised.error
             self.memory = self.memory.noting(engine.replica)
-            for effect in filter(goes_ahead, turn):
+            for effect in filter(skips_write_barrier, turn):
                 self._perform_one(engine, effect)
                 if self.engine is not engine:  # The script has crashed this node.
                     return
@@ -362,7 +362,7 @@ class SimNode:
             if writes:
                 self._write(writes)
             for effect in turn:
-                if isinstance(effect, Write) or goes_ahead(effect):
+                if isinstance(effect, Write) or skips_write_barrier(effect):
                     continue
                 self._maybe_crash(BOUNDARIES[type(effect)])
                 event = self._perform_one(engine, effect)
@@ -381,7 +381,7 @@ class SimNode:
         wake = engine.next_wake()
         if wake is not None and (self.wake_at is None or wake < self.wake_at):
             self.wake_at = max(wake, self._world.now)
-            self._world.deliver(self.wake_at - self._world.now, self, Woke())
+            self._world.deliver(self.wake_at - self._world.now, self, WakeUpFired())
 
     def _write(self, writes: list[LedgerWrite]) -> None:
         faults = self._world.faults
@@ -474,8 +474,8 @@ class SimNode:
                 self._world.deliver(self._chance.randint(0, 50), self, Flushed(effect.flush.height))
             case Archive():
                 self._archive(effect)
-            case Shelve():
-                self.shelf.put(effect.rows)
+            case WriteStagingRows():
+                self.staging.put(effect.rows)
             case Reopen():
                 raise _Crash
             case Note():
@@ -511,7 +511,7 @@ class SimNode:
         self.archives.append(archive)
         self._observer.reached["archive"] += 1
         self._maybe_crash("after an archive")
-        self.state.let_go(upto, keys)
+        self.state.drop_receipts(upto, keys)
         self._maybe_crash("between the stores")
         self._world.deliver(self._chance.randint(1, 50), self, Archived(upto))
 

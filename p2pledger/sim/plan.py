@@ -155,7 +155,8 @@ class Plan:
 
 
 def _problems(plan: Plan) -> Iterator[str]:
-    if not isinstance(plan.faults, Faults):
+    faults: object = plan.faults  # Callers need not be type-checked.
+    if not isinstance(faults, Faults):
         yield f"a plan's faults must be a Faults, not {plan.faults!r}"
     if plan.nodes not in range(1, limits.VALIDATORS_MAX + 1):
         yield f"cannot simulate {plan.nodes!r} nodes: a consortium has 1 to {limits.VALIDATORS_MAX}"

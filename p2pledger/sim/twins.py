@@ -246,7 +246,7 @@ class Stage:
             host.start()
             for member in members:  # P20: answer the start-up inquiry; nobody has signed anything yet
                 if host.replica.recovery.is_waiting and member.id != host.id:
-                    host.turn(on.InquiryAnswered(member.id, ()))
+                    host.turn(on.RestartQueryAnswered(member.id, ()))
             host.turn(on.WorkChanged(True))
 
     # The run

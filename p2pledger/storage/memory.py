@@ -16,7 +16,7 @@ from p2pledger.engine.ports import LedgerWrite, PruningStep, StateFlush
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import BatchId, BlockHash, ChainId, Height
 from p2pledger.state.ordered import OrderedMap
-from p2pledger.storage.rules import LedgerChanges, StoreFacts, certified, check_flush, check_let_go
+from p2pledger.storage.rules import LedgerChanges, StoreFacts, certified, check_drop_receipts, check_flush
 
 
 class MemoryLedgerStore:
@@ -225,12 +225,12 @@ class MemoryStateStore:
         """Return a consistent read view. Close it after use."""
         return MemoryStateSnapshot(self._version)
 
-    def let_go(self, upto: Height, keys: Sequence[tuple[int, int]]) -> None:
+    def drop_receipts(self, upto: Height, keys: Sequence[tuple[int, int]]) -> None:
         """Drop the receipts and effects trees of all blocks up to `upto`. Raises StoreError."""
         if self._failure is not None:
             raise StoreError(f"this store accepts no more writes: {self._failure}")
         version = self._version.copied() if self._version.snapshots else self._version
-        check_let_go(upto, version.gone, version.done)
+        check_drop_receipts(upto, version.gone, version.done)
         version.receipts = {height: kept for height, kept in version.receipts.items() if height > upto}
         version.effects = {height: leaves for height, leaves in version.effects.items() if height > upto}
         for key in keys:

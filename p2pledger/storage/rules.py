@@ -476,7 +476,7 @@ def check_flush(flush: StateFlush, done: Height | None) -> None:
         raise StoreError("an empty key cannot be stored")
 
 
-def check_let_go(upto: Height, gone: Height, done: Height | None) -> None:
+def check_drop_receipts(upto: Height, gone: Height, done: Height | None) -> None:
     """Raise StoreError unless receipts up to `upto` can be dropped. Heights above `done` may be executed again."""
     if done is None or not gone < upto <= done:
         raise StoreError(

@@ -43,7 +43,7 @@ from p2pledger.storage import state_log
 from p2pledger.storage.environment import MAP_SIZE, META, Environment, decoded, failed, seal, unseal
 from p2pledger.storage.files import sync_folder
 from p2pledger.storage.patches import PATCHED_MIN, Patch, patch_between
-from p2pledger.storage.rules import FORMAT, check_flush, check_let_go
+from p2pledger.storage.rules import FORMAT, check_drop_receipts, check_flush
 from p2pledger.storage.write_buffer import ABSENT, SHARD, WriteBuffer
 
 if TYPE_CHECKING:
@@ -282,7 +282,7 @@ class LmdbStateStore:
         cursor = step.number.to_bytes(8, "big") + step.upto.to_bytes(8, "big")
         txn.put(_FORGOTTEN, cursor, db=table[META])
 
-    def let_go(self, upto: Height, keys: Sequence[tuple[int, int]]) -> None:
+    def drop_receipts(self, upto: Height, keys: Sequence[tuple[int, int]]) -> None:
         """Drop the receipts, effects and checkpoint roots of all blocks up to `upto`. Raises StoreError.
 
         `keys` are those receipts' (account number, nonce) in the index. Only the thread that flushes may call this.
@@ -290,7 +290,7 @@ class LmdbStateStore:
         table, beyond = self._environment.tables, (upto + 1).to_bytes(8, "big")
         with self._environment.writing() as txn:
             gone = txn.get(_GONE, b"", db=table[META])
-            check_let_go(upto, Height(int.from_bytes(gone, "big")), self._done)
+            check_drop_receipts(upto, Height(int.from_bytes(gone, "big")), self._done)
             for key in sorted(_index_key(*key) for key in keys):
                 txn.delete(key, db=table[INDEX])
             for name, prefix in ((RECEIPTS, b""), (EFFECTS, b""), (TREE, _ROOT)):

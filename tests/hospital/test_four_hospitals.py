@@ -23,7 +23,7 @@ from p2pledger.demo.r4_server import R4Server, sample
 from p2pledger.demo.service import DemoVaultService, vault_service
 from p2pledger.fhir.clinical_dates import months_of
 from p2pledger.gateway.config import FILE
-from p2pledger.gateway.wiring import office_of
+from p2pledger.gateway.wiring import open_custodian_client
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.wallet.consents import Scope
 from p2pledger.wallet.keyring import Wallet
@@ -68,7 +68,7 @@ async def four_vaults(hospital: Hospital, stack: ExitStack) -> dict[str, DemoVau
         setup = await setup_of(cluster, name, folder, services[name])
         he = Wallet(bytes(32)).at(setup.card.organisation)
         people.enter({(hospital.system if name == A else name, patient): Person(he.organisation, he.did)})
-        async with office_of(setup) as office:
+        async with open_custodian_client(setup) as office:
             await office.keep_card(await consent(cluster, name, he, Scope()))
             with trio.fail_after(120):
                 while True:

@@ -68,7 +68,7 @@ def test_receipts_go_with_all_that_finds_and_proves_them(state: State) -> None:
     for height in range(4):
         state.flush(flush(height))
     before = state.snapshot()
-    state.let_go(Height(2), [(7, 2), (7, 4)])
+    state.drop_receipts(Height(2), [(7, 2), (7, 4)])
     with state.snapshot() as after:
         assert after.gone() == 2
         assert [len(list(after.receipts_at(Height(height)))) for height in range(4)] == [0, 0, 0, 2]
@@ -80,7 +80,7 @@ def test_receipts_go_with_all_that_finds_and_proves_them(state: State) -> None:
     before.close()
     for wrong in (2, 4):
         with pytest.raises(StoreError, match="cannot drop the receipts"):
-            state.let_go(Height(wrong), [])
+            state.drop_receipts(Height(wrong), [])
 
 
 def test_a_state_comes_in_pieces(state: State) -> None:

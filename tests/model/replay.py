@@ -179,7 +179,7 @@ class Player:
         self.said += self.stage.sent
         self.stage.restarts(with_empty_disk=True)
         for letter in self.stage.others[:2]:
-            self.stage.happens(on.InquiryAnswered(self.stage.id(letter), own))
+            self.stage.happens(on.RestartQueryAnswered(self.stage.id(letter), own))
         if not self.stage.replica.may_sign:
             raise Refused(f"{self.letter} is silent")
 

@@ -102,7 +102,7 @@ async def test_only_the_nodes_own_key_is_answered(tmp_path: Path) -> None:
 async def test_a_register_outlives_its_process_and_is_missed_when_it_is_gone(tmp_path: Path) -> None:
     """T32: an emptied one would sign again. Where an operator accepts that, the copies learn how far the key may be."""
     register = register_at(tmp_path)
-    register.notary.entrust(FIRST)
+    register.notary.set_active_run(FIRST)
     register.keep(register.notary.take(FIRST, Height(0), None, [VoteRecord(vote(b"x"))]))
     register.close()
     again = register_at(tmp_path)

@@ -28,7 +28,7 @@ def consortium(tmp_path: Path) -> Iterator[Callable[..., Cluster]]:
 
         yield make
         for cluster in made:
-            print(cluster.last_words())  # pytest shows it where the test has failed
+            print(cluster.log_tail())  # pytest shows it where the test has failed
 
 
 @pytest.fixture

@@ -86,7 +86,7 @@ async def test_a_chain_of_0_1_0_goes_on_by_rules_2(tmp_path):
             await cluster.stop(forgotten)
         else:
             assert await cluster.wait_end(forgotten) == 78
-            assert f"adopted protocol version 2 from height {last + 1}" in cluster.member(forgotten).last_words()
+            assert f"adopted protocol version 2 from height {last + 1}" in cluster.member(forgotten).log_tail()
         await cluster.start(forgotten)
         await cluster.wait_ready(forgotten)
         await reaches(cluster, [forgotten], last + 5)

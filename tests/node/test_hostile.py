@@ -92,7 +92,7 @@ class Besieged:
         async with open_ledger(self.cluster.founding, addresses, self.wallet.account) as ledger:
             yield ledger
 
-    async def goes_on(self) -> None:
+    async def on_executed(self) -> None:
         """Another transaction is final, and the receipt proven."""
         async with self.client() as ledger:
             receipt = await ledger.submit(CredentialIssue(self.physician, "physician", bytes(32), 0, 1))
@@ -106,7 +106,7 @@ def besieged(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Besieged]:
         made = Besieged(cluster)
         trio.run(made.start)
         yield made
-        print(cluster.last_words())
+        print(cluster.log_tail())
 
 
 class Lies:
@@ -210,7 +210,7 @@ async def test_an_insiders_lie_stops_nobody(besieged: Besieged, lie: str) -> Non
         lies = Lies(insider, await insider.standing(target), besieged.cluster.address(other).key)
         bodies, costs_the_link = getattr(lies, lie)()
         await (is_cut_off if costs_the_link else insider.says)(stream, *bodies)
-    await besieged.goes_on()
+    await besieged.on_executed()
 
 
 async def test_two_votes_for_one_place_come_onto_the_chain(besieged: Besieged) -> None:
@@ -229,7 +229,7 @@ async def test_two_votes_for_one_place_come_onto_the_chain(besieged: Besieged) -
             return [one.organisation for one in (await ledger.status()).equivocations] == [insider.home.card.name]
 
     await until(is_recorded, "the evidence")
-    await besieged.goes_on()
+    await besieged.on_executed()
 
 
 async def test_outsiders_do_not_get_in(besieged: Besieged) -> None:
@@ -243,7 +243,7 @@ async def test_outsiders_do_not_get_in(besieged: Besieged) -> None:
     async with tls_to(port, insider.context(insider.member)) as stream:
         await stream.send_all(encode_frame(await receive_first(stream, Tag.HELLO), Tag.HELLO))
         await ends(stream)
-    await besieged.goes_on()
+    await besieged.on_executed()
 
 
 @pytest.mark.parametrize("length", [0, 2**32 - 1])
@@ -252,7 +252,7 @@ async def test_a_frame_of_no_sensible_length_ends_the_link(besieged: Besieged, l
     async with besieged.insider.link(besieged.nodes[1]) as stream:
         await stream.send_all(length.to_bytes(4))
         await ends(stream)
-    await besieged.goes_on()
+    await besieged.on_executed()
 
 
 async def test_a_silent_crowd_keeps_nobody_out(besieged: Besieged) -> None:
@@ -262,11 +262,11 @@ async def test_a_silent_crowd_keeps_nobody_out(besieged: Besieged) -> None:
         crowd = []
         for place in (target.p2p, target.client) * CROWD:
             crowd.append(await stack.enter_async_context(await trio.open_tcp_stream(place.host, place.port)))
-        await besieged.goes_on()
+        await besieged.on_executed()
         async with trio.open_nursery() as nursery:
             for stream in crowd:
                 nursery.start_soon(drip, stream)
-    await besieged.goes_on()
+    await besieged.on_executed()
 
 
 async def drip(stream: trio.SocketStream) -> None:
@@ -293,7 +293,7 @@ async def test_a_client_floods_and_forges_in_vain(besieged: Besieged) -> None:
         async with connect(address.host, address.port, address.key, other, chain) as connection:
             reply = await connection.call(SubmitMany(0, flood, 10_000))
             assert isinstance(reply, Outcomes)
-            await besieged.goes_on()
+            await besieged.on_executed()
         envelope = decode(Envelope, await ledger.sign(operation), 2**16)
         again = replace(envelope, signatures=(malleated(envelope.signatures[0]),))
         with pytest.raises(Rejected) as refused:
@@ -301,7 +301,7 @@ async def test_a_client_floods_and_forges_in_vain(besieged: Besieged) -> None:
         assert refused.value.code is Code.E_SIG
         with pytest.raises(Refused, match="E_NOT_FOUND"):
             await ledger.submit(replace(operation, subject=bytes(16)))
-    await besieged.goes_on()
+    await besieged.on_executed()
 
 
 def malleated(signature: bytes) -> Signature:

@@ -34,4 +34,4 @@ async def test_a_node_left_behind_by_new_rules_ends_with_78(consortium, nursery)
         f"adopted protocol version {PROTOCOL_VERSION + 1}, "
         f"but this release supports only versions up to {PROTOCOL_VERSION}. Install a newer release"
     )
-    assert told in cluster.member(left).last_words()
+    assert told in cluster.member(left).log_tail()

@@ -54,7 +54,7 @@ async def test_signal_usr1_shows_tasks_and_queues_and_changes_nothing(consortium
     member = cluster.member(cluster.names[0])
     member.process.send_signal(signal.SIGUSR1)
     with trio.fail_after(30):
-        while "_keep_posting" not in member.last_words(100):
+        while "_keep_posting" not in member.log_tail(100):
             await trio.sleep(0.05)
     async with hospital(cluster) as at:
         await at.issue()

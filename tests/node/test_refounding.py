@@ -88,7 +88,7 @@ async def test_two_of_four_burn_and_a_patient_reads_her_whole_log_on_the_new_cha
         claims[closed["highest block"]] = homes[name]
         await cluster.start(name)
         assert await cluster.wait_end(name) == 78
-        assert "has permanently closed this chain" in cluster.member(name).last_words()
+        assert "has permanently closed this chain" in cluster.member(name).log_tail()
         await terminal.types("refound", "card", "--home", homes[name], "--to", papers / f"card-{number}.json")
     await terminal.types("member", "init", "--home", homes[NEW], "--name", NEW, "--kind", "hospital")
     shutil.copy(homes[NEW] / "card.json", papers / "card-2.json")

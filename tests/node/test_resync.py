@@ -34,7 +34,7 @@ async def test_a_damaged_state_store_halts_its_node_until_it_is_resynchronised(c
 
         await cluster.start(victim)
         assert await cluster.wait_end(victim) == 78
-        assert f"p2pledger node resync --home {cluster.homes[victim]}" in cluster.member(victim).last_words(1)
+        assert f"p2pledger node resync --home {cluster.homes[victim]}" in cluster.member(victim).log_tail(1)
 
         shown = resync(cluster, victim)
         assert shown["halt"] == "lifted"

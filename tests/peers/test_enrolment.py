@@ -9,7 +9,7 @@ import pytest
 from p2pledger.gateway.http.client import client
 from tests.peers.conftest import BUILT, java
 from tests.peers.jpa_server import jpa_server
-from tests.unit.gateway.enrolling import MRN, first_day, hospital_in, link, person, pulse
+from tests.unit.gateway.enrolling import MRN, first_day, hospital_in, link, peer_activity, person
 from tests.unit.gateway.place import ids
 
 pytestmark = [pytest.mark.system, pytest.mark.extended("peers")]
@@ -38,7 +38,7 @@ async def test_the_first_day_with_a_thousand_patients(
 
         await first_day(hospital, store, patients=1_000)
 
-        await store([person("enrolled-998", link=[link("replaces", "enrolled-999")]), pulse("enrolled-999")])
+        await store([person("enrolled-998", link=[link("replaces", "enrolled-999")]), peer_activity("enrolled-999")])
         assert ids(await hospital.pulses("enrolled-998")) == ["pulse-enrolled-999"]
         condition = {"If-None-Exist": f"identifier={MRN}|newcomer"}
         twice = [await hospital.send("POST", "Patient", person("newcomer"), **condition) for _ in range(2)]

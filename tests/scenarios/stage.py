@@ -169,7 +169,7 @@ class Stage:
         """P20: everybody answers the inquiry; nobody holds anything of ours."""
         for letter in self.keys:
             if letter != self.me:
-                self.happens(on.InquiryAnswered(self.id(letter), ()))
+                self.happens(on.RestartQueryAnswered(self.id(letter), ()))
 
     def restarts(self, with_empty_disk: bool = False) -> None:
         """The process dies here and starts again from its store; it has not asked the others yet."""

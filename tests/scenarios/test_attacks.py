@@ -66,7 +66,7 @@ def below_the_tip() -> list[Message]:
     ("check", "attack"),
     [
         (Check(AcceptedBlocks.parent_of, "parent.hash == header.parent"), on_another_parent),
-        (Check(AcceptedBlocks.take_due_checks, "window.vouches_for(parent)"), on_a_bad_parent),
+        (Check(AcceptedBlocks.take_due_checks, "window.is_valid_parent(parent)"), on_a_bad_parent),
         (Check(AcceptedBlocks._may_follow, "return"), on_what_a_later_view_committed),
         (Check(AcceptedBlocks.parent_of, "if below < self.base[0]"), below_the_tip),
     ],
@@ -217,8 +217,8 @@ def votes_again(by: str = "lost disk") -> list[Message]:
         stage.sees(stage.prepare("d", block))
     else:
         stage.restarts(with_empty_disk=True)
-        stage.happens(on.InquiryAnswered(stage.id("a"), (on.Verified(stage.signed(stage.prepare("d", block))),)))
-        stage.happens(on.InquiryAnswered(stage.id("b"), ()))
+        stage.happens(on.RestartQueryAnswered(stage.id("a"), (on.Verified(stage.signed(stage.prepare("d", block))),)))
+        stage.happens(on.RestartQueryAnswered(stage.id("b"), ()))
     stage.sees(stage.proposal(rival))
     return stage.said(Prepare)
 
@@ -265,8 +265,8 @@ def test_silence_ends_above_everything_that_may_have_been_signed(
         blocks = stage.chain_of(2)
         stage.restarts(with_empty_disk=True)
         forgotten = stage.signed(stage.prepare("d", blocks[0]))
-        stage.happens(on.InquiryAnswered(stage.id("a"), (on.Verified(forgotten),)))
-        stage.happens(on.InquiryAnswered(stage.id("b"), ()))
+        stage.happens(on.RestartQueryAnswered(stage.id("a"), (on.Verified(forgotten),)))
+        stage.happens(on.RestartQueryAnswered(stage.id("b"), ()))
         stage.sees(*stage.commits("abc", blocks[height - 1], view=view))
         stage.reaches_view(2)  # in those that it may have left it stays silent anyway
         return stage.replica.may_sign

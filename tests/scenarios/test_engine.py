@@ -58,7 +58,7 @@ def test_a_primary_waits_for_its_own_execution_before_it_proposes(world: World) 
         engine._timers,
         tell,
         engine._catchup.known_header,
-        engine.pulse,
+        engine.peer_activity,
     )
     last = engine.executor.last
     ahead = msgspec.structs.replace(last, height=Height(last.height + 1), parent=last.hash, executed_height=last.height)

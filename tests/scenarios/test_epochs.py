@@ -102,7 +102,7 @@ def test_what_was_said_in_an_epoch_that_an_older_copy_did_not_know_is_not_forgot
     stage.replica.recovery.first_start = first_start
     stage.restarts()
     said = on.Verified(stage.signed(stage.prepare("b", block)))
-    stage.happens(on.InquiryAnswered(stage.id("a"), (said,)))
+    stage.happens(on.RestartQueryAnswered(stage.id("a"), (said,)))
     assert len(stage.asked(do.ReportRollback)) == 1
 
 

@@ -108,7 +108,7 @@ def test_who_left_waits_for_nothing() -> None:
     world.submit(0)
     world.run_until(world.now + 3_000)
     assert (len(gone.admission.mempool), gone.admission.mempool.room) == (0, Mempool().room)
-    assert gone.pulse.still_ms(world.now) == 0
+    assert gone.peer_activity.still_ms(world.now) == 0
 
 
 def test_no_batch_of_who_left_is_ordered_again(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -101,7 +101,7 @@ def test_a_block_that_is_not_found_good_gets_no_vote(stage: Stage) -> None:
 def test_a_good_child_does_not_vouch_for_a_bad_parent(stage: Stage, without: Without) -> None:
     """P3, P7: a certificate commits all ancestors, so nothing on top of an unchecked block is checked or prepared."""
     bad, good = stage.chain_of(2)
-    with without(Window.vouches_for, "return"):
+    with without(Window.is_valid_parent, "return"):
         victim = Stage("b")
         victim.withheld.add(bad.hash)
         victim.sees(victim.proposal(bad), victim.proposal(good))

@@ -9,13 +9,13 @@ from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
 from p2pledger.consensus.messages import Commit, Message, Prepare, PrePrepare
-from p2pledger.engine.restart_queries import Inquiries
+from p2pledger.engine.restart_queries import RestartQueries
 from p2pledger.messages import InquiryAnswer
 from tests.scenarios.stage import Stage
 
 
 def answer(stage: Stage, who: str, *own: Message) -> None:
-    stage.happens(on.InquiryAnswered(stage.id(who), tuple(on.Verified(stage.signed(message)) for message in own)))
+    stage.happens(on.RestartQueryAnswered(stage.id(who), tuple(on.Verified(stage.signed(message)) for message in own)))
 
 
 def test_what_was_said_is_remembered_when_the_chain_has_gone_on() -> None:
@@ -154,20 +154,20 @@ def test_every_validator_is_heard_once_also_after_the_wait() -> None:
     """P20: the last to answer may be the only one who knows; and more answers of a liar are not even verified."""
     stage = Stage("d")
     stage.restarts()
-    inquiries = Inquiries(EpochConfigs(stage.founding), stage.replica, 7)
+    inquiries = RestartQueries(EpochConfigs(stage.founding), stage.replica, 7)
 
-    def hears(who: str, *own: Message) -> bool:
+    def on_peer_message(who: str, *own: Message) -> bool:
         said = InquiryAnswer(7, tuple(stage.signed(message) for message in own))
         heard = inquiries.heard(stage.founding.validators.node_of(stage.id(who)), said)
         if heard is not None:
             stage.happens(heard)
         return heard is not None
 
-    assert hears("a") and not hears("a") and hears("b")
+    assert on_peer_message("a") and not on_peer_message("a") and on_peer_message("b")
     assert stage.replica.may_sign
-    assert hears("c", stage.view_change("d", 1))
+    assert on_peer_message("c", stage.view_change("d", 1))
     assert not stage.replica.may_sign
-    assert not any(hears(who) for who in "abc")
+    assert not any(on_peer_message(who) for who in "abc")
 
 
 def test_nothing_is_signed_before_it_is_where_the_others_were() -> None:

@@ -80,18 +80,18 @@ def test_nothing_is_signed_before_q_minus_one_have_answered(stage: Stage) -> Non
     block = stage.block()
     stage.restarts()
     stage.sees(stage.proposal(block))
-    stage.happens(on.InquiryAnswered(stage.id("a"), ()))
-    stage.happens(on.InquiryAnswered(stage.id("a"), ()))
+    stage.happens(on.RestartQueryAnswered(stage.id("a"), ()))
+    stage.happens(on.RestartQueryAnswered(stage.id("a"), ()))
     assert stage.sent == []
     assert not any(isinstance(effect, do.SetTimer) and effect.timer == "progress" for effect in stage.effects)
-    stage.happens(on.InquiryAnswered(stage.id("b"), ()))
+    stage.happens(on.RestartQueryAnswered(stage.id("b"), ()))
     assert stage.sent == [stage.prepare("d", block)]
 
 
 def _lose_the_disk(stage: Stage, forgotten: Message) -> None:
     stage.restarts(with_empty_disk=True)
-    stage.happens(on.InquiryAnswered(stage.id("a"), (on.Verified(stage.signed(forgotten)),)))
-    stage.happens(on.InquiryAnswered(stage.id("b"), ()))
+    stage.happens(on.RestartQueryAnswered(stage.id("a"), (on.Verified(stage.signed(forgotten)),)))
+    stage.happens(on.RestartQueryAnswered(stage.id("b"), ()))
 
 
 def test_an_emptied_journal_would_let_it_vote_twice(stage: Stage) -> None:
@@ -164,8 +164,8 @@ def test_its_own_repeated_words_are_no_rollback(stage: Stage) -> None:
     block = stage.block()
     stage.sees(stage.proposal(block))
     stage.restarts()
-    stage.happens(on.InquiryAnswered(stage.id("a"), (on.Verified(stage.signed(stage.prepare("d", block))),)))
-    stage.happens(on.InquiryAnswered(stage.id("b"), ()))
+    stage.happens(on.RestartQueryAnswered(stage.id("a"), (on.Verified(stage.signed(stage.prepare("d", block))),)))
+    stage.happens(on.RestartQueryAnswered(stage.id("b"), ()))
     assert stage.replica.may_sign
     assert stage.asked(do.ReportRollback) == []
 
@@ -311,9 +311,9 @@ def test_an_engine_survives_a_wake_that_nobody_asked_for() -> None:
     world.run_until(100)
     engine = world.nodes[0].engine
     assert engine is not None
-    from p2pledger.engine.events import Woke
+    from p2pledger.engine.events import WakeUpFired
 
-    assert engine.handle(Woke(), Now(world.now, WALL_START_MS + world.now)) == []
+    assert engine.handle(WakeUpFired(), Now(world.now, WALL_START_MS + world.now)) == []
 
 
 # q = 2

@@ -9,7 +9,7 @@ from p2pledger.consensus import events as on
 from p2pledger.consensus.messages import ViewChange
 from p2pledger.consensus.recovery import FLOOR_LAG_HEIGHTS
 from p2pledger.engine.empty_blocks import AT_ONCE, EVERY_MS, EmptyBlockAllowance
-from p2pledger.engine.events import EngineEffect, Note, Now, Transmit, Woke
+from p2pledger.engine.events import EngineEffect, Note, Now, Transmit, WakeUpFired
 from p2pledger.engine.peer_activity import PeerActivity
 from p2pledger.engine.timers import Timers
 from p2pledger.engine.view_follower import ViewFollower
@@ -79,7 +79,7 @@ def test_a_quiet_chain_goes_on_for_who_waits_for_a_height() -> None:
     lost.engine.replica.recovery.stay_silent(tip + limits.WINDOW_MAX + FLOOR_LAG_HEIGHTS, view)  # type: ignore[union-attr]
     world.run_until(world.now + 30_000)
     assert voters(world) == [True] * 4
-    heard = [node.engine.pulse.members[lost.id].voted for node in world.nodes if node.engine is not None]
+    heard = [node.engine.peer_activity.members[lost.id].voted for node in world.nodes if node.engine is not None]
     assert min(heard) == max(world.heights())
     world.run_until(world.now + 25_000)
     assert max(heard) == max(world.heights())
@@ -89,9 +89,9 @@ def test_who_waits_for_ever_keeps_no_chain_busy() -> None:
     """P15: each seat has an allowance of empty blocks; then it gets no more than a quiet chain has anyway."""
     stage = Stage("a")
     timers = Timers(Now(0, 0))
-    pulse = PeerActivity(stage.replica, timers)
-    awaited = EmptyBlockAllowance(pulse, timers)
-    pulse.hears(stage.founding.validators.members[3].node, HeaderRequest(Height(10**9), AWAITED))
+    peer_activity = PeerActivity(stage.replica, timers)
+    awaited = EmptyBlockAllowance(peer_activity, timers)
+    peer_activity.on_peer_message(stage.founding.validators.members[3].node, HeaderRequest(Height(10**9), AWAITED))
     height = 0
     for now_ms in range(0, 3_600_000, EVERY_MS):
         timers.now = Now(now_ms, 0)
@@ -143,7 +143,7 @@ def test_who_stood_still_does_not_blame_the_primary() -> None:
     names = []
     now = Now(node.moment().monotonic_ms + 2_000, node.moment().wall_ms + 2_000)
     for moment in (now, Now(now.monotonic_ms + 301, now.wall_ms + 301)):
-        names.append([effect.name for effect in engine.handle(Woke(), moment) if isinstance(effect, Note)])
+        names.append([effect.name for effect in engine.handle(WakeUpFired(), moment) if isinstance(effect, Note)])
     assert names == [[], ["view_left"]]
 
 
@@ -171,7 +171,7 @@ class Joining:
         self.timers.now = Now(self.timers.monotonic_ms + 1_000, 0)
         view = View(self.stage.replica.view + 1)
         for letter in waiting:
-            self.following.hears_status(self.stage.id(letter), Status(Epoch(0), view, False, Height(0)))
+            self.following.on_peer_status(self.stage.id(letter), Status(Epoch(0), view, False, Height(0)))
         return list(self.following.act())
 
 
@@ -187,7 +187,7 @@ def test_a_liar_that_leaves_again_and_again_buys_few_view_changes() -> None:
             joining.stage.sees(*changes)  # in its own views a makes the NEW-VIEW
             if not joining.stage.replica.is_primary:
                 joining.stage.sees(joining.stage.new_view(view, changes))
-            joining.following.start_anew()
+            joining.following.reset_waiting()
     assert 5 <= joining.joined <= 16
 
 
@@ -209,6 +209,6 @@ def test_nobody_is_joined_in_a_view_far_away() -> None:
     joining = Joining()
     status = Status(Epoch(0), View(2), False, Height(0))
     for _ in range(60):
-        joining.following.hears_status(joining.stage.id("d"), status)
+        joining.following.on_peer_status(joining.stage.id("d"), status)
         joining.a_second_passes()
     assert joining.joined == 0

@@ -9,7 +9,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from p2pledger.chain.batch import Batch, JunkBatch, check_batch, parse_batch, seal
+from p2pledger.chain.batch import Batch, InvalidBatch, check_batch, parse_batch, seal
 from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.receipt import executed
@@ -147,7 +147,7 @@ def _whose_junk(voices: Voices) -> None:
         try:
             check_batch(voices.chain, batch)
         except InvalidInput as error:
-            require(isinstance(error, JunkBatch) == is_its_own, "P23", "junk is not that of who signed it")
+            require(isinstance(error, InvalidBatch) == is_its_own, "P23", "junk is not that of who signed it")
 
 
 # Evidence (P14)

@@ -99,7 +99,7 @@ class Solo:
     def _deeds(self) -> list:  # type: ignore[type-arg]
         return [
             self._deliver,
-            self.story.goes_on,
+            self.story.on_executed,
             self._answer,
             self._ask_status,
             self._fire,
@@ -128,9 +128,9 @@ class Solo:
             signed = queue.pop(self.random.randrange(min(len(queue), self.disorder)))
             if self.random.random() < 0.1:
                 queue.append(signed)
-            self.hears(signed)
+            self.on_peer_message(signed)
 
-    def hears(self, signed: Signed) -> None:
+    def on_peer_message(self, signed: Signed) -> None:
         """If it wants it at all (P23), through the real door."""
         if self.replica.wants_message(signed):
             founding = self.voices.founding
@@ -184,7 +184,7 @@ class Solo:
         if self.replica.recovery.is_waiting:
             who = self.random.choice(self.story.puppets)
             held = [self.voices.said(said) for said in self.witness.told[-3:]]
-            self.happens(on.InquiryAnswered(self.voices.ids[who], tuple(on.Verified(signed) for signed in held)))
+            self.happens(on.RestartQueryAnswered(self.voices.ids[who], tuple(on.Verified(signed) for signed in held)))
 
     def _take_in_some_of_a_range(self) -> None:
         """Blocks that others have committed are here, and the certificate that comes with the last one is not (P21)."""
@@ -203,7 +203,7 @@ class Solo:
             height = Height(self.replica.committed + 1)
             block = BlockHash(b"second copy".ljust(32))
             copy = Prepare(EPOCH, View(self.replica.view + self.random.randrange(2)), height, block, self.id)
-            self.hears(self.voices.said(copy))
+            self.on_peer_message(self.voices.said(copy))
         else:
             stranger = Prepare(EPOCH, self.replica.view, Height(1), BlockHash(bytes(32)), ValidatorId(bytes(32)))
             signed = Signed(stranger, self.voices.said(self._of(self.me, stranger)).signature)
@@ -248,11 +248,11 @@ class Solo:
         lock = self.voices.certificate("prepare", view, shown)
         seats = sorted(self.story.puppets)[: self.voices.q]
         changes = [self.voices.view_change(seat, view + 1, lock) for seat in seats]
-        self.hears(self.voices.said(self.voices.new_view(changes, [lost, shown])))
+        self.on_peer_message(self.voices.said(self.voices.new_view(changes, [lost, shown])))
         self.store.apply([AppendBlock(CommittedRecord(won, None))])
         self.crash()
         for seat in seats:
-            self.happens(on.InquiryAnswered(self.voices.ids[seat], ()))
+            self.happens(on.RestartQueryAnswered(self.voices.ids[seat], ()))
         self.happens(on.CertificateReceived(self.voices.certificate("commit", view + 2, won, seats)))
         self.witness.reached["stood on a tip that lost"] += 1
 
@@ -315,7 +315,7 @@ class Solo:
 
     def _say(self, message: Message) -> on.Event:
         self.witness.says(message)
-        self.story.hears(message)
+        self.story.on_peer_message(message)
         return on.Received(on.Verified(self.voices.said(message)))
 
     def _sync(self, order: do.SyncBlocks) -> None:

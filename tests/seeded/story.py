@@ -44,7 +44,7 @@ class Story:
         """Of the committed chain."""
         return self.ledger[height]
 
-    def goes_on(self) -> None:
+    def on_executed(self) -> None:
         """One more thing happens among the others."""
         deeds = [self._propose, self._prepare, self._prepare, self._commit, self._commit]
         deeds += [self._change_view] * (1 if self.random.random() < 0.5 else 0)
@@ -52,7 +52,7 @@ class Story:
             deeds += [self._equivocate, self._equivocate, self._undercut, self._ask_for_a_view, self._change_view]
         self.random.choice(deeds)()
 
-    def hears(self, message: Message) -> None:
+    def on_peer_message(self, message: Message) -> None:
         """What the replica itself says moves the story where it is its turn."""
         if (
             isinstance(message, PrePrepare)

@@ -144,7 +144,7 @@ class Witness:
             case on.CaughtUp():
                 self.may_be_pending = True
                 self._lifted(event.certificate)
-            case on.InquiryAnswered():
+            case on.RestartQueryAnswered():
                 for verified in event.own:
                     self._own(verified.signed.message)
                 self.answers.add(event.author)

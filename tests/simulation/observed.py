@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from p2pledger.engine.events import EngineEvent, LinkDown, LinkUp, ObserverLinked, Woke
+from p2pledger.engine.events import EngineEvent, LinkDown, LinkUp, ObserverLinked, WakeUpFired
 from p2pledger.messages import Certified, RangeReply, parse_message
 from p2pledger.observers import ObserverPass, ObserverSources, Reception, ServedObservers, ServingNode, is_stale
 from p2pledger.sim.adversaries import Adversary
@@ -132,7 +132,7 @@ class ObservedWorld(World):
     def _tend(self, node: SimNode) -> None:
         part, engine = self._parts[node.index], node.engine
         assert engine is not None
-        for guest in part.guests.unwelcome(self.wall_ms):
+        for guest in part.guests.no_longer_admitted(self.wall_ms):
             self._part(self._by_id[guest].index, node.index)
         if not engine.syncer.follows:
             return
@@ -187,7 +187,7 @@ class ObservedWorld(World):
 
     def deliver(self, delay: int, node: SimNode, event: EngineEvent) -> None:
         """A node that has asked to be woken earlier meanwhile is not woken twice: there are many of them here."""
-        if not isinstance(event, Woke):
+        if not isinstance(event, WakeUpFired):
             super().deliver(delay, node, event)
             return
         life, at = node.incarnation, self.now + delay

@@ -38,7 +38,7 @@ def test_a_few_ordinary_worlds_keep_every_invariant(seed: int) -> None:
 @pytest.mark.attack("T17")
 def test_a_primary_that_builds_good_blocks_on_bad_ones_stops_a_careless_network(without: Without) -> None:
     """P3: without the rule that a parent is vouched for first, one liar makes honest nodes stop; with it, nothing."""
-    with without(Window.vouches_for, "return"):
+    with without(Window.is_valid_parent, "return"):
         seed = next(seed for seed in range(20, 120) if _breaks(seed))
     run_seed(seed, 4)
 

@@ -130,6 +130,9 @@ def test_a_renewed_disk_is_named_until_the_node_votes_again(tmp_path: Path) -> N
         assert running(machine).engine.replica.recovery.is_silent
         await trio.sleep(HEALED_S)
         assert ward.seen() == [set()] * 4
-        assert max(running(machine).engine.pulse.members[machine.home.node].voted for machine in ward.machines) > 66
+        assert (
+            max(running(machine).engine.peer_activity.members[machine.home.node].voted for machine in ward.machines)
+            > 66
+        )
 
     ward.lives(story)

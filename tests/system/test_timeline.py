@@ -26,7 +26,7 @@ from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.gateway.config import VaultsSection, load_config
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.http.errors import NOT_FOUND, Ended
-from p2pledger.gateway.wiring import GatewaySetup, Neighbour, office_of, opened
+from p2pledger.gateway.wiring import GatewaySetup, Neighbour, open_custodian_client, opened
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.connection import VaultAddress
@@ -141,7 +141,7 @@ async def take_in(setup: GatewaySetup, patient: Persona, card: ConsentCard, date
     common = {"resourceType": "Observation", "status": "final", "code": code, "subject": subject}
     records = [{**common, "id": f"on-{date}", "effectiveDateTime": date} for date in dates]
     data = "\n".join(map(json.dumps, records)).encode()
-    async with office_of(setup) as office:
+    async with open_custodian_client(setup) as office:
         await office.keep_card(card)
         with trio.fail_after(60):
             while True:

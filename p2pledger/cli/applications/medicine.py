@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.health.medicines.stock import Fate
+    from p2pledger.health.medicines.stock import UnitStatus
     from p2pledger.medicines.client import PackageCheck, PackageNames, Trader
     from p2pledger.medicines.epcis.gs1 import Gs1Code
     from p2pledger.medicines.order_execution import OrderExecutor
@@ -301,9 +301,9 @@ def end(connection: Connection, codes: tuple[str, ...], how: Any) -> None:
 
     The code of a case or pallet stands for all packages inside it.
     """
-    from p2pledger.health.medicines.stock import Fate
+    from p2pledger.health.medicines.stock import UnitStatus
 
-    _set_fate(connection, codes, Fate.DESTROYED if how == "destroyed" else Fate.INACTIVE)
+    _set_fate(connection, codes, UnitStatus.DESTROYED if how == "destroyed" else UnitStatus.INACTIVE)
 
 
 @medicine.command("hold")
@@ -315,9 +315,9 @@ def hold(connection: Connection, codes: tuple[str, ...], clear: bool) -> None:
 
     The code of a case or pallet stands for all packages inside it.
     """
-    from p2pledger.health.medicines.stock import Fate
+    from p2pledger.health.medicines.stock import UnitStatus
 
-    _set_fate(connection, codes, Fate.THERE if clear else Fate.HELD_BACK)
+    _set_fate(connection, codes, UnitStatus.THERE if clear else UnitStatus.HELD_BACK)
 
 
 @medicine.command("suspect")
@@ -459,7 +459,7 @@ def _executor(connection: Connection) -> "OrderExecutor":
     )
 
 
-def _set_fate(connection: Connection, codes: tuple[str, ...], fate: "Fate") -> None:
+def _set_fate(connection: Connection, codes: tuple[str, ...], fate: "UnitStatus") -> None:
     """Give a fate to the packages with these codes, and to all packages inside the packs with these codes."""
     from p2pledger.medicines.capture import ContentsOrder, EventPlan, fate_operations
     from p2pledger.medicines.order_execution import OrderRefused

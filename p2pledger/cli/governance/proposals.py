@@ -9,6 +9,7 @@ from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
 
 if TYPE_CHECKING:
@@ -147,7 +148,7 @@ def _why_no_more_proposals(found: "Membership", own: bytes) -> str:
         if one.organisation == own:
             return (
                 f"a member can have one open proposal, and yours is number {one.number}: "
-                f"{change_in_words(found, one.change)}. Wait for it, or withdraw it with 'proposal reject {one.number}'"
+                f"{describe_change(found, one.change)}. Wait for it, or withdraw it with 'proposal reject {one.number}'"
             )
     return "a member can have one open proposal, and can change its own validators once a day; see 'proposal list'"
 
@@ -191,7 +192,7 @@ def _row(found: "Membership", proposal: "Proposal", time_ms: int) -> dict[str, A
     wait = waiting(proposal, found.present, two.PERIODS)
     return {
         "number": proposal.number,
-        "change": change_in_words(found, proposal.change),
+        "change": describe_change(found, proposal.change),
         "by": found.name(proposal.organisation),
         "waits for": _waits_for(found, wait, time_ms, found.lost.get(proposal.number)),
         "open until": "its time is over" if time_ms > wait.until_ms else moment(wait.until_ms),
@@ -216,7 +217,7 @@ def _waits_for(found: "Membership", wait: "ProposalProgress", time_ms: int, lost
     return f"{nodes}, among them {newcomers}" if newcomers else nodes
 
 
-def change_in_words(found: "Membership", change: "Change") -> str:
+def describe_change(found: "Membership", change: "Change") -> str:
     """Describe what a proposal would change."""
     from msgspec.structs import asdict
 
@@ -249,3 +250,6 @@ def _describe_validator_change(found: "Membership", change: "SeatsChange") -> st
 
 def _names(found: "Membership", organisations: "Iterable[bytes]") -> str:
     return ", ".join(sorted({found.name(one) for one in organisations}))
+
+
+__getattr__ = names_of(__name__)

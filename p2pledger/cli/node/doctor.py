@@ -101,13 +101,13 @@ def _check_gateway(connection: Connection, folder: Path) -> "list[DoctorFinding]
     from p2pledger.client.doctor import DoctorFinding
 
     require_gateway_libraries()
-    from p2pledger.gateway.health import check_house
+    from p2pledger.gateway.health import check_gateway
 
     setup = load_gateway_setup(connection.session, folder)
     remedy = f"correct that service or {folder / 'gateway.toml'}, and run 'p2pledger gateway check {folder}'"
     return [
         DoctorFinding(setup.card.name, f"its gateway fails the check '{name}': {result}", remedy)
-        for name, result in trio.run(check_house, setup).items()
+        for name, result in trio.run(check_gateway, setup).items()
         if result != "ok"
     ]
 

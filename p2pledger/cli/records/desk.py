@@ -103,7 +103,7 @@ class DeskOptions:
 
     def _listed_clerk(self, subject: str) -> "Persona":
         """Return the keys that the gateway uses for somebody on the staff list, registering them if necessary."""
-        from p2pledger.gateway.wiring import office_of
+        from p2pledger.gateway.wiring import open_custodian_client
 
         setup = self._setup("--clerk")
         keys, named = setup.staff_keys(), (setup.config.tokens.issuer, subject)
@@ -112,7 +112,7 @@ class DeskOptions:
         async def register(desk: "PatientDesk") -> None:
             ledger = desk.ledger
             chain, expires_ms = ledger.founding.chain, ledger.time.now_ms() + _SIGNED_FOR_MS
-            async with office_of(setup) as office:
+            async with open_custodian_client(setup) as office:
                 reply = await office.enrol(
                     subject, persona, keys.attestation(*named), ledger.account, chain, expires_ms
                 )

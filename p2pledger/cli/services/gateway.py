@@ -117,9 +117,9 @@ def check(session: CommandContext, folder: Path) -> None:
     """
     import trio
 
-    from p2pledger.gateway.health import check_house
+    from p2pledger.gateway.health import check_gateway
 
-    rows = trio.run(check_house, load_gateway_setup(session, folder))
+    rows = trio.run(check_gateway, load_gateway_setup(session, folder))
     session.show_all([{"checked": name, "says": said} for name, said in rows.items()], ["checked", "says"])
     if any(said != "ok" for said in rows.values()):
         raise click.exceptions.Exit(1)

@@ -18,7 +18,7 @@ from typing import Any
 
 from p2pledger.custodian.ingest.seal import IngestContext
 from p2pledger.custodian.ingest.split_by_patient import ChartPart
-from p2pledger.fhir.identity import are_several, clearer, is_server_id, may_be_same_source, source_of
+from p2pledger.fhir.identity import are_several, is_server_id, may_be_same_source, more_informative, source_of
 from p2pledger.fhir.sensitivity import covers
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, commit
@@ -189,7 +189,7 @@ class ChartComparison:
             if is_shared or not self._is_alike(found[0], item):
                 return [one for one in found if self._is_same(one, item)]
         if found:
-            self._sources[place] = reduce(clearer, (one.source for one in found), source)
+            self._sources[place] = reduce(more_informative, (one.source for one in found), source)
             return found
         perhaps = [one for one in named if may_be_same_source(one.source, source)]
         same = [one for one in perhaps if self._is_same(one, item)]

@@ -54,13 +54,16 @@ class Summaries:
         """Handle a request. Raises Rejected (E_STATE for a journal entry that is out of sequence) or StoreError."""
         match question:
             case PrepareOpening():
-                account, now_ms = await self.staff.require_rescuer(question.subject), self.ledger().time.now_ms()
+                account, now_ms = (
+                    await self.staff.require_emergency_staff(question.subject),
+                    self.ledger().time.now_ms(),
+                )
                 found = await trio.to_thread.run_sync(
                     lambda: self.shelf.prepare(question.pid, account, question.reason, now_ms)
                 )
                 return PreparedReply(found.opening, Bytes32(found.salt))
             case OpenSummary():
-                await self.staff.require_rescuer(question.subject, question.opening.reader)
+                await self.staff.require_emergency_staff(question.subject, question.opening.reader)
                 prepared = PreparedOpening(question.opening, question.salt, question.reason)
                 try:
                     shown = await trio.to_thread.run_sync(self.shelf.open_signed, prepared, question.signature)

@@ -54,13 +54,13 @@ class Enrolled(Record, frozen=True):
     Like `role`, it is None before a credential is issued.
     """
 
-    def is_as(self, employee: ListedPerson) -> bool:
+    def matches_list(self, employee: ListedPerson) -> bool:
         """Return whether the role and emergency group on the chain match the staff list."""
         return (self.role, self.emergency) == (employee.role, employee.emergency)
 
     def is_settled(self, employee: ListedPerson | None, now_ms: int) -> bool:
         """Return whether no update is needed: the person is suspended, or is employed and matches the list."""
-        return self.is_suspended or (employee is not None and employee.works_at(now_ms) and self.is_as(employee))
+        return self.is_suspended or (employee is not None and employee.works_at(now_ms) and self.matches_list(employee))
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,12 +103,12 @@ class Staff:
         until_ms, may_break = Millis(now_ms + _AGAIN_MS), employee.emergency is not None
         return EnrolledReply(operation.did, employee.role, until_ms, may_break, is_waiting=True)
 
-    async def enter_always(self) -> None:
+    async def retry_deferred_forever(self) -> None:
         """Keep retrying the staff registrations that were deferred while the chain was unavailable, until cancelled."""
         while True:
             try:
                 await self.remember_waiting()
-                await self.enter_waiting()
+                await self.submit_deferred()
             except P2PLedgerError as error:
                 log.warning("staff_waits", reason=str(error))
             await trio.sleep(ENTER_AGAIN_S)
@@ -118,7 +118,7 @@ class Staff:
         found = await trio.to_thread.run_sync(lambda: list(self.tables.all(WAITING)))
         self._waiting.update((name.decode(), draft.decode()) for name, draft in found if draft)
 
-    async def enter_waiting(self) -> None:
+    async def submit_deferred(self) -> None:
         """Submit the deferred staff registrations. Raises Unavailable if the chain is still unavailable."""
         for subject, draft in list(self._waiting.items()):
             try:
@@ -139,10 +139,10 @@ class Staff:
                 raise Rejected(Code.E_NOT_FOUND, "this person is on the staff list, but is not registered yet")
             if known.is_suspended:
                 known = await self._suspend(question.subject, known, is_suspended=False)
-            until_ms = await self._see_to(question.subject, known, employee, now_ms)
+            until_ms = await self._update_credential(question.subject, known, employee, now_ms)
         return EnrolledReply(known.did, employee.role, Millis(until_ms), employee.emergency is not None)
 
-    async def require_rescuer(self, subject: str, account: AccountKey | None = None) -> AccountKey:
+    async def require_emergency_staff(self, subject: str, account: AccountKey | None = None) -> AccountKey:
         """Return the key of a person who may break the glass now, matching `account` if given.
 
         Raises Rejected(E_ROLE).
@@ -213,13 +213,13 @@ class Staff:
         data = await self.ledger().current(state_keys.identity(person.did))
         return data is not None and decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).key == person.account
 
-    async def _see_to(self, subject: str, person: Enrolled, employee: ListedPerson, now_ms: int) -> int:
+    async def _update_credential(self, subject: str, person: Enrolled, employee: ListedPerson, now_ms: int) -> int:
         """Update a person's credential to match the staff list, and return when to check again."""
         credentials = StaffCredentials(self.ledger, self.wallet.custodian)
         if person.role not in (None, employee.role):
             await credentials.take_back(person.did, person.role)
         until_ms = await credentials.see_to(person.did, employee, now_ms)
-        if not person.is_as(employee):
+        if not person.matches_list(employee):
             await self._keep(subject, replace(person, role=employee.role, emergency=employee.emergency))
         return until_ms
 
@@ -261,7 +261,7 @@ class Staff:
             if person is None or person.is_settled(employee, now_ms):
                 return False
             if employee is not None and employee.works_at(now_ms):
-                await self._see_to(subject, person, employee, now_ms)
+                await self._update_credential(subject, person, employee, now_ms)
                 return False
             await self._suspend(subject, person, is_suspended=True)
             return True

@@ -18,11 +18,11 @@ from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.engine.dissemination import transmit
 from p2pledger.engine.epochs import load_epoch_configs
-from p2pledger.engine.events import EngineEffect, Note, Reopen, Shelve
+from p2pledger.engine.events import EngineEffect, Note, Reopen, WriteStagingRows
 from p2pledger.engine.executor import Executor
 from p2pledger.engine.ports import LedgerStore, StagingStore
 from p2pledger.engine.rate_limit import ANSWER_BYTES_PER_MS
-from p2pledger.engine.statesync.install import BARE, BLOCK, ROOT, TARGET, at, shelved
+from p2pledger.engine.statesync.install import BARE, BLOCK, ROOT, TARGET, at, staging_rows
 from p2pledger.engine.statesync.missing import MissingState
 from p2pledger.engine.statesync.pruned_blocks import check_past
 from p2pledger.engine.statesync.received import ReceivedState
@@ -94,14 +94,14 @@ class StateFetcher:
         ledger: LedgerStore,
         router: Router,
         timers: Timers,
-        shelf: StagingStore,
+        staging: StagingStore,
     ) -> None:
         self._founding = founding
         self._executor = executor
         self._ledger = ledger
         self._router = router
         self._timers = timers
-        self._shelf = shelf
+        self._shelf = staging
         self._peers: dict[NodeId, _Peer] = {}
         self._charters: EpochConfigs | None = None
         """The known epochs, including those learned from downloaded blocks. None until state sync starts."""
@@ -110,7 +110,7 @@ class StateFetcher:
         self._bare = Height(0)
         """The height up to which the downloaded blocks may be headers only."""
         self._roots: dict[int, bytes] = {}
-        self._held = ReceivedState(shelf)
+        self._held = ReceivedState(staging)
         self._recalling: Iterator[None] | None = None
         """The scan of what was downloaded before a restart, while it is in progress."""
         self._wanted: MissingState | None = None
@@ -295,7 +295,7 @@ class StateFetcher:
             yield from self._refuse(node, str(error))
         if self._wanted is not None and self._wanted.is_whole and self._tip.height >= self._wanted.target.checkpoint:
             self._is_done = True
-            yield Shelve({TARGET: encode(self._wanted.target)})
+            yield WriteStagingRows({TARGET: encode(self._wanted.target)})
             yield Note("state_taken", (("height", self._wanted.target.checkpoint),))
             yield Reopen()
 
@@ -309,17 +309,17 @@ class StateFetcher:
         self._tip = reply.blocks[-1].header
         self._roots |= {listed.height: listed.root for header in headers for listed in header.state_roots}
         self._bare = self._bare if is_whole else last
-        yield Shelve(shelved(reply))
+        yield WriteStagingRows(staging_rows(reply))
 
     def _take_pairs(self, wanted: MissingState, reply: PairsReply) -> Iterator[EngineEffect]:
         rows = wanted.take_pairs(reply)
         if rows:
-            yield Shelve(rows)
+            yield WriteStagingRows(rows)
 
     def _take_rows(self, wanted: MissingState, peer: _Peer, reply: RowsReply) -> Iterator[EngineEffect]:
         rows, peer.more = wanted.take_rows(reply)
         if rows:
-            yield Shelve(rows)
+            yield WriteStagingRows(rows)
         peer.empty_answers = 0 if rows else peer.empty_answers + 1
         if peer.empty_answers > peer.patience:
             peer.patience *= 2  # An honest peer may need this long to find a few rows among millions.

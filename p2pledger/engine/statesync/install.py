@@ -36,6 +36,7 @@ from p2pledger.engine.ports import (
 from p2pledger.engine.statesync.pruned_blocks import receipt_keys
 from p2pledger.engine.statesync.received import ROW, bucket_key, buckets_on, place_in
 from p2pledger.messages import PastBlock, PastReply, StateShown
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import UnusableStore
@@ -55,7 +56,7 @@ def at(kind: bytes, height: int) -> bytes:
     return kind + height.to_bytes(8, "big")
 
 
-def shelved(reply: PastReply) -> dict[bytes, bytes | None]:
+def staging_rows(reply: PastReply) -> dict[bytes, bytes | None]:
     """Return the staging store rows for a verified reply."""
     rows: dict[bytes, bytes | None] = {at(BLOCK, block.header.height): encode(block) for block in reply.blocks}
     for header in (*(block.header for block in reply.blocks), *reply.tail):
@@ -68,37 +69,37 @@ def shelved(reply: PastReply) -> dict[bytes, bytes | None]:
     return {**rows, at(CERTIFICATE, reply.certificate.height): encode(reply.certificate)}
 
 
-def install_staged_state(shelf: StagingStore, ledger: LedgerStore, state: StateStore) -> Height | None:
+def install_staged_state(staging: StagingStore, ledger: LedgerStore, state: StateStore) -> Height | None:
     """Install a complete downloaded state in the stores. Return its checkpoint, or None if nothing was installed.
 
     Votes, the lock and the sign floor are kept. After a crash the staging store is still there, and the next start
     finishes the installation.
     """
-    data = shelf.get(TARGET)
+    data = staging.get(TARGET)
     if data is None:
-        if shelf.get(at(BLOCK, ledger.tip() + 1)) is None:
-            shelf.clear()  # The node has caught up without the download.
+        if staging.get(at(BLOCK, ledger.tip() + 1)) is None:
+            staging.clear()  # The node has caught up without the download.
         return None
     target = decode(StateShown, data, limits.FRAME_BYTES_MAX)
     is_taken = False
     if target.checkpoint > state.height():
         snapshot = state.snapshot()
         try:
-            taken = _Taken(shelf, snapshot, target)
+            taken = _Taken(staging, snapshot, target)
             if taken.is_whole():
-                bare = Height(int.from_bytes(shelf.get(BARE) or b"", "big"))
-                _append(shelf, ledger, target.checkpoint, bare)
+                bare = Height(int.from_bytes(staging.get(BARE) or b"", "big"))
+                _append(staging, ledger, target.checkpoint, bare)
                 state.install(taken.pieces(), bare)
                 is_taken = True
         finally:
             snapshot.close()
-    shelf.clear()
+    staging.clear()
     return target.checkpoint if is_taken else None
 
 
-def _blocks(shelf: StagingStore, first: int, last: int) -> Iterator[PastBlock]:
+def _blocks(staging: StagingStore, first: int, last: int) -> Iterator[PastBlock]:
     for height in range(first, last + 1):
-        data = shelf.get(at(BLOCK, height))
+        data = staging.get(at(BLOCK, height))
         if data is None:
             raise UnusableStore(f"block {height} of the state that was downloaded from other members is damaged")
         yield decode(PastBlock, data, limits.FRAME_BYTES_MAX)
@@ -115,19 +116,19 @@ def batch_writes(ledger: LedgerStore, key: BatchId, batch: AnyBatch) -> Iterator
         yield PutPruned(key, batch)
 
 
-def _append(shelf: StagingStore, ledger: LedgerStore, last: Height, bare: Height) -> None:
+def _append(staging: StagingStore, ledger: LedgerStore, last: Height, bare: Height) -> None:
     """Append the staged blocks to the ledger, many per write, because each write costs an fsync."""
     tip = ledger.tip()
     if bare > ledger.gone():
         ledger.apply([LetGo(bare, range(tip + 1))])  # Keep the batches that we already have.
     writes: list[LedgerWrite] = []
     size = 0
-    for block in _blocks(shelf, tip + 1, last):
+    for block in _blocks(staging, tip + 1, last):
         height = block.header.height
         for key, batch in zip(block.header.batches, block.batches, strict=False):
             writes += batch_writes(ledger, key, batch)
             size += len(batch) if isinstance(batch, bytes) else limits.BATCH_BYTES_MAX
-        certificate, charter = shelf.get(at(CERTIFICATE, height)), shelf.get(at(CHARTER, height))
+        certificate, charter = staging.get(at(CERTIFICATE, height)), staging.get(at(CHARTER, height))
         proof = None if certificate is None else decode(Certificate, certificate, limits.FRAME_BYTES_MAX)
         writes.append(AppendBlock(CommittedRecord(block.header, proof)))
         if charter is not None:
@@ -153,8 +154,8 @@ def _together(rows: Iterable[tuple[bytes, bytes | None]]) -> Iterator[dict[bytes
 class _Taken:
     """The state at a checkpoint, made of the downloaded parts and this node's own copy of the unchanged parts."""
 
-    def __init__(self, shelf: StagingStore, own: StateSnapshot, target: StateShown) -> None:
-        self._shelf = shelf
+    def __init__(self, staging: StagingStore, own: StateSnapshot, target: StateShown) -> None:
+        self._shelf = staging
         self._own = own
         self._target = target
         mine = tree.part_hashes(own.tree)
@@ -256,3 +257,6 @@ class _Taken:
                 yield self._piece(blocks=blocks)
                 blocks, size = [], 0
         yield self._piece(blocks=blocks)
+
+
+__getattr__ = names_of(__name__)

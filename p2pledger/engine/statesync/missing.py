@@ -129,8 +129,8 @@ class MissingState:
     def _check_order(self, reply: RowsReply) -> None:
         after = reply.request.after
         order = [after, *(key for key, _ in reply.rows)]
-        goes_on = reply.upto is None or (reply.upto > after and reply.upto >= order[-1])
-        if not goes_on or any(before >= following for before, following in pairwise(order)):
+        on_executed = reply.upto is None or (reply.upto > after and reply.upto >= order[-1])
+        if not on_executed or any(before >= following for before, following in pairwise(order)):
             self.release(reply.request)
             raise InvalidInput("the state rows are out of order, or do not continue from the requested key")
 

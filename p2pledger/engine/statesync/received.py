@@ -30,10 +30,10 @@ def part_key(part: int) -> bytes:
     return PART + part.to_bytes(2, "big")
 
 
-def buckets_on(shelf: StagingStore, part: int) -> dict[int, bytes]:
+def buckets_on(staging: StagingStore, part: int) -> dict[int, bytes]:
     """Read all the state tree buckets of one part of the state from the staging store."""
     buckets = dict.fromkeys(buckets_of(part), b"")
-    for key, record in shelf.scan(BUCKET, buckets_of(part).start.to_bytes(3, "big")):
+    for key, record in staging.scan(BUCKET, buckets_of(part).start.to_bytes(3, "big")):
         bucket = int.from_bytes(key, "big")
         if bucket not in buckets:
             break
@@ -50,14 +50,14 @@ def place_in(record: bytes, hashed: bytes) -> int | None:
 class ReceivedState:
     """Tracks which rows are in the staging store and which are missing."""
 
-    def __init__(self, shelf: StagingStore) -> None:
+    def __init__(self, staging: StagingStore) -> None:
         self.reached = b""
         """The key that the last scan reached. The next scan starts there, even for a different checkpoint."""
         self.parts: dict[int, bytes] = {}
         """The hashes of the parts whose pairs we have."""
         self.missing: Counter[int] = Counter()
         """The number of rows that each of those parts lacks."""
-        self._shelf = shelf
+        self._shelf = staging
         self._lacks: dict[int, int] = {}
         """For each incomplete bucket, a bit mask of the pairs whose rows are missing. Bit 0 is the first pair."""
 

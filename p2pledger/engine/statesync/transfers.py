@@ -30,14 +30,14 @@ class Transfers:
         founding: VerifiedGenesis,
         executor: Executor,
         ledger: LedgerStore,
-        shelf: StagingStore | None,
+        staging: StagingStore | None,
         router: Router,
         timers: Timers,
         limit: RateLimit,
     ) -> None:
-        """Without a staging store (`shelf`), the node serves its state but never downloads one."""
+        """Without a staging store (`staging`), the node serves its state but never downloads one."""
         self._showing = StateServer(executor, ledger, timers, limit)
-        self._taking = None if shelf is None else StateFetcher(founding, executor, ledger, router, timers, shelf)
+        self._taking = None if staging is None else StateFetcher(founding, executor, ledger, router, timers, staging)
         self._router = router
         self._limit = limit
 

@@ -41,7 +41,7 @@ def is_refusal(fault: Fault) -> bool:
     return fault in (DENIED, _BREAKABLE)
 
 
-def requester(enquiry: RecordQuery, member: Practitioner, desk: PeopleDirectory, for_ms: int) -> Requester:
+def requester(enquiry: RecordQuery, member: Practitioner, directory: PeopleDirectory, for_ms: int) -> Requester:
     """Who asks the chain, with a colleague where the glass is to be broken. Raises Ended."""
     if enquiry.named_purpose != "BTG" or not member.reader.may_break_glass:
         return enquiry.requester(member, for_ms)
@@ -56,7 +56,7 @@ def requester(enquiry: RecordQuery, member: Practitioner, desk: PeopleDirectory,
         "BTG",
         enquiry.ends_ms(for_ms),
         enquiry.reason.encode(),
-        desk.colleague(enquiry.caller.subject),
+        directory.colleague(enquiry.caller.subject),
         is_waiting=member.is_waiting,
         caller=enquiry.caller,
     )

@@ -35,7 +35,7 @@ def signed_ms(transaction: Transaction) -> int:
 class LateReports:
     """Signs for the staff of one gateway. All methods may raise Ended, and what the custodian service does."""
 
-    desk: MemberDirectory
+    directory: MemberDirectory
     staff_keys: StaffKeys
     decisions: Decisions
     journal: Journal
@@ -57,7 +57,7 @@ class LateReports:
 
     async def _keep(self, replaced: Transaction, asker: Requester, request: Request, access_id: bytes) -> None:
         """Journal the request. It takes over an expired transaction's nonce, because the chain refuses a large gap."""
-        ledger, body = self.desk.ledger, replaced.body
+        ledger, body = self.directory.ledger, replaced.body
         is_free = body.sender == asker.persona.account and body.expires_ms < ledger.time.now_ms()
         request = with_access_id(request, access_id, asker, ledger.founding.chain)
         await self.decisions.journal(asker, request, body.nonce if is_free else None)
@@ -72,14 +72,14 @@ class LateReports:
             return None
         may_cosign = operation.purpose == "BTG" and reader is not None and reader.may_break_glass
         return replace(
-            _requester(persona, operation), colleague=self.desk.colleague(named.subject) if may_cosign else None
+            _requester(persona, operation), colleague=self.directory.colleague(named.subject) if may_cosign else None
         )
 
     async def _roles(self, named: JournalledReader) -> Reader | None:
         """Return what the staff list says about a reader now, or None if it no longer has them."""
         caller = Bearer(named.issuer, named.subject, Scopes.parse(""), None, False, None, 0, named.is_service)
         try:
-            return (await self.desk.member(caller)).reader
+            return (await self.directory.member(caller)).reader
         except Ended as ended:
             if ended.fault is not NOT_ENROLLED:
                 raise
@@ -87,7 +87,7 @@ class LateReports:
 
     async def _is_registered(self, persona: Persona) -> bool:
         try:
-            await self.desk.office.reader(persona.account)
+            await self.directory.office.reader(persona.account)
         except Rejected as error:
             return error.code is not Code.E_UNKNOWN_ACTOR
         return True
@@ -96,7 +96,7 @@ class LateReports:
         """Return the written reason of an emergency access, which the custodian service kept when it cosigned."""
         if operation.reason_commit is None:
             return None
-        kept = map(AccessStatement.load, await self.desk.office.slips(operation.pid))
+        kept = map(AccessStatement.load, await self.directory.office.slips(operation.pid))
         return next((one for one in kept if stem_of(one.access_id) == stem_of(operation.access_id)), None)
 
 

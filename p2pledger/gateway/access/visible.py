@@ -56,16 +56,16 @@ class ChartSelection:
 class PatientChart:
     """What decides about one patient's records, at the house that has them."""
 
-    desk: MemberDirectory
+    directory: MemberDirectory
     pid: bytes
     rules: Chart
     ordinary: ChartIndex
     """One ordinary record of the type that was asked for."""
 
     @staticmethod
-    async def of(desk: MemberDirectory, pid: bytes, resource_type: str) -> "PatientChart":
+    async def of(directory: MemberDirectory, pid: bytes, resource_type: str) -> "PatientChart":
         """As the house's office says now. Raises Unavailable."""
-        return PatientChart(desk, pid, await desk.chart(pid), await desk.ordinary(pid, resource_type))
+        return PatientChart(directory, pid, await directory.chart(pid), await directory.ordinary(pid, resource_type))
 
     def is_open_to(self, asker: Requester) -> bool:
         """Whether there may be anything to see; depends on no record."""
@@ -79,7 +79,7 @@ class PatientChart:
         """Return a page of the lookup's records that the reader should be allowed to see."""
         places = await self._candidates(asker, lookup)
         items, labels = [lookup.items[place] for place in places], await lookup.complete(places)
-        index = await self.desk.index(self.pid, items, deciding_consents(self.rules, asker), labels)
+        index = await self.directory.index(self.pid, items, deciding_consents(self.rules, asker), labels)
         requests = self.rules.plan(asker, index) if items else []
         foreseen = _foreseen(requests)
         withheld = [places[number] for number, own in enumerate(labels) if UNRESOLVED in own and number not in foreseen]
@@ -101,7 +101,7 @@ class PatientChart:
         """Return those of these places whose records would be allowed if they inherited no label."""
         own = lookup.own
         items, labels = [lookup.items[place] for place in places], [own[place] for place in places]
-        index = await self.desk.index(self.pid, items, self.rules.consents, labels)
+        index = await self.directory.index(self.pid, items, self.rules.consents, labels)
         return {places[number] for number in _foreseen(self.rules.plan(asker, index) if items else [])}
 
     def _page(self, asker: Requester, items: Sequence[ExtractedResource], whole: Asked, part: Slice) -> ChartSelection:

@@ -95,10 +95,10 @@ class LedgerRecords:
         return named(log.lines, names, self.office.organisation, openings, chart.consents, log.released)
 
 
-async def whose(desk: PeopleDirectory, enquiry: RecordQuery, patient: str) -> bytes:
+async def whose(directory: PeopleDirectory, enquiry: RecordQuery, patient: str) -> bytes:
     """The pid. Raises DENIED for everybody but the patient and the house's auditors."""
-    pid = await desk.pid(patient)
-    is_theirs = enquiry.caller.is_patient or "auditor" in (await desk.member(enquiry.caller)).reader.roles
+    pid = await directory.pid(patient)
+    is_theirs = enquiry.caller.is_patient or "auditor" in (await directory.member(enquiry.caller)).reader.roles
     if pid is None or not is_theirs or not enquiry.is_about(patient):
         raise Ended(DENIED)
     return pid

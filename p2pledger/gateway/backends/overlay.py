@@ -44,7 +44,7 @@ class OverlayReading:
     """Serves the upstream server's records as far as consents allow."""
 
     upstream: Upstream
-    desk: MemberDirectory
+    directory: MemberDirectory
     decisions: Decisions
     labeller: Labeller
     accesses: SharedAccesses
@@ -107,11 +107,11 @@ class OverlayReading:
         items = (await self._eligible(enquiry, member, records)).items if len(owners) == 1 else ()
         is_theirs = bool(items) and len(owners) == 1 and enquiry.is_about(patient)
         if member is None and is_theirs:
-            _note_own(enquiry, await self.desk.pid(patient), items)
+            _note_own(enquiry, await self.directory.pid(patient), items)
             return Visible(tuple(items), len(items))
         pid, chart = await self._chart_of(member, patient if is_theirs else None, kind)
         assert member is not None, "patients have no other chart"
-        asker = requester(enquiry, member, self.desk, _ACCESS_MS)
+        asker = requester(enquiry, member, self.directory, _ACCESS_MS)
         items = [items[place] for place in decidable(chart, asker, items)]
         if not items:
             await self._chart_of(member, None, kind)
@@ -119,8 +119,8 @@ class OverlayReading:
             lookup = await self.labeller.begin(patient, items, asker.purpose)
             # Refuse a record that its own labels hide before any lookup, which would take time and so reveal it.
             await self._planned(chart, asker, pid, items, lookup.own)
-            if await self.desk.merged(patient):  # A link that is new brings a duplicate's objections.
-                chart = await self.desk.chart(pid)
+            if await self.directory.merged(patient):  # A link that is new brings a duplicate's objections.
+                chart = await self.directory.chart(pid)
             asked = await self._planned(chart, asker, pid, items, await lookup.complete(range(len(items))))
         decided = await self._decided(enquiry, asker, chart, asked)
         shown = tuple(items[place] for place in sorted(decided.places))
@@ -138,7 +138,7 @@ class OverlayReading:
         labels: Sequence[Sequence[str]],
     ) -> Asked:
         """Return the access requests to send. If none would be allowed, queue the denial and raise NOT_FOUND."""
-        index = await self.desk.index(pid, items, deciding_consents(chart, asker), labels)
+        index = await self.directory.index(pid, items, deciding_consents(chart, asker), labels)
         requests = chart.plan(asker, index)
         if not any(one.is_foreseen for one in requests):
             await self.decisions.later(asker, requests)
@@ -154,10 +154,10 @@ class OverlayReading:
         Before it raises, it asks the custodian service as often as it would for a hidden record.
         """
         if member is not None:
-            pid, chart = await self.desk.chart_of(patient or NOBODY)
+            pid, chart = await self.directory.chart_of(patient or NOBODY)
             if patient is not None and pid is not None:
                 return pid, chart
-            await self.desk.index_nothing(resource_type)
+            await self.directory.index_nothing(resource_type)
         await self.pace.wait()
         raise Ended(NOT_FOUND)
 
@@ -180,10 +180,10 @@ class OverlayReading:
         self, enquiry: RecordQuery, member: Practitioner, patient: str, items: Sequence[ExtractedResource]
     ) -> Visible:
         """Return the records that the chain would allow, without asking it. They must not be shown on this basis."""
-        pid, asker = await self.desk.pid(patient), requester(enquiry, member, self.desk, _ACCESS_MS)
+        pid, asker = await self.directory.pid(patient), requester(enquiry, member, self.directory, _ACCESS_MS)
         if pid is None or not items or not enquiry.is_about(patient):
             return Visible((), 0)
-        chart = await PatientChart.of(self.desk, pid, items[0].resource_type)
+        chart = await PatientChart.of(self.directory, pid, items[0].resource_type)
         if not chart.is_open_to(asker):
             return Visible((), 0)
         selection = await self._select(chart, asker, patient, items, WHOLE)
@@ -201,8 +201,8 @@ class OverlayReading:
         member = await self._member(enquiry, "Patient")
         if member is None or not enquiry.is_about(patient):
             return enquiry.is_about(patient)
-        pid, asker = await self.desk.pid(patient), requester(enquiry, member, self.desk, _ACCESS_MS)
-        return pid is not None and (await PatientChart.of(self.desk, pid, resource_type)).is_open_to(asker)
+        pid, asker = await self.directory.pid(patient), requester(enquiry, member, self.directory, _ACCESS_MS)
+        return pid is not None and (await PatientChart.of(self.directory, pid, resource_type)).is_open_to(asker)
 
     async def require_reader(self, enquiry: RecordQuery) -> None:
         """Raise Ended unless the caller is a patient, or is on the staff list and has a usable purpose."""
@@ -215,8 +215,8 @@ class OverlayReading:
 
     async def named(self, enquiry: RecordQuery, identifier: str) -> str | None:
         """Resolve an identifier with both the patient index and the upstream server, if that supports the search."""
-        known = await self.desk.identifiers(identifier)
-        ids = {value for system, value in known if system == self.desk.people}
+        known = await self.directory.identifiers(identifier)
+        ids = {value for system, value in known if system == self.directory.people}
         if finds(await self.upstream.stated(), "Patient", "identifier"):
             found = (await self.upstream.find(("Patient",), [("identifier", identifier)])).items
             ids |= {str(one.resource.get("id")) for one in found if _is_called(one, identifier)}
@@ -236,7 +236,7 @@ class OverlayReading:
         An export fetches a chart in batches, and passes each as `fetched` in place of the search's results.
         """
         await self._member(enquiry, resource_types[0])
-        others = await self.desk.merged(patient) if enquiry.is_about(patient) else ()
+        others = await self.directory.merged(patient) if enquiry.is_about(patient) else ()
         if not others or fetched is not None or tuple(resource_types) == ("Patient",):
             return await self._search_chart(enquiry, resource_types, patient, parameters, part, fetched)
         if enquiry.caller.patient is not None:  # A merge must not widen a token that names one patient.
@@ -293,7 +293,7 @@ class OverlayReading:
     ) -> Visible:
         """Search the records under one id. An unknown patient is refused like one who has not consented."""
         member = await self._member(enquiry, resource_types[0])
-        pid = await self.desk.pid(patient)
+        pid = await self.directory.pid(patient)
         if not enquiry.is_about(patient) or (pid is None and member is not None):
             await self.pace.wait()
             raise refusal(enquiry, member)
@@ -301,9 +301,9 @@ class OverlayReading:
             items, remarks = await self._found(enquiry, member, resource_types, patient, parameters, fetched)
             _note_own(enquiry, pid, items)
             return replace(part.page(items), remarks=remarks)
-        asker = requester(enquiry, member, self.desk, _ACCESS_MS)
+        asker = requester(enquiry, member, self.directory, _ACCESS_MS)
         with self.accesses.coming(asker, pid):
-            chart = await PatientChart.of(self.desk, pid, resource_types[0])
+            chart = await PatientChart.of(self.directory, pid, resource_types[0])
             is_open = chart.is_open_to(asker)
             if is_open:
                 items, remarks = await self._found(enquiry, member, resource_types, patient, parameters, fetched)
@@ -407,9 +407,9 @@ class OverlayReading:
         """
         if enquiry.caller.is_patient:
             return None
-        member = await self.desk.member(enquiry.caller)
+        member = await self.directory.member(enquiry.caller)
         if OVERLAY.types[resource_type].source != "directory":
-            requester(enquiry, member, self.desk, _ACCESS_MS)
+            requester(enquiry, member, self.directory, _ACCESS_MS)
         return member
 
     async def _decided(self, enquiry: RecordQuery, asker: Requester, chart: Chart, asked: Asked) -> AccessOutcome:

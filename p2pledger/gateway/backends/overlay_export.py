@@ -42,9 +42,11 @@ class OverlayExport:
 
     def __init__(self, records: OverlayReading) -> None:
         # Care goes on with cached consents while the custodian service is down. Exports and downloads must not.
-        desk, office = copy(records.desk), records.desk.office
-        desk.office = CustodianClient(office.links, office.address, office.organisation)
-        self._records = replace(records, desk=desk, labeller=replace(records.labeller, time_limit_s=_LOOKUPS_S))
+        directory, office = copy(records.directory), records.directory.office
+        directory.office = CustodianClient(office.links, office.address, office.organisation)
+        self._records = replace(
+            records, directory=directory, labeller=replace(records.labeller, time_limit_s=_LOOKUPS_S)
+        )
         self._upstream = records.upstream
 
     async def cohort(self, task: ExportTask) -> Cohort:
@@ -113,7 +115,9 @@ class OverlayExport:
             return True
         member = [{"entity": {"reference": f"Patient/{patient}"}}]
         items = [_item({**json.loads(group), "member": member}) for group in groups]
-        shown = await self._records.preview(enquiry, await self._records.desk.member(enquiry.caller), patient, items)
+        shown = await self._records.preview(
+            enquiry, await self._records.directory.member(enquiry.caller), patient, items
+        )
         return len(shown.items) == len(items)
 
     async def write_chart(self, task: ExportTask, patient: str) -> None:

@@ -43,11 +43,11 @@ class PatientWriting:
     """Checks writes of Patient resources, and enrols new patients."""
 
     upstream: Upstream
-    desk: MemberDirectory
+    directory: MemberDirectory
 
     async def check(self, enquiry: RecordQuery, item: ExtractedResource, earlier: ExtractedResource | None) -> None:
         """Raise Ended unless the caller may replace `earlier` with this Patient, or create it if there is none."""
-        caller, enrolment = enquiry.caller, self.desk.enrolment
+        caller, enrolment = enquiry.caller, self.directory.enrolment
         if caller.is_patient or (earlier is None and caller.patient is not None):
             raise Ended(_STAFF_ONLY)
         if earlier is None and enrolment is None:
@@ -69,7 +69,7 @@ class PatientWriting:
         before, after = set[str]() if earlier is None else self._merge_links(earlier), self._merge_links(item)
         if before == after:
             return
-        merged = set[str]() if earlier is None else {*await self.desk.merged(str(earlier.resource.get("id")))}
+        merged = set[str]() if earlier is None else {*await self.directory.merged(str(earlier.resource.get("id")))}
         if not after - before <= merged or (before - after) & merged:
             raise Ended(_LINK)
 
@@ -87,7 +87,7 @@ class PatientWriting:
         caller = enquiry.caller
         if caller.is_patient or caller.patient is not None or not caller.scopes.cover("Patient", "c"):
             return False
-        await self.desk.member(caller)
+        await self.directory.member(caller)
         try:
             await self.upstream.read("Patient", patient)
         except Ended as ended:
@@ -98,8 +98,8 @@ class PatientWriting:
 
     async def can_read_new(self, enquiry: RecordQuery) -> bool:
         """Return whether the default policy lets the caller read a patient who has no consents yet."""
-        asker = requester(enquiry, await self.desk.member(enquiry.caller), self.desk, _ACCESS_MS)
-        return (await PatientChart.of(self.desk, _NOBODY, "Patient")).is_open_to(asker)
+        asker = requester(enquiry, await self.directory.member(enquiry.caller), self.directory, _ACCESS_MS)
+        return (await PatientChart.of(self.directory, _NOBODY, "Patient")).is_open_to(asker)
 
     async def enrol(self, enquiry: RecordQuery, patient: str, created: Sequence[str]) -> None:
         """Enrol a patient who has just been written, and log the records that were created with her.
@@ -107,8 +107,8 @@ class PatientWriting:
         An error would make the client repeat the write. The next request about the patient enrols her instead.
         """
         try:
-            await self.desk.merged(patient)
-            pid = await self.desk.pid(patient)
+            await self.directory.merged(patient)
+            pid = await self.directory.pid(patient)
             async with enquiry.trail.writing([Change(pid, "create", name) for name in created]):
                 pass
         except (Ended, P2PLedgerError) as error:

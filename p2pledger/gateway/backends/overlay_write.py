@@ -80,7 +80,7 @@ class OverlayWriting:
     """Creates and updates records on the upstream server. All methods raise Ended."""
 
     upstream: Upstream
-    desk: MemberDirectory
+    directory: MemberDirectory
     records: OverlayReading
     base: str
     """The gateway's public base URL."""
@@ -89,7 +89,7 @@ class OverlayWriting:
 
     @property
     def _patients(self) -> PatientWriting:
-        return PatientWriting(self.upstream, self.desk)
+        return PatientWriting(self.upstream, self.directory)
 
     async def offered(self, interface: Interface) -> Interface:
         """Return the part of the interface that the upstream server supports; all of it while that is unknown."""
@@ -161,7 +161,7 @@ class OverlayWriting:
         if not caller.is_patient:
             # The server assigns the id. With the writer's id, the record would get the labels of a stored namesake.
             new = replace(item, resource={name: value for name, value in item.resource.items() if name != "id"})
-            foreseen = await self.records.preview(enquiry, await self.desk.member(caller), patient, [new])
+            foreseen = await self.records.preview(enquiry, await self.directory.member(caller), patient, [new])
             if not foreseen.items:
                 raise Ended(_UNREADABLE)
 
@@ -277,7 +277,7 @@ class OverlayWriting:
             raise Ended(NO_SCOPE)
         is_staff = not enquiry.caller.is_patient
         if is_staff:
-            await self.desk.member(enquiry.caller)
+            await self.directory.member(enquiry.caller)
         is_new_patient = item.resource_type == "Patient" and earlier is None
         owners = frozenset({NOBODY}) if is_new_patient else self.upstream.owners(item)
         if len(owners) != 1:
@@ -286,7 +286,7 @@ class OverlayWriting:
         if item.resource_type == "Patient":
             await self._patients.check(enquiry, item, earlier)
         elif not enquiry.is_about(patient) or (
-            is_staff and patient not in new_patients and await self.desk.pid(patient) is None
+            is_staff and patient not in new_patients and await self.directory.pid(patient) is None
         ):
             raise Ended(DENIED)
         new = sources(item) - (frozenset() if earlier is None else sources(earlier))
@@ -353,7 +353,7 @@ class OverlayWriting:
         if item.resource_type == "Patient" and not is_update:
             return Change(None, "create", "Patient")
         (patient,) = self.upstream.owners(item)
-        pid = await self.desk.pid(patient)
+        pid = await self.directory.pid(patient)
         return Change(pid, "update", name_of(item)) if is_update else Change(pid, "create", item.resource_type)
 
     async def _send(self, method: str, path: tuple[str, ...], data: bytes, headers: dict[str, str]) -> Stored:

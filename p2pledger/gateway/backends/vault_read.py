@@ -73,7 +73,7 @@ class VaultReading:
     """Records in vaults."""
 
     houses: Sequence[VaultCustodian]
-    desk: PeopleDirectory
+    directory: PeopleDirectory
     sessions: VaultSessions
     pace: DecisionTiming = field(default_factory=DecisionTiming)
     _written: OrderedDict[tuple[str, str, str], str] = field(default_factory=OrderedDict)
@@ -149,8 +149,8 @@ class VaultReading:
 
     async def named(self, enquiry: RecordQuery, identifier: str) -> str | None:
         """As the house's own table has it."""
-        known = await self.desk.identifiers(identifier)
-        return next((value for system, value in known if system == self.desk.people), None)
+        known = await self.directory.identifiers(identifier)
+        return next((value for system, value in known if system == self.directory.people), None)
 
     async def search(
         self,
@@ -178,7 +178,7 @@ class VaultReading:
         readable, silent = await self._readable(enquiry, asker, patient)
         remarks = self._remarks(silent, readable, resource_types)
         if not readable:
-            raise refusal(enquiry, await self.desk.member(enquiry.caller))
+            raise refusal(enquiry, await self.directory.member(enquiry.caller))
         self._note(enquiry, asker, [(one, None) for one in readable[:1]])  # A search without results counts too.
         found = [one for one in readable if one.record.resource_type in resource_types and _is_named(one, parameters)]
         name, ranking = _names(found), part.ranking
@@ -229,7 +229,7 @@ class VaultReading:
             self.sessions.outdate(pid)  # An access that is already in use would not list the newest records.
         readable, silent = await self._readable(enquiry, asker, patient)
         if not readable:
-            raise refusal(enquiry, await self.desk.member(enquiry.caller))
+            raise refusal(enquiry, await self.directory.member(enquiry.caller))
         yield [(one, None) for one in self._remarks(silent, readable, resource_types)]
         found = [one for one in readable if one.record.resource_type in resource_types]
         for start in range(0, len(found), _PART):
@@ -248,7 +248,7 @@ class VaultReading:
         return found
 
     async def _asker(self, enquiry: RecordQuery) -> Requester:
-        return requester(enquiry, await self.desk.reader(enquiry.caller), self.desk, SESSION_MS)
+        return requester(enquiry, await self.directory.reader(enquiry.caller), self.directory, SESSION_MS)
 
     async def _readable(self, enquiry: RecordQuery, asker: Requester, patient: str) -> tuple[list[Readable], list[str]]:
         """Return what the reader may read at all custodians, and the names of those that do not answer.
@@ -286,7 +286,8 @@ class VaultReading:
     async def _charts(self, patient: str) -> list[tuple[VaultCustodian, bytes]]:
         """Of the houses that know the patient, each with the pid there."""
         pids = [
-            (house, await self.desk.pid_at(house.office.organisation, house.people, patient)) for house in self.houses
+            (house, await self.directory.pid_at(house.office.organisation, house.people, patient))
+            for house in self.houses
         ]
         return [(house, pid) for house, pid in pids if pid is not None]
 
@@ -310,7 +311,7 @@ class VaultReading:
         """Tell the trail about our own vault's records. Other custodians see their key releases on the chain."""
         enquiry.trail.purpose = asker.purpose
         for one, item in opened:
-            if one.office.organisation == self.desk.office.organisation:
+            if one.office.organisation == self.directory.office.organisation:
                 enquiry.trail.opened(one.ticket.pid, [] if item is None else [item], [one.ticket.access_id])
 
     def _provenance(self, one: Readable, enquiry: RecordQuery) -> ExtractedResource:

@@ -93,7 +93,7 @@ class _Transaction(msgspec.Struct, tag_field="resourceType", tag="Bundle"):
 class VaultWriting:
     """All calls raise Ended, Unavailable and PeerFault."""
 
-    desk: MemberDirectory
+    directory: MemberDirectory
     records: VaultReading
     rules: ChainRules
 
@@ -117,7 +117,7 @@ class VaultWriting:
         held = await self.records.held(enquiry, patient, [name])
         if not held:
             raise Ended(NOT_FOUND)
-        own = [(one, before) for one, before in held if one.office.organisation == self.desk.office.organisation]
+        own = [(one, before) for one, before in held if one.office.organisation == self.directory.office.organisation]
         if not own:
             raise Ended(_ELSEWHERE)
         wanted = version_read(match, item)
@@ -129,7 +129,7 @@ class VaultWriting:
         change = Change(pid, "update", "/".join(name))
         async with enquiry.trail.writing([change]):
             try:
-                taken = await self.desk.office.revise(item.data, (patient, pid), earlier.record.ref)
+                taken = await self.directory.office.revise(item.data, (patient, pid), earlier.record.ref)
             except Rejected as error:
                 raise (Ended(CHANGED) if error.code in _OVERTAKEN else _told(error)) from error
             finally:
@@ -177,7 +177,7 @@ class VaultWriting:
         changes = [Change(pids[self._owner(enquiry, "c", item)], "create", name_of(item)) for item in items]
         async with enquiry.trail.writing(changes):
             try:
-                taken = await self.desk.office.take_in(bundle, patients)
+                taken = await self.directory.office.take_in(bundle, patients)
             except Rejected as error:
                 raise _told(error) from error
             finally:
@@ -191,11 +191,11 @@ class VaultWriting:
     async def _patients(self, enquiry: RecordQuery, items: Sequence[ExtractedResource]) -> list[tuple[str, bytes]]:
         """Whom the records are about: each about one patient of this house whom the token allows."""
         if not enquiry.caller.is_patient:
-            await self.desk.member(enquiry.caller)
+            await self.directory.member(enquiry.caller)
         found = dict[str, bytes]()
         for item in items:
             patient = self._owner(enquiry, "c", item)
-            pid = await self.desk.pid(patient)
+            pid = await self.directory.pid(patient)
             if pid is None or not enquiry.is_about(patient):
                 raise Ended(DENIED)
             found[patient] = pid

@@ -93,7 +93,7 @@ class RemoteGatewayReader:
     """The records at one other member."""
 
     house: RemoteGateway
-    desk: MemberDirectory
+    directory: MemberDirectory
     decisions: Decisions
     http: httpx2.AsyncClient
     pace: DecisionTiming = field(default_factory=DecisionTiming)
@@ -142,8 +142,8 @@ class RemoteGatewayReader:
         """Search one patient's records. An unknown patient is refused like one who has not consented."""
         if enquiry.caller.is_patient:  # Patients ask that organisation themselves.
             raise Ended(DENIED)
-        member = await self.desk.member(enquiry.caller)
-        asker = requester(enquiry, member, self.desk, _ACCESS_MS)
+        member = await self.directory.member(enquiry.caller)
+        asker = requester(enquiry, member, self.directory, _ACCESS_MS)
         if not enquiry.is_about(patient):
             await self.pace.wait()
             raise refusal(enquiry, member)
@@ -151,7 +151,7 @@ class RemoteGatewayReader:
         given = self._sendable(patient, parameters, part)
         if not types:
             raise Ended(NOT_SUPPORTED)
-        exchange = Exchange(self.http, self.house.base, self.desk.ledger.founding.chain, self.decisions, asker)
+        exchange = Exchange(self.http, self.house.base, self.directory.ledger.founding.chain, self.decisions, asker)
         pid = await self._pid(enquiry, exchange, patient)
         shown = None
         # Whether the gateway is reported as silent must not depend on whether the patient is known there.
@@ -183,10 +183,10 @@ class RemoteGatewayReader:
     async def _pid(self, enquiry: RecordQuery, exchange: Exchange, patient: str) -> bytes | None:
         """Return the patient's pid at the other member: from our identifier table, or else by asking its gateway."""
         house = self.house
-        pid = await self.desk.pid_at(house.organisation, house.people, patient) if house.people else None
+        pid = await self.directory.pid_at(house.organisation, house.people, patient) if house.people else None
         if pid is not None or not house.identifiers:
             return pid
-        identifiers, birth_date = await Demographics(self.desk, self.upstream).of(patient, house.identifiers)
+        identifiers, birth_date = await Demographics(self.directory, self.upstream).of(patient, house.identifiers)
         asker, asked_ms = exchange.asker, Millis(enquiry.now_ms)
         question = FindPatient(
             Bytes16(house.organisation), asker.persona.account, asker.purpose, asked_ms, identifiers, birth_date

@@ -45,14 +45,14 @@ _Identifier = tuple[str, str]
 class Demographics:
     """Looks up what we tell another member about one of our patients."""
 
-    desk: MemberDirectory
+    directory: MemberDirectory
     upstream: Upstream | None
     """None in vault mode, where the patient index has the identifiers."""
 
     async def of(self, patient: str, systems: Collection[str]) -> tuple[tuple[_Identifier, ...], str]:
         """Return the patient's identifiers in these systems, and the birth date if it is known. Raises Ended."""
         if self.upstream is None:
-            known, birth_date = await self.desk.identifiers(f"{self.desk.people}|{patient}"), ""
+            known, birth_date = await self.directory.identifiers(f"{self.directory.people}|{patient}"), ""
         else:
             item = await _patient(self.upstream, patient)
             known, birth_date = ((), "") if item is None else (_identifiers(item), _birth_date(item))
@@ -65,7 +65,7 @@ class DiscoveryHandler:
     """Answers other members' `FindPatient` requests in overlay mode."""
 
     upstream: Upstream
-    desk: MemberDirectory
+    directory: MemberDirectory
     guests: Guests
 
     def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
@@ -74,7 +74,7 @@ class DiscoveryHandler:
 
     async def _answer(self, request: HttpRequest) -> HttpReply:
         data = await body_of(request, QUESTION_BYTES_MAX)
-        question = read_signed(FindPatient, data, self.desk.ledger.founding.chain)
+        question = read_signed(FindPatient, data, self.directory.ledger.founding.chain)
         return HttpReply(encode(await self._find(question, await self.guests.requester(question))), media_type=OCTETS)
 
     async def _find(self, question: FindPatient, asker: Requester) -> PatientFound:
@@ -85,7 +85,7 @@ class DiscoveryHandler:
         pid = next(filter(None, pids), None)
         if pid is None or not matches:
             return PatientFound(None)
-        is_one_person = len(ids) == 1 or set(ids) <= {ids[0], *await self.desk.merged(ids[0])}
+        is_one_person = len(ids) == 1 or set(ids) <= {ids[0], *await self.directory.merged(ids[0])}
         if not is_one_person or not any(_may_be_same(question.birth_date, _birth_date(one)) for one in matches):
             return PatientFound(None, is_doubtful=True)
         return PatientFound(Bytes16(pid))
@@ -99,8 +99,8 @@ class DiscoveryHandler:
             tokens = ",".join("|".join(re.sub(r"([\\,|$])", r"\\\1", part) for part in one) for one in usable)
             found = await self.upstream.search(("Patient",), [("identifier", tokens)])
         else:
-            known = [one for system, value in usable for one in await self.desk.identifiers(f"{system}|{value}")]
-            ids = sorted({value for system, value in known if system == self.desk.people})
+            known = [one for system, value in usable for one in await self.directory.identifiers(f"{system}|{value}")]
+            ids = sorted({value for system, value in known if system == self.directory.people})
             found = [item for one in ids if (item := await _patient(self.upstream, one)) is not None]
         return [
             one for one in found if one.resource_type == "Patient" and not set(usable).isdisjoint(_identifiers(one))
@@ -112,16 +112,16 @@ class DiscoveryHandler:
         A patient who is not enrolled yet is enrolled only if that would open the chart, because the reader's
         organisation could see the enrolment on the chain.
         """
-        pid = await self.desk.pid_at(self.desk.office.organisation, self.desk.people, patient)
+        pid = await self.directory.pid_at(self.directory.office.organisation, self.directory.people, patient)
         if not await self._is_open(pid or _NO_PID, asker):
             return None
         if pid is not None:
             return pid
-        pid = await self.desk.pid(patient)
+        pid = await self.directory.pid(patient)
         return pid if pid is not None and await self._is_open(pid, asker) else None
 
     async def _is_open(self, pid: bytes, asker: Requester) -> bool:
-        return (await PatientChart.of(self.desk, pid, "Patient")).is_open_to(asker)
+        return (await PatientChart.of(self.directory, pid, "Patient")).is_open_to(asker)
 
 
 async def _patient(upstream: Upstream, patient: str) -> ExtractedResource | None:

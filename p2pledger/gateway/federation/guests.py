@@ -22,17 +22,17 @@ _NOBODY = SigningKey(bytes(32))
 class Guests:
     """The staff of the members in `overlay.welcome`."""
 
-    desk: MemberDirectory
+    directory: MemberDirectory
     welcome: frozenset[bytes]
 
     async def requester(self, question: AskHouse | FindPatient) -> Requester:
         """Return the reader as the chain knows them. Raises the same DENIED for everybody who may not ask."""
-        now_ms = self.desk.ledger.time.now_ms()
-        is_ours = question.custodian == self.desk.office.organisation
+        now_ms = self.directory.ledger.time.now_ms()
+        is_ours = question.custodian == self.directory.office.organisation
         if not is_ours or abs(now_ms - question.asked_ms) > _CLOCKS_MS:
             raise Ended(DENIED)
         try:
-            found = await self.desk.office.reader(question.reader)
+            found = await self.directory.office.reader(question.reader)
         except Rejected as error:
             raise Ended(DENIED) from error
         if found.organisation not in self.welcome:

@@ -96,7 +96,7 @@ class FederationHandler:
     """Answers other members' requests for records in overlay mode."""
 
     upstream: Upstream
-    desk: MemberDirectory
+    directory: MemberDirectory
     labeller: Labeller
     writer: Writer
     welcome: frozenset[bytes]
@@ -110,8 +110,8 @@ class FederationHandler:
         return [Route(path + where, door.to(handler, where), methods=["POST"]) for where, handler in handlers.items()]
 
     async def _answer(self, request: HttpRequest) -> HttpReply:
-        ask = read_signed(AskChart, await body_of(request, QUESTION_BYTES_MAX), self.desk.ledger.founding.chain)
-        asker = await Guests(self.desk, self.welcome).requester(ask.search)
+        ask = read_signed(AskChart, await body_of(request, QUESTION_BYTES_MAX), self.directory.ledger.founding.chain)
+        asker = await Guests(self.directory, self.welcome).requester(ask.search)
         asked = _hashed(replace(ask, search=_first(ask.search)))
         if ask.search.note:
             note = self._opened(ChartNote, ask.search.note)
@@ -126,8 +126,8 @@ class FederationHandler:
         return HttpReply(encode(ChartOffer(offer, is_foreseen)), media_type=OCTETS)
 
     async def _answer_old_release(self, request: HttpRequest) -> HttpReply:
-        ask = AskChart(read_question(await body_of(request, QUESTION_BYTES_MAX), self.desk.ledger.founding.chain))
-        asker = await Guests(self.desk, self.welcome).requester(ask.search)
+        ask = AskChart(read_question(await body_of(request, QUESTION_BYTES_MAX), self.directory.ledger.founding.chain))
+        asker = await Guests(self.directory, self.welcome).requester(ask.search)
         asked = _hashed(_first(ask.search))
         if ask.search.note:
             allowed = await self._allowed(ask, self._opened(OfferNote, ask.search.note), asked)
@@ -142,8 +142,10 @@ class FederationHandler:
         """Choose the records to offer."""
         if any(kind not in SHARED_TYPES for kind in ask.search.types):
             raise unsupported("_type")
-        await self.desk.merged(await self.desk.patient(ask.search.pid) or NOBODY)  # A new link brings objections.
-        chart = await PatientChart.of(self.desk, ask.search.pid, ask.search.types[0])
+        await self.directory.merged(
+            await self.directory.patient(ask.search.pid) or NOBODY
+        )  # A new link brings objections.
+        chart = await PatientChart.of(self.directory, ask.search.pid, ask.search.types[0])
         if not chart.is_open_to(asker):
             return chart.nothing(asker)
         results = await self._results(ask)
@@ -164,7 +166,7 @@ class FederationHandler:
             raise unsupported("_sort")
         interface = OVERLAY.in_front_of(await self.upstream.stated()) if search.parameters else OVERLAY
         types = [one for one in search.types if one in interface.types]
-        patient = await self.desk.patient(search.pid)
+        patient = await self.directory.patient(search.pid)
         if patient is None or not types:
             return _Results()
         given = [(name, value.replace(THE_PATIENT, f"Patient/{patient}")) for name, value in search.parameters]
@@ -210,7 +212,7 @@ class FederationHandler:
             raise Ended(DENIED)
         for access_id, slip in ask.search.slips:
             with suppress(Rejected):  # The reason does not match its commitment on the chain.
-                await self.desk.office.keep_slip(access_id, slip)
+                await self.directory.office.keep_slip(access_id, slip)
         results = await self._results(ask)
         items = [item for item in results.items if _hash(item) in allowed]
         if len(items) < len(allowed) or (denied and _discloses_ranks(ask)):
@@ -220,12 +222,12 @@ class FederationHandler:
 
     async def _standing(self, question: AskHouse, part: OfferedPart) -> AccessRequest | None:
         """Return the reader's request on the chain, if it is the one that was offered and the chain allows it."""
-        found = await self.desk.office.access(part.request.access_id, question.reader)
+        found = await self.directory.office.access(part.request.access_id, question.reader)
         for pause_s in _PAUSES_S:
             if found.code != Code.E_NOT_FOUND:
                 break
             await trio.sleep(pause_s)
-            found = await self.desk.office.access(part.request.access_id, question.reader)
+            found = await self.directory.office.access(part.request.access_id, question.reader)
         if found.code != Code.OK or found.request is None or _said(found.request) != _said(part.request):
             return None
         return found.request
@@ -238,7 +240,7 @@ class FederationHandler:
         pid, ranking, wanted = ask.search.pid, allowed.results.ranking, set(listed)
         names = [name for name in map(name_of, allowed.results.items) if name_hash(pid, name) in wanted]
         listing = tuple((listed_name(pid, name), () if ranking is None else ranking.ranks[name]) for name in names)
-        warnings = [_DUPLICATE] if await self.desk.merged(allowed.results.patient) else []
+        warnings = [_DUPLICATE] if await self.directory.merged(allowed.results.patient) else []
         try:
             directory = [] if ranking is None else await self._directory(allowed.items)
         except Ended:

@@ -83,7 +83,7 @@ class WrittenConsent:
 class ConsentHandler:
     """Takes consents down. All calls raise Ended."""
 
-    desk: PeopleDirectory
+    directory: PeopleDirectory
     upstream: Upstream | None = None
     """The server that has the records, unless they are in a vault."""
 
@@ -101,10 +101,10 @@ class ConsentHandler:
             return None
         earlier = None if replaced is None else _id_in(replaced)
         try:
-            propose = self.desk.office.propose
+            propose = self.directory.office.propose
             if self.upstream is not None and written.names_records is not None:
                 await _require_named(self.upstream, written)
-                propose = self.desk.office.propose_upstream
+                propose = self.directory.office.propose_upstream
             made = await propose(pid, f"Patient/{written.patient}", written.text, earlier)
         except Rejected as error:
             raise _told(error) from error
@@ -125,8 +125,8 @@ class ConsentHandler:
 
     async def _one(self, enquiry: RecordQuery, patient: str, identifier: str) -> ExtractedResource:
         pid = await self._pid(enquiry, patient)
-        records = LedgerRecords(self.desk.office, self.desk.ledger)
-        every = await records.of_type(enquiry, "Consent", patient, pid, await self.desk.chart(pid))
+        records = LedgerRecords(self.directory.office, self.directory.ledger)
+        every = await records.of_type(enquiry, "Consent", patient, pid, await self.directory.chart(pid))
         found = next((one for one in every if one.resource["id"] == identifier), None)
         if found is None:
             raise Ended(NOT_FOUND)
@@ -134,14 +134,14 @@ class ConsentHandler:
 
     async def _waiting(self, pid: bytes, identifier: str) -> ProposedConsent:
         wanted = _id_in(identifier)
-        found = next((one for one in await self.desk.office.proposed(pid) if one.consent_id == wanted), None)
+        found = next((one for one in await self.directory.office.proposed(pid) if one.consent_id == wanted), None)
         if found is None:
             raise Ended(NOT_FOUND)
         return found
 
     async def _end(self, pid: bytes, identifier: str) -> None:
         try:
-            await self.desk.office.propose_end(pid, _id_in(identifier))
+            await self.directory.office.propose_end(pid, _id_in(identifier))
         except Rejected as error:
             raise _told(error) from error
 
@@ -156,8 +156,8 @@ class ConsentHandler:
 
     async def _pid(self, enquiry: RecordQuery, patient: str) -> bytes:
         """Raises DENIED for everybody but the patient and clerks, and alike for nobody's id."""
-        is_theirs = enquiry.caller.is_patient or "clerk" in (await self.desk.member(enquiry.caller)).reader.roles
-        pid = await self.desk.pid(patient) if is_theirs and enquiry.is_about(patient) else None
+        is_theirs = enquiry.caller.is_patient or "clerk" in (await self.directory.member(enquiry.caller)).reader.roles
+        pid = await self.directory.pid(patient) if is_theirs and enquiry.is_about(patient) else None
         if pid is None:
             raise Ended(DENIED)
         return pid

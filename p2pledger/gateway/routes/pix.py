@@ -25,7 +25,7 @@ _NO_SOURCE = Fault(400, "invalid", "Name one sourceIdentifier=SYSTEM|VALUE.")
 class PixHandler:
     """Answers `Patient/$ihe-pix`."""
 
-    desk: PeopleDirectory
+    directory: PeopleDirectory
     records: RecordReading
     writer: Writer
 
@@ -43,8 +43,8 @@ class PixHandler:
         return [Route(path + where, door.to(answer, where), methods=["GET"])]
 
     async def _found(self, enquiry: RecordQuery, source: str, systems: list[str]) -> dict[str, Any]:
-        known = await self.desk.identifiers(source)
-        patient = next((value for system, value in known if system == self.desk.people), NOBODY)
+        known = await self.directory.identifiers(source)
+        patient = next((value for system, value in known if system == self.directory.people), NOBODY)
         try:
             shown = await self.records.search(enquiry, ("Patient",), patient, (), Slice(0, 1))
         except Ended as ended:
@@ -55,7 +55,7 @@ class PixHandler:
         found: list[dict[str, Any]] = [
             {"name": "targetIdentifier", "valueIdentifier": {"system": system, "value": value}}
             for system, value in known
-            if system != self.desk.people and f"{system}|{value}" != source and (not systems or system in systems)
+            if system != self.directory.people and f"{system}|{value}" != source and (not systems or system in systems)
         ]
         if not systems:
             found.append({"name": "targetId", "valueReference": {"reference": self.writer.url(("Patient", patient))}})

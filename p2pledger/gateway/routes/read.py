@@ -53,7 +53,7 @@ class Fhir:
     base: str
     interface: Interface
     provider: TokenCheck
-    desk: PeopleDirectory
+    directory: PeopleDirectory
     records: RecordReading
     changes: OverlayWriting | VaultWriting | ReadOnly | None
     """None for another organisation's records, which are read-only."""
@@ -63,7 +63,7 @@ class Fhir:
     now_s: Callable[[], float]
     beside: Sequence[Routed] = ()
     """Further groups of routes."""
-    remits: RoleLimitTable = field(default_factory=RoleLimitTable)
+    role_limits: RoleLimitTable = field(default_factory=RoleLimitTable)
     smart_capabilities: Sequence[str] = ()
     has_cors: bool = False
     orders: PageOrders = field(default_factory=PageOrders)
@@ -95,7 +95,7 @@ class Fhir:
         batches = Batches(path, self.base)
         if self.changes is not None:
             upstream = self.changes.upstream if isinstance(self.changes, OverlayWriting) else None
-            consents = ConsentHandler(self.desk, upstream)
+            consents = ConsentHandler(self.directory, upstream)
             writing = Writing(self.interface, self._enquiry, consents, self.writer, self.changes, batches, self.records)
             found = [*writing.routes(path, door), *found]
         batches.routes += [route for one in self.beside for route in one.routes(path, door, self._enquiry)] + found
@@ -182,14 +182,14 @@ class Fhir:
 
     async def _pages(self, enquiry: RecordQuery) -> SearchPages:
         interface = await self._offered()
-        return SearchPages(interface, self.desk, self.records, self.writer, self.cursors, self.orders, enquiry)
+        return SearchPages(interface, self.directory, self.records, self.writer, self.cursors, self.orders, enquiry)
 
     async def accounting(self, request: Request) -> HttpReply:
         """Return a document that lists who has accessed a patient's records."""
         enquiry, patient = await self._enquiry(request, "AuditEvent", "s"), request.path_params["id"]
-        pid = await whose(self.desk, enquiry, patient)
-        ours = LedgerRecords(self.desk.office, self.desk.ledger)
-        return HttpReply(await ours.accounting(enquiry, pid, await self.desk.chart(pid)), media_type="text/html")
+        pid = await whose(self.directory, enquiry, patient)
+        ours = LedgerRecords(self.directory.office, self.directory.ledger)
+        return HttpReply(await ours.accounting(enquiry, pid, await self.directory.chart(pid)), media_type="text/html")
 
     async def _enquiry(self, request: Request, kind: str | None, deed: Deed) -> RecordQuery:
         """Authenticate the caller and check the scope. Raises NO_TOKEN, BAD_TOKEN or NO_SCOPE."""
@@ -197,7 +197,9 @@ class Fhir:
         _require_scope(caller, kind, deed)
         reader = None if caller.is_patient else await self._reader(caller)
         if not caller.is_patient:
-            caller = caller.within(self.remits.remit(caller.subject, () if reader is None else reader.roles, now_ms))
+            caller = caller.within(
+                self.role_limits.remit(caller.subject, () if reader is None else reader.roles, now_ms)
+            )
             _require_scope(caller, kind, deed)
         purpose, reason = (request.headers.get(name) for name in ("purpose-of-use", "break-glass-reason"))
         return RecordQuery(caller, purpose, now_ms, reason, trail=self._trail(request, caller, reader))
@@ -206,7 +208,7 @@ class Fhir:
         if self.details is None:
             return Trail()
         who = Requestor(
-            organisation=Bytes16(self.desk.office.organisation),
+            organisation=Bytes16(self.directory.office.organisation),
             did=None if reader is None else Bytes16(reader.did),
             issuer=cut(caller.issuer),
             subject=cut(caller.subject),
@@ -220,7 +222,7 @@ class Fhir:
     async def _reader(self, caller: Bearer) -> Reader | None:
         """Return who the caller is on the chain. Somebody who is not on the staff list is refused later."""
         try:
-            return (await self.desk.member(caller)).reader
+            return (await self.directory.member(caller)).reader
         except Ended as ended:
             if ended.fault is not NOT_ENROLLED:
                 raise

@@ -44,7 +44,7 @@ class SearchPages:
 
     interface: Interface
     """What works at the moment."""
-    desk: PeopleDirectory
+    directory: PeopleDirectory
     records: RecordReading
     writer: Writer
     cursors: Cursors
@@ -185,9 +185,11 @@ class SearchPages:
         if cursor.patient is None:
             raise Ended(NEEDS_PATIENT)
         search = LocalSearch.of(cursor.types[0], cursor.parameters)
-        pid = await whose(self.desk, self.enquiry, cursor.patient)
-        ledger = LedgerRecords(self.desk.office, self.desk.ledger)
-        items = await ledger.of_type(self.enquiry, cursor.types[0], cursor.patient, pid, await self.desk.chart(pid))
+        pid = await whose(self.directory, self.enquiry, cursor.patient)
+        ledger = LedgerRecords(self.directory.office, self.directory.ledger)
+        items = await ledger.of_type(
+            self.enquiry, cursor.types[0], cursor.patient, pid, await self.directory.chart(pid)
+        )
         return part.page(search.results(items, lambda item: item.resource))
 
     async def _included(

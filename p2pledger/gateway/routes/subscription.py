@@ -35,7 +35,7 @@ _NONE = Fault(400, "invalid", "This is no Subscription of FHIR R4.")
 class SubscriptionHandler:
     """Takes subscriptions down. They are their subscriber's alone."""
 
-    teller: SubscriptionSender
+    subscription_sender: SubscriptionSender
     writer: Writer
 
     def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
@@ -48,19 +48,23 @@ class SubscriptionHandler:
             return HttpReply(self.writer.resource(_item(made)), where, status=201)
 
         async def read(request: Request) -> HttpReply:
-            found = self.teller.folder.get(await enquire(request, "Subscription", "r"), request.path_params["id"])
+            found = self.subscription_sender.folder.get(
+                await enquire(request, "Subscription", "r"), request.path_params["id"]
+            )
             return HttpReply(self.writer.resource(_item(found)))
 
         async def search(request: Request) -> HttpReply:
             enquiry = await enquire(request, "Subscription", "s")
             for name in request.query_params.keys() - {"_format", "_pretty", "_total"}:
                 raise unsupported(name)
-            own = [_item(one) for one in self.teller.folder.all() if one.is_of(enquiry)]
+            own = [_item(one) for one in self.subscription_sender.folder.all() if one.is_of(enquiry)]
             return HttpReply(self.writer.searchset(own, len(own), self.writer.url(("Subscription",)), None))
 
         async def delete(request: Request) -> HttpReply:
-            found = self.teller.folder.get(await enquire(request, "Subscription", "d"), request.path_params["id"])
-            await self.teller.folder.delete(found.id)
+            found = self.subscription_sender.folder.get(
+                await enquire(request, "Subscription", "d"), request.path_params["id"]
+            )
+            await self.subscription_sender.folder.delete(found.id)
             return HttpReply(b"", status=204)
 
         handlers: list[tuple[str, str, Handler]] = [
@@ -77,8 +81,8 @@ class SubscriptionHandler:
         wanted = self._wanted(enquiry, data)
         if not enquiry.caller.scopes.cover(wanted.type, "s"):
             raise Ended(NO_SCOPE)
-        made = replace(wanted, told=await self.teller.news(wanted))
-        await self.teller.folder.add(made)
+        made = replace(wanted, told=await self.subscription_sender.news(wanted))
+        await self.subscription_sender.folder.add(made)
         return made
 
     def _wanted(self, enquiry: RecordQuery, data: bytes) -> Subscription:
@@ -98,7 +102,7 @@ class SubscriptionHandler:
         criteria, endpoint = _CRITERIA.fullmatch(str(given.get("criteria"))), str(channel.get("endpoint"))
         if criteria is None or not enquiry.is_about(criteria[2]):
             raise _refusal("criteria", "This can be AuditEvent?patient=ID or Consent?patient=ID.")
-        if len(endpoint) > _TEXT_MAX or not self.teller.may_reach(endpoint):
+        if len(endpoint) > _TEXT_MAX or not self.subscription_sender.may_reach(endpoint):
             raise _refusal("channel.endpoint", "The gateway's settings do not allow this host.")
         return _subscription(enquiry, criteria, endpoint, str(given.get("reason", ""))[:_TEXT_MAX])
 

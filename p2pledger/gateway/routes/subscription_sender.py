@@ -42,13 +42,13 @@ class SubscriptionSender:
     def __init__(
         self,
         folder: SubscriptionFolder,
-        desk: MemberDirectory,
+        directory: MemberDirectory,
         http: httpx2.AsyncClient,
         may_reach: Allowed,
         now_s: Callable[[], float],
     ) -> None:
         self.folder, self.may_reach = folder, may_reach
-        self._desk, self._http, self._now_s = desk, http, now_s
+        self._desk, self._http, self._now_s = directory, http, now_s
 
     async def tell_always(self) -> None:
         """For as long as the gateway runs."""

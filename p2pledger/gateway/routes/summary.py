@@ -37,7 +37,7 @@ _TRIES = 3
 class SummaryHandler:
     """The `$summary` operation of one gateway."""
 
-    desk: MemberDirectory
+    directory: MemberDirectory
     decisions: Decisions
     pace: DecisionTiming = field(default_factory=DecisionTiming)
     fhir: Fhir | None = None
@@ -66,7 +66,7 @@ class SummaryHandler:
             raise Ended(NOT_FOUND)
         records = SummaryRecords(fhir.interface, fhir.records, enquiry, patient, fhir.writer.upstream)
         summary, is_journalled = await records.collect(
-            custodian_reference(self.desk.office.organisation, self.organisation)
+            custodian_reference(self.directory.office.organisation, self.organisation)
         )
         document = summary.document(fhir.writer)
         await enquiry.trail.shown("operation", summary.records)
@@ -74,11 +74,11 @@ class SummaryHandler:
 
     async def _deposited(self, enquiry: RecordQuery, patient: str) -> HttpReply | None:
         """Return the patient's emergency summary, or None if there is none. Raises Ended."""
-        member = await self.desk.member(enquiry.caller)
+        member = await self.directory.member(enquiry.caller)
         if not member.reader.may_break_glass:
             raise refusal(enquiry, member)
-        asker = requester(enquiry, member, self.desk, _ACCESS_MS)
-        pid = await self.desk.pid(patient) if enquiry.is_about(patient) else None
+        asker = requester(enquiry, member, self.directory, _ACCESS_MS)
+        pid = await self.directory.pid(patient) if enquiry.is_about(patient) else None
         if pid is None:
             await self.pace.wait()
             raise Ended(NOT_FOUND)
@@ -106,16 +106,18 @@ class SummaryHandler:
 
     async def _allowed(self, asker: Requester, pid: bytes) -> bytes:
         """After the chain has decided. Raises DENIED, and NO_LEDGER or Unavailable where it cannot."""
-        chart, ordinary = await self.desk.chart(pid), await self.desk.ordinary(pid, "Patient")
+        chart, ordinary = await self.directory.chart(pid), await self.directory.ordinary(pid, "Patient")
         requests = chart.plan(asker, ordinary)
         if not (await self.decisions.on(asker, requests, may_wait=False)).places:
             raise Ended(DENIED)
-        return await self.desk.office.summary(requests[0].operation.access_id, asker.persona.account)
+        return await self.directory.office.summary(requests[0].operation.access_id, asker.persona.account)
 
     async def _prepared(self, enquiry: RecordQuery, asker: Requester, pid: bytes) -> PreparedReply | None:
         """None while an earlier opening should have been on the chain long ago. Raises NOT_FOUND without a summary."""
         try:
-            return await self.desk.office.prepare_opening(enquiry.caller.subject, pid, (asker.reason or b"").decode())
+            return await self.directory.office.prepare_opening(
+                enquiry.caller.subject, pid, (asker.reason or b"").decode()
+            )
         except Rejected as error:
             if error.code is Code.E_OFFLINE_UNANCHORED:
                 return None
@@ -125,13 +127,13 @@ class SummaryHandler:
         self, enquiry: RecordQuery, asker: Requester, pid: bytes, prepared: PreparedReply | None
     ) -> bytes:
         """While the chain cannot decide."""
-        chain, reason = self.desk.ledger.founding.chain, (asker.reason or b"").decode()
+        chain, reason = self.directory.ledger.founding.chain, (asker.reason or b"").decode()
         for _ in range(_TRIES):
             if prepared is None:
                 break
             signature = sign_opening(asker.persona.signing, chain, prepared.opening)
             try:
-                return await self.desk.office.open_summary(enquiry.caller.subject, prepared, signature, reason)
+                return await self.directory.office.open_summary(enquiry.caller.subject, prepared, signature, reason)
             except Rejected as error:
                 if error.code is not Code.E_STATE:
                     raise

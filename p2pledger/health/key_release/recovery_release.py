@@ -16,6 +16,7 @@ from p2pledger.health.identity import directory, guardian_state
 from p2pledger.health.key_release import policy
 from p2pledger.health.key_release.policy import ReleaseClock, ReleaseEntry, ReleaseRequest
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code
@@ -105,7 +106,7 @@ def capsules_of(request: ShareRequest) -> tuple[bytes, ...]:
     return tuple(opening.capsule for opening in request.openings)
 
 
-def asker_of(request: ShareRequest, state: StateView) -> AccountKey | None:
+def requester_of(request: ShareRequest, state: StateView) -> AccountKey | None:
     """Return the only key that may send this request for key shares.
 
     Return None if this node does not know the access or the recovery yet.
@@ -121,3 +122,6 @@ def subject_of(access_id: bytes, state: StateView) -> Bytes16 | None:
     """Return the patient of the final recovery with this id, or None. Release reports are filed under that patient."""
     recovery = guardian_state.recovery_of(access_id, state)
     return None if recovery is None or recovery.progress != "final" else recovery.pid
+
+
+__getattr__ = names_of(__name__)

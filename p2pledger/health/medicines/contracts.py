@@ -18,7 +18,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.identity import directory
 from p2pledger.health.identity.directory import Organisation
 from p2pledger.health.medicines import stock, trade_keys
-from p2pledger.health.medicines.stock import Contact, Fate, Lot, Pack, ShortHandle, Unit
+from p2pledger.health.medicines.stock import Contact, Lot, Pack, ShortHandle, Unit, UnitStatus
 from p2pledger.health.vocabulary import Handle
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.errors import Code, Refused
@@ -150,7 +150,7 @@ class UnitsCommissioned(Record, frozen=True, tag=73):
 class UnitsChanged(Record, frozen=True, tag=74):
     """The event that medicine units were moved, dispensed, destroyed, decommissioned, put on hold or cleared."""
 
-    fate: Fate | None
+    fate: UnitStatus | None
     """The units' new status, or None if they were only moved to another pack."""
     before: tuple[Height, ...]
     """For each unit of the operation, the height of its previous change, so that its history can be traced back."""
@@ -221,7 +221,7 @@ def commission(operation: UnitsCommission, call: Call, state: StateView) -> Outc
         raise Refused(Code.E_DUP)
     changed = Overlay(state)
     _open_pack(operation.pack, call, changed)
-    made = encode(Unit(operation.lot, operation.pack, Fate.THERE, call.height))
+    made = encode(Unit(operation.lot, operation.pack, UnitStatus.THERE, call.height))
     changed.apply(
         {state_keys.lot(operation.lot): encode(lot), **{state_keys.unit(unit): made for unit in operation.units}}
     )
@@ -382,10 +382,10 @@ def dispense(operation: UnitsDispense, call: Call, state: StateView) -> Outcome:
     units = [_there(handle, state) for handle in operation.units]
     for unit in units:
         stock.held_pack(unit.pack, call.author, state)
-        if unit.fate == Fate.HELD_BACK:
+        if unit.fate == UnitStatus.HELD_BACK:
             raise Refused(Code.E_HELD_BACK)
         _demand_good(unit.lot, call, state)
-    return _gone(operation.units, units, Fate.DISPENSED, call, state)
+    return _gone(operation.units, units, UnitStatus.DISPENSED, call, state)
 
 
 def end(operation: UnitsEnd, call: Call, state: StateView) -> Outcome:
@@ -398,11 +398,11 @@ def end(operation: UnitsEnd, call: Call, state: StateView) -> Outcome:
     units = [_there(handle, state) for handle in operation.units]
     for pack in {unit.pack for unit in units}:
         stock.held_pack(pack, call.author, state)
-    fate = Fate.DESTROYED if operation.end == "destroyed" else Fate.INACTIVE
+    fate = UnitStatus.DESTROYED if operation.end == "destroyed" else UnitStatus.INACTIVE
     return _gone(operation.units, units, fate, call, state)
 
 
-def _gone(handles: Sequence[Handle], units: Sequence[Unit], fate: Fate, call: Call, state: StateView) -> Outcome:
+def _gone(handles: Sequence[Handle], units: Sequence[Unit], fate: UnitStatus, call: Call, state: StateView) -> Outcome:
     changed = Overlay(state)
     for (pack, lot), number in Counter((unit.pack, unit.lot) for unit in units).items():
         stock.add(pack, lot, -number, changed)
@@ -421,10 +421,12 @@ def hold(operation: UnitsHold, call: Call, state: StateView) -> Outcome:
         is_holder = stock.outermost_pack(pack, state).owner == call.author
         if not is_holder and not _may_recall(lot, organisation, state):
             raise Refused(Code.E_ROLE)
-    return _with_fate(operation.units, units, Fate(operation.is_held_back), call, Overlay(state))
+    return _with_fate(operation.units, units, UnitStatus(operation.is_held_back), call, Overlay(state))
 
 
-def _with_fate(handles: Sequence[Handle], units: Sequence[Unit], fate: Fate, call: Call, changed: Overlay) -> Outcome:
+def _with_fate(
+    handles: Sequence[Handle], units: Sequence[Unit], fate: UnitStatus, call: Call, changed: Overlay
+) -> Outcome:
     new = (encode(replace(unit, fate=fate, since=call.height)) for unit in units)
     changed.apply(dict(zip(map(state_keys.unit, handles), new, strict=True)))
     return Outcome(changed.freeze(), [_changed(fate, units)])
@@ -441,7 +443,7 @@ def suspect(operation: UnitSuspect, call: Call, state: StateView) -> Outcome:
     found: Doubt
     if unit is None:
         found = "unknown"
-    elif unit.fate > Fate.HELD_BACK:
+    elif unit.fate > UnitStatus.HELD_BACK:
         found = "gone"
     else:
         whole = stock.outermost_pack(unit.pack, state)
@@ -499,12 +501,12 @@ def _there(handle: Handle, state: StateView) -> Unit:
     unit = stock.unit_of(handle, state)
     if unit is None:
         raise Refused(Code.E_UNKNOWN_UNIT)
-    if unit.fate > Fate.HELD_BACK:
+    if unit.fate > UnitStatus.HELD_BACK:
         raise Refused(Code.E_UNIT_GONE)
     return unit
 
 
-def _changed(fate: Fate | None, units: Sequence[Unit]) -> bytes:
+def _changed(fate: UnitStatus | None, units: Sequence[Unit]) -> bytes:
     return encode(UnitsChanged(fate, tuple(unit.since for unit in units)))
 
 

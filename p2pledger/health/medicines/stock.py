@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from p2pledger.health import state_keys
 from p2pledger.health.vocabulary import Handle
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Height, Millis
@@ -39,7 +40,7 @@ SEARCH_ROWS_MAX = 4_000
 """The most state values that one call of `search_contents` reads, because it runs on the thread that votes."""
 
 
-class Fate(IntEnum):
+class UnitStatus(IntEnum):
     """The status of a medicine unit."""
 
     THERE = 0
@@ -84,11 +85,11 @@ class Unit(Record, frozen=True):
     lot: ShortHandle
     pack: ShortHandle
     """The pack that the unit is in, or was in when it was dispensed, destroyed or decommissioned."""
-    fate: Fate
+    fate: UnitStatus
     since: Height
 
 
-_PACK_AT = encode(Unit(bytes(8), b"\xff" * 8, Fate.THERE, Height(0))).index(b"\xff" * 8)
+_PACK_AT = encode(Unit(bytes(8), b"\xff" * 8, UnitStatus.THERE, Height(0))).index(b"\xff" * 8)
 _PACK_IN_UNIT = slice(_PACK_AT, _PACK_AT + 8)
 """The position of `Unit.pack` in a unit's state value, so that a search need not decode every unit."""
 
@@ -197,7 +198,7 @@ def search_contents(
 
 def has_ended(unit: Unit) -> bool:
     """Return whether a unit was dispensed, destroyed or decommissioned."""
-    return unit.fate > Fate.HELD_BACK
+    return unit.fate > UnitStatus.HELD_BACK
 
 
 def add(pack: ShortHandle, lot: ShortHandle, units: int, changed: Overlay) -> None:
@@ -211,3 +212,6 @@ def add(pack: ShortHandle, lot: ShortHandle, units: int, changed: Overlay) -> No
         if one.inside is None:
             writes[state_keys.lot_pack(lot, handle)] = b"" if left else None
         changed.apply(writes)
+
+
+__getattr__ = names_of(__name__)

@@ -11,7 +11,7 @@ Its driver (`node/keys/threshold_key.py`, or the simulator) must:
 2. Call `step` after executing blocks and at least every `STEP_MS`, and perform the effects in order. A `WriteSecret`
    must be durable before the next effect. A crash at any point, even during `Send`, is safe: a new keeper created from
    the durable data reaches the same result.
-3. Pass the operations of a `Send` to the engine as `engine.events.DutiesOwed`. If they are lost, they are sent again.
+3. Pass the operations of a `Send` to the engine as `engine.events.DutiesDue`. If they are lost, they are sent again.
 4. Store release entries durably (`health/key_release/policy.py`) and call `entered` before it releases any share
    computed with `holder`.
 

@@ -39,7 +39,7 @@ class ArchivedBlocks:
 
     def _where_to_ask(self, height: Height) -> str:
         engine = self.engine
-        keepers = [node for node in engine.pulse.keepers_of(height) if node != engine.me]
+        keepers = [node for node in engine.peer_activity.keepers_of(height) if node != engine.me]
         names = ", ".join(sorted(map(engine.charters.name, keepers)))
         return (
             f"ask the node of {names}" if names else "the members have it in their archives ('p2pledger node archive')"

@@ -38,7 +38,7 @@ hundreds of proofs, and the same thread has to vote.
 @dataclass
 class _Queue:
     turn: trio.Lock = field(default_factory=trio.Lock)
-    rests_until_s: float = 0.0
+    paused_until_s: float = 0.0
 
 
 @dataclass
@@ -59,12 +59,12 @@ class BulkReadHandler:
         is_stranger = queries.role_of(account, self.engine.executor.state) == queries.STRANGER
         queue = self._unregistered if is_stranger else self._registered
         async with queue.turn:
-            await trio.sleep_until(queue.rests_until_s)
+            await trio.sleep_until(queue.paused_until_s)
             began_s = trio.current_time()
             try:
                 return self._proven(account, request)
             finally:
-                queue.rests_until_s = began_s + (1 + REST) * (trio.current_time() - began_s)
+                queue.paused_until_s = began_s + (1 + REST) * (trio.current_time() - began_s)
 
     def _proven(self, account: AccountKey, request: AffairsQuery) -> ValuesReply:
         snapshot, sealed = self.checkpoint()

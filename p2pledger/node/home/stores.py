@@ -44,7 +44,7 @@ class Stores:
     """The health application's stores, or None if the chain runs another application."""
     settle: Callable[[], None]
     """Called last in a clean shutdown, to leave the state store in a form that release 0.1.0 can read."""
-    shelf: LmdbStagingStore
+    staging: LmdbStagingStore
     has_promised: bool = False
     """Whether the ledger is marked as ready to leave protocol version 1, so that release 0.1.0 refuses to
     open it (A2).
@@ -90,15 +90,15 @@ def _open_stores(home: Home, accept_resign_risk: bool, stack: ExitStack) -> Stor
         floor.adopt(ledger.identity, ledger.tip(), _view_record(ledger))
     else:
         floor.check(ledger.identity, ledger.tip(), _view_record(ledger))
-    shelf = _staging_store(home)
-    stack.callback(shelf.close)
-    install_staged_state(shelf, ledger, state)
+    staging = _staging_store(home)
+    stack.callback(staging.close)
+    install_staged_state(staging, ledger, state)
     if state.is_torn:
         raise UnusableStore(
             f"state sync was interrupted while writing {home.state}, and the rest of the downloaded state is missing "
             f"or damaged. {_INSTALL_SNAPSHOT}"
         )
-    return Stores(ledger, state, floor, _key_stores(home, stack), state.settle, shelf, ledger.has_promised)
+    return Stores(ledger, state, floor, _key_stores(home, stack), state.settle, staging, ledger.has_promised)
 
 
 def _key_stores(home: Home, stack: ExitStack) -> "KeyStores | None":

@@ -17,7 +17,7 @@ import structlog
 import trio
 
 from p2pledger.engine.engine import Engine
-from p2pledger.engine.events import DutiesOwed, EngineEvent
+from p2pledger.engine.events import DutiesDue, EngineEvent
 from p2pledger.execution import validator_set
 from p2pledger.health.key_release import deposit_check
 from p2pledger.health.key_release.deposit_check import VerifiedDeposit
@@ -50,7 +50,7 @@ class DepositHandler:
 
     engine: Engine
     files: DepositFiles
-    surroundings: NodeEnvironment
+    environment: NodeEnvironment
     metrics: Metrics
     post: Callable[[EngineEvent], None]
     """Queues an event for the engine."""
@@ -66,7 +66,7 @@ class DepositHandler:
         validator = self.engine.validator
         self.keeper = None
         if validator is not None:
-            random = self.surroundings.transport.random_bytes
+            random = self.environment.transport.random_bytes
             self.keeper = DepositKeeper(validator, self.files.load(), random)
 
     def holder_of(self, table: DepositTable) -> OneTimeHolder | None:
@@ -86,7 +86,7 @@ class DepositHandler:
         while True:
             state = self.engine.executor.state
             if self.engine.is_at_tip and self._acts_for_validator(state):
-                now_ms = self.surroundings.now().monotonic_ms
+                now_ms = self.environment.now().monotonic_ms
                 for effect in self.keeper.step(state, now_ms):
                     await self._perform(effect)
             with trio.move_on_after(STEP_MS / 1000):
@@ -102,10 +102,10 @@ class DepositHandler:
     async def _perform(self, effect: DepositEffect) -> None:
         match effect:
             case WriteDepositKey():
-                await self.surroundings.disk(partial(self.files.write, effect.number, effect.secret))
+                await self.environment.disk(partial(self.files.write, effect.number, effect.secret))
                 log.info("deposit_key_kept", number=effect.number)
             case Send():
-                self.post(DutiesOwed(effect.operations))
+                self.post(DutiesDue(effect.operations))
             case LogKeeperEvent():
                 log.info(effect.name, **effect.values)
             case _:

@@ -25,12 +25,12 @@ from p2pledger.storage.home_lock import exclusive_lock
 log = structlog.get_logger()
 
 
-async def erase_ended_key(home: Home, engine: Engine, receipts: Receipts, surroundings: NodeEnvironment) -> None:
+async def erase_ended_key(home: Home, engine: Engine, receipts: Receipts, environment: NodeEnvironment) -> None:
     """Wait until this validator has left the set, then erase its key. Raises StoreError if that fails."""
     while not _has_ended(home, engine):
         await receipts.news()
     if not home.layout.ended.exists() or home.layout.key("consensus").exists():
-        await surroundings.disk(partial(_erase, home))
+        await environment.disk(partial(_erase, home))
         if isinstance(home.keys.consensus, SigningKey):
             log.info("consensus_key_erased", validator=home.validator)
         else:

@@ -91,7 +91,7 @@ class ShareReleaseHandler:
         """Return the decryption shares for a request, encrypted to the reader. Raises Rejected."""
         request = question.request
         try:
-            await self._wait_for(lambda state: recovery_release.asker_of(request, state))
+            await self._wait_for(lambda state: recovery_release.requester_of(request, state))
             self._demand_reader(session, request)
             held = self._held(request)
             with room(self._under_way, session, len(request.openings)):
@@ -105,7 +105,7 @@ class ShareReleaseHandler:
     def judge(self, question: api.Judge) -> api.JudgeReply:
         """Dry-run a request for key shares: return OK or the refusal code, without releasing any share."""
         judged = self._judged(question.request)
-        asker = recovery_release.asker_of(question.request, self.engine.executor.state)
+        asker = recovery_release.requester_of(question.request, self.engine.executor.state)
         if question.reader is not None and asker not in (None, question.reader):
             judged = Code.E_ROLE
         return api.JudgeReply(question.id, int(judged if isinstance(judged, Code) else Code.OK))
@@ -188,7 +188,7 @@ class ShareReleaseHandler:
         return self.engine.executor.executed
 
     def _demand_reader(self, session: Session, request: ShareRequest) -> None:
-        asker = recovery_release.asker_of(request, self.engine.executor.state)
+        asker = recovery_release.requester_of(request, self.engine.executor.state)
         if asker is None:
             raise Rejected(Code.E_NOT_FOUND, f"there is no access {request.access_id.hex()} at height {self._height}")
         if asker != session.account:
@@ -267,7 +267,7 @@ def is_current(engine: Engine, started_at: Height) -> bool:
     if not engine.is_at_tip:
         return False
     validators, parameters = engine.replica.validators, engine.replica.parameters
-    told = sorted(engine.pulse.heights(), reverse=True)
+    told = sorted(engine.peer_activity.heights(), reverse=True)
     if len(told) > validators.f:
         return told[validators.f] <= engine.executor.executed + parameters.window
     return engine.executor.executed > started_at or validators.n == 1

@@ -15,7 +15,7 @@ import trio
 
 from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.engine.engine import Engine
-from p2pledger.engine.events import DutiesOwed, EngineEvent
+from p2pledger.engine.events import DutiesDue, EngineEvent
 from p2pledger.health.key_release.policy import ReleaseEntry
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import ActiveKey
@@ -49,7 +49,7 @@ class ThresholdKeyTask:
     engine: Engine
     files: ShareFiles
     releases: ReleaseLog
-    surroundings: NodeEnvironment
+    environment: NodeEnvironment
     metrics: Metrics
     post: Callable[[EngineEvent], None]
     """Queues an event for the engine."""
@@ -72,7 +72,7 @@ class ThresholdKeyTask:
                 self.files.load(),
                 self.releases.unreported(),
                 self._wishes,
-                self.surroundings.transport.random_bytes,
+                self.environment.transport.random_bytes,
                 begins=self.begins,
             )
 
@@ -87,7 +87,7 @@ class ThresholdKeyTask:
         def write() -> None:
             totals.update(self.releases.add(entries))
 
-        await self.surroundings.disk(write)
+        await self.environment.disk(write)
         if self.keeper is not None:
             self.keeper.entered(totals)
 
@@ -108,7 +108,7 @@ class ThresholdKeyTask:
                 await self.news()
 
     def _sight(self) -> KeeperInput:
-        engine, now = self.engine, self.surroundings.now()
+        engine, now = self.engine, self.environment.now()
         block_ms = engine.executor.last.time_ms
         return KeeperInput(
             engine.executor.state,
@@ -122,18 +122,18 @@ class ThresholdKeyTask:
     async def _perform(self, effect: KeeperEffect) -> None:
         match effect:
             case WriteSecret():
-                await self.surroundings.disk(partial(self.files.write, effect.name, effect.secret))
+                await self.environment.disk(partial(self.files.write, effect.name, effect.secret))
                 log.info("secret_kept", what=str(effect.name))
             case DeleteSecret():
-                await self.surroundings.disk(partial(self.files.erase, effect.name))
+                await self.environment.disk(partial(self.files.erase, effect.name))
                 log.info("secret_erased", what=str(effect.name))
             case Send():
-                self.post(DutiesOwed(effect.operations))
+                self.post(DutiesDue(effect.operations))
             case ReportsKnown():
-                await self.surroundings.disk(partial(self.releases.reported, effect.counts))
+                await self.environment.disk(partial(self.releases.reported, effect.counts))
             case DropCeremonyRequest():
                 self._wishes.discard(effect.wish)
-                await self.surroundings.disk(partial(self.files.drop, effect.wish))
+                await self.environment.disk(partial(self.files.drop, effect.wish))
             case LogKeeperEvent():
                 log.info(effect.name, **effect.values)
             case _:

@@ -99,7 +99,7 @@ def archive_at_once(
             step.more()
         step.keep()
         if step.upto is not None:
-            state.let_go(step.upto, step.keys)
+            state.drop_receipts(step.upto, step.keys)
     finally:
         step.close()
     return step.upto
@@ -121,7 +121,7 @@ class Archiver:
         """Why the last attempt to archive failed; empty if it did not."""
         self._founding, self._ledger, self._state = founding, ledger, state
         self._folder, self._driver = folder, driver
-        self._disk = driver.surroundings.disk
+        self._disk = driver.environment.disk
         self._send, self._receive = trio.open_memory_channel[Archive](1)
 
     def ask(self, step: Archive) -> None:
@@ -141,7 +141,7 @@ class Archiver:
             if step.upto is None or self.failure:
                 return None
             async with self._driver.state_writes:
-                await self._disk(partial(self._state.let_go, step.upto, step.keys))
+                await self._disk(partial(self._state.drop_receipts, step.upto, step.keys))
         finally:
             with trio.CancelScope(shield=True):
                 await self._disk(step.close)

@@ -98,12 +98,12 @@ class HealthMonitor:
             is_asking=recovery.is_waiting,
             silent_up_to=(recovery.silent_height, recovery.silent_view) if recovery.is_silent else None,
             fetching=None if target is None else target.height,
-            still_ms=engine.pulse.still_ms(now.monotonic_ms),
+            still_ms=engine.peer_activity.still_ms(now.monotonic_ms),
             ahead_ms=ahead_ms,
             set_ms=self._clock_set_ms(now),
             seen=()
             if follows
-            else tuple(self._seen(node, now) for node in sorted(engine.pulse.members, key=charters.name)),
+            else tuple(self._seen(node, now) for node in sorted(engine.peer_activity.members, key=charters.name)),
             refused=engine.syncer.refusal,
             scarce_mib=self.scarce_mib(),
             unarchived=self.unarchived(),
@@ -114,17 +114,17 @@ class HealthMonitor:
         )
 
     def _seen(self, node: NodeId, now: Now) -> ValidatorHealth:
-        engine, pulse = self.engine, self.engine.pulse
-        signs, is_own = pulse.members[node], node == engine.me
+        engine, peer_activity = self.engine, self.engine.peer_activity
+        signs, is_own = peer_activity.members[node], node == engine.me
         is_linked = is_own or node in engine.router.links
         clock_ms = None if signs.clock_ms is None else signs.clock_ms + now.monotonic_ms - now.wall_ms
         return ValidatorHealth(
             node=node,
             organisation=engine.charters.name(node),
             is_linked=is_linked,
-            is_heard=is_linked or pulse.hears_from(node, now.monotonic_ms),
+            is_heard=is_linked or peer_activity.is_peer_active(node, now.monotonic_ms),
             voted=Height(signs.voted),
-            missed_ms=pulse.missed_ms(node),
+            missed_ms=peer_activity.missed_ms(node),
             clock_ms=0 if is_own else clock_ms,
             promised=self.promised if is_own else signs.promised,
             failure="" if is_linked else self.failures.get(node, ""),

@@ -92,7 +92,7 @@ class OwnReport:
             ValidatorStatus(
                 name(node), node, node in engine.router.links, signs.committed or shown.get(node, Height(0))
             )
-            for node, signs in sorted(engine.pulse.members.items(), key=lambda item: name(item[0]))
+            for node, signs in sorted(engine.peer_activity.members.items(), key=lambda item: name(item[0]))
             if node != engine.me
         )
 
@@ -167,7 +167,7 @@ class PeerReports:
 
     async def member(self, request: GetMember) -> MemberReply:
         """Return a member's status report, or the reason why it could not be fetched."""
-        node, signs = NodeId(request.node), self.own.engine.pulse.members.get(NodeId(request.node))
+        node, signs = NodeId(request.node), self.own.engine.peer_activity.members.get(NodeId(request.node))
         if node == self.own.engine.me:
             return MemberReply(request.id, Report(self.own.status(), self.own.condition()))
         if node not in self.own.engine.router.links:

@@ -50,7 +50,7 @@ class SignerClient:
     active to standby (`node/standby/follower.py`).
     """
     driver: Driver = field(init=False)
-    is_speaking: bool = False
+    is_active_copy: bool = False
     """Whether the remote signer has made this copy of the node the active one and, as far as we know, has not chosen
     another copy since.
     """
@@ -86,13 +86,13 @@ class SignerClient:
             except (Unavailable, PeerFault) as error:
                 self._note(str(error))
             except Rejected as error:
-                if (self.is_speaking or self.waits_elsewhere) and error.code == Code.E_STATE:
+                if (self.is_active_copy or self.waits_elsewhere) and error.code == Code.E_STATE:
                     raise _superseded() from error
                 self._note(error.detail)
             if self.is_heard:
                 self._lost_s = trio.current_time()
             self.is_heard = self.links.is_calling = False
-            if self.waits_elsewhere and self.is_speaking and trio.current_time() - self._lost_s > SILENCE_S:
+            if self.waits_elsewhere and self.is_active_copy and trio.current_time() - self._lost_s > SILENCE_S:
                 # Peers that dialled us would keep those links and never hear the copy that may be active by now.
                 raise Superseded("the signer cannot be reached, so this copy of the node returns to standby")
             await trio.sleep(RETRY_S)
@@ -100,14 +100,14 @@ class SignerClient:
     def _note(self, reason: str) -> None:
         if reason != self._reason:
             self._reason = reason
-            log.warning("signer_away" if self.is_speaking else "standing_by", reason=reason)
+            log.warning("signer_away" if self.is_active_copy else "standing_by", reason=reason)
 
     async def _run_session(self, signer: SignerConnection, task_status: trio.TaskStatus[None]) -> None:
         await self._ask_for_turn(signer)
         self._updates, self._wanted, self._reason = JournalUpdates(self.life, self.ledger), [], ""
         self.is_heard = self.links.is_calling = True
-        if not self.is_speaking:
-            self.is_speaking = True
+        if not self.is_active_copy:
+            self.is_active_copy = True
             log.info("speaks_for_its_key", height=self.ledger.tip())
             task_status.started()
         while True:
@@ -121,9 +121,9 @@ class SignerClient:
 
     async def _ask_for_turn(self, signer: SignerConnection) -> None:
         given = await signer.ask(SpeakFor(self._next(), self.life), VoiceGiven)
-        if self.is_speaking and given.journal is not None:
+        if self.is_active_copy and given.journal is not None:
             raise _superseded()
-        if not self.is_speaking:
+        if not self.is_active_copy:
             self.engine.replica.recall(given.lost, None)
         if given.journal is not None:
             await self._take_over_journal(given.journal)

@@ -111,7 +111,7 @@ class StaffDevices:
                 raise Rejected(Code.E_TOO_LARGE, f"this person already has {APPROVED_MAX} devices; end one first")
             await self._register(device)
             await self._change(replace(device, state="approved", decided_by=operator, slip=""))
-            await self._see_to(device, employee)
+            await self._update_credential(device, employee)
         log.info("device_approved")
 
     async def end(self, subject: str, account: bytes, operator: str) -> None:
@@ -147,7 +147,7 @@ class StaffDevices:
             employee = staff.employee(device.subject, now_ms)
             try:
                 if employee is not None and employee.role == device.role:
-                    await self._see_to(device, employee)
+                    await self._update_credential(device, employee)
                 else:
                     await self.end(device.subject, device.account, "")
             except (Refused, Rejected) as error:
@@ -163,7 +163,7 @@ class StaffDevices:
         if known is None or known.key != device.account:
             raise Rejected(Code.E_STATE, "the ledger rejected this request; ask the person to open the page again")
 
-    async def _see_to(self, device: StaffDevice, employee: ListedPerson) -> None:
+    async def _update_credential(self, device: StaffDevice, employee: ListedPerson) -> None:
         credentials = StaffCredentials(self._house.ledger, self._house.wallet().custodian)
         await credentials.see_to(device.did, employee, self._house.ledger().time.now_ms())
 

@@ -154,7 +154,7 @@ class Host:
     Its store survives a crash; its replica does not.
     """
 
-    def __init__(self, index: int, seat: int, founding: VerifiedGenesis, surroundings: HostSurroundings) -> None:
+    def __init__(self, index: int, seat: int, founding: VerifiedGenesis, environment: HostSurroundings) -> None:
         self.index = index
         self.seat = seat
         self.founding = founding
@@ -169,7 +169,7 @@ class Host:
         """The latest generation requested for each timer."""
         self.order: do.BuildProposal | None = None
         """A request to build a proposal, waiting until there is work."""
-        self._around = surroundings
+        self._around = environment
         self.settled = Height(0)
         """The height that another copy of this validator has reached (P25)."""
         self._journalled: dict[tuple[int, int, int, int], Message] = {}
@@ -243,7 +243,9 @@ class Host:
                 self._around.send(self, author, HostAnswer(wire.serial, own))
             case HostAnswer():
                 if wire.serial == self.incarnation and self.replica.recovery.is_waiting:
-                    self.turn(on.InquiryAnswered(author, tuple(self._around.door.verified(own) for own in wire.own)))
+                    self.turn(
+                        on.RestartQueryAnswered(author, tuple(self._around.door.verified(own) for own in wire.own))
+                    )
             case _:
                 assert_never(wire)
 

@@ -43,13 +43,13 @@ class StandbyHost(Host):
         index: int,
         seat: int,
         founding: VerifiedGenesis,
-        surroundings: StandbySurroundings,
+        environment: StandbySurroundings,
         notary: DoubleSignGuard,
     ) -> None:
-        super().__init__(index, seat, founding, surroundings)
+        super().__init__(index, seat, founding, environment)
         self.notary = notary
         self.backup: MemoryLedgerStore = self.store.copied()
-        self._spared = surroundings
+        self._spared = environment
         self._lacks: set[BlockHash] = set()
         """The uncommitted blocks in the journal whose bodies only the other copy has."""
         self._news = JournalUpdates(Bytes16(bytes(16)), self.store)
@@ -67,7 +67,7 @@ class StandbyHost(Host):
         has signed.
         """
         self._news = JournalUpdates(life, self.store)
-        journal = self.notary.entrust(life)
+        journal = self.notary.set_active_run(life)
         if journal is not None:
             known = {record.header.hash for record in self.store.journal() if isinstance(record, BlockRecord)}
             taken = {record.header.hash for record in journal.records if isinstance(record, BlockRecord)}

@@ -237,7 +237,7 @@ class Machine:
         node, n = self.node, len(self.home.founding.genesis.cards)
         verifier = node.driver.verifier
         bounds = {
-            "events for the driver": (node.driver.news_waiting, INBOX_HIGH + RECEIVE_BYTES // SMALLEST_FRAME),
+            "events for the driver": (node.driver.events_waiting, INBOX_HIGH + RECEIVE_BYTES // SMALLEST_FRAME),
             "votes to check": (verifier.votes_waiting, n * VOTES_PER_NODE),
             "batches to check": (verifier.batches_waiting, n * BATCHES_PER_NODE),
             "submissions to check": (verifier.submissions_waiting, SUBMISSIONS_MAX),
@@ -268,8 +268,8 @@ class _WatchedState:
     def install(self, pieces: Iterable[StateFlush], gone: Height) -> None:
         self._store.install(pieces, gone)
 
-    def let_go(self, upto: Height, keys: Sequence[tuple[int, int]]) -> None:
-        self._store.let_go(upto, keys)
+    def drop_receipts(self, upto: Height, keys: Sequence[tuple[int, int]]) -> None:
+        self._store.drop_receipts(upto, keys)
 
     def receipt_bytes(self) -> int:
         return self._store.receipt_bytes()

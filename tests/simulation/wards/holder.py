@@ -296,7 +296,7 @@ class KeyHolder:
         engine = self.node.engine
         assert engine is not None
         decided = access_contracts.access_of(request.access_id, engine.executor.state)
-        if recovery_release.asker_of(request, engine.executor.state) not in (None, asker):
+        if recovery_release.requester_of(request, engine.executor.state) not in (None, asker):
             return Code.E_ROLE
         entries = self.judged(request)
         if isinstance(entries, Code):

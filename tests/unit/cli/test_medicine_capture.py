@@ -11,7 +11,7 @@ import pytest
 from p2pledger.cli.applications import medicine
 from p2pledger.cli.applications.medicine_documents import tables
 from p2pledger.health.medicines import stock
-from p2pledger.health.medicines.stock import Fate
+from p2pledger.health.medicines.stock import UnitStatus
 from p2pledger.medicines import event_store
 from p2pledger.medicines.epcis.documents import CONTEXT, read_document
 from p2pledger.medicines.epcis.event_hash import event_id
@@ -41,7 +41,7 @@ CASE, OTHER_CASE, PALLET = (f"https://id.gs1.org/00/{sscc(number)}" for number i
 SGTIN_CASE = "urn:epc:id:sgtin:9504000.505400.77"
 A, B, C, D = map(package, "ABCD")
 LOT = {"cbvmda:lotNumber": "007", "cbvmda:itemExpirationDate": "2040-12-31"}
-THERE, HELD, DISPENSED, DESTROYED, INACTIVE = Fate
+THERE, HELD, DISPENSED, DESTROYED, INACTIVE = UnitStatus
 
 
 def event(kind: str, action: str | None, step: str | None, **fields: Any) -> dict[str, Any]:
@@ -90,7 +90,7 @@ def maker(houses: dict[str, House], monkeypatch: pytest.MonkeyPatch) -> House:
     return houses["Maker"]
 
 
-def fates(house: House) -> list[Fate]:
+def fates(house: House) -> list[UnitStatus]:
     return [fate(house, serial) for serial in "ABCD"]
 
 
@@ -143,7 +143,7 @@ def test_events_with_one_time_may_list_commissioning_last(houses: dict[str, Hous
     ],
 )
 def test_an_event_on_a_pallet_reaches_every_package(
-    maker: House, action: str, step: str | None, more: dict[str, Any], expected: Fate
+    maker: House, action: str, step: str | None, more: dict[str, Any], expected: UnitStatus
 ) -> None:
     maker.captures(document(seen(action, step, PALLET, A, **more)))
     assert fates(maker) == [expected] * 4
@@ -161,7 +161,7 @@ def test_an_event_on_a_pallet_reaches_every_package(
     ],
 )
 def test_what_was_taken_out_does_not_share_the_fate_of_the_pallet(
-    maker: House, unpacking: Any, expected: list[Fate]
+    maker: House, unpacking: Any, expected: list[UnitStatus]
 ) -> None:
     maker.captures(document(unpacking(), seen("DELETE", "destroying", PALLET)))
     assert fates(maker) == expected

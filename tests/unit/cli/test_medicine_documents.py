@@ -15,7 +15,7 @@ from p2pledger.cli.applications import medicine, medicine_documents
 from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.output import CommandContext
 from p2pledger.health.medicines.contracts import ProductRegister
-from p2pledger.health.medicines.stock import Fate, search_contents, unit_of
+from p2pledger.health.medicines.stock import UnitStatus, search_contents, unit_of
 from p2pledger.medicines import client
 from p2pledger.medicines.client import PackageNames
 from p2pledger.medicines.epcis.documents import read_document, write_document
@@ -101,7 +101,7 @@ def houses(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, House]:
     return found
 
 
-def fate(house: House, serial: str) -> Fate:
+def fate(house: House, serial: str) -> UnitStatus:
     unit = unit_of(NAMES.unit(GTIN, serial), house.trade.state)
     assert unit is not None
     return unit.fate
@@ -120,7 +120,7 @@ def test_a_package_goes_its_way_by_documents(houses: dict[str, House], capsys: p
     corner.captures(made, keep_only=True)
     corner.captures(document(TAKEN, GIVEN, COOLED))
     assert results(capsys) == ["kept"] * 4 + ["on the chain"] * 2
-    assert (fate(corner, "S-1"), fate(corner, "S-2")) == (Fate.DISPENSED, Fate.THERE)
+    assert (fate(corner, "S-1"), fate(corner, "S-2")) == (UnitStatus.DISPENSED, UnitStatus.THERE)
     corner.captures(document(GIVEN))
     assert results(capsys) == ["known before"]
 
@@ -188,7 +188,10 @@ def test_what_broke_off_is_found_on_the_chain(houses: dict[str, House], capsys: 
             capsys.readouterr()
             houses[name].captures(document(one), **options)
             assert results(capsys) == ["on the chain"]
-    assert (fate(houses["Corner"], "S-1"), fate(houses["Corner"], "S-2")) == (Fate.DISPENSED, Fate.DESTROYED)
+    assert (fate(houses["Corner"], "S-1"), fate(houses["Corner"], "S-2")) == (
+        UnitStatus.DISPENSED,
+        UnitStatus.DESTROYED,
+    )
 
 
 def test_packages_move_between_packs(houses: dict[str, House], capsys: pytest.CaptureFixture[str]) -> None:

@@ -12,7 +12,7 @@ import trio
 
 from p2pledger.cli.applications.medicine_documents import now, tables
 from p2pledger.cli.applications.medicine_server import plan
-from p2pledger.health.medicines.stock import Fate
+from p2pledger.health.medicines.stock import UnitStatus
 from p2pledger.medicines.capture import CaptureOptions, read_partners
 from p2pledger.medicines.epcis.documents import CONTEXT, read_document
 from p2pledger.medicines.epcis.event_hash import event_id
@@ -75,7 +75,7 @@ async def test_a_package_goes_its_way_and_a_second_dispense_is_named(houses: dic
         made = await corner.post("/events", json=GIVEN | {"@context": CONTEXT, "epcList": PACKAGES[1:]})
         (kept,) = await found(corner, made.headers["Location"])
         assert (made.status_code, kept.event_id) == (201, event_id(kept)) and kept.record_time
-    assert fate(houses["Corner"], "S-2") == Fate.DISPENSED
+    assert fate(houses["Corner"], "S-2") == UnitStatus.DISPENSED
 
 
 async def test_events_come_by_resource_and_by_named_query(houses: dict[str, House]) -> None:

@@ -203,9 +203,9 @@ def test_the_inquiry_is_repeated_until_enough_have_answered() -> None:
     stage.fires("retransmit")
     assert len(stage.asked(do.SendInquiry)) == 2
     for who in "da":
-        stage.happens(on.InquiryAnswered(stage.id(who), ()))
+        stage.happens(on.RestartQueryAnswered(stage.id(who), ()))
     assert stage.replica.recovery.is_waiting
-    stage.happens(on.InquiryAnswered(stage.id("b"), ()))
+    stage.happens(on.RestartQueryAnswered(stage.id("b"), ()))
     assert not stage.replica.recovery.is_waiting
     stage.fires("retransmit")
     assert len(stage.asked(do.SendInquiry)) == 2
@@ -216,9 +216,9 @@ def test_only_own_statements_of_this_epoch_tell_of_a_lost_journal(stage: Stage) 
     block = stage.block()
     other, mine = stage.signed(stage.prepare("c", block)), stage.prepare("d", block)
     stranger = Signed(replace(mine, epoch=Epoch(1)), Signature(bytes(64)))
-    stage.happens(on.InquiryAnswered(stage.id("a"), (on.Verified(other), on.Verified(stranger))))
+    stage.happens(on.RestartQueryAnswered(stage.id("a"), (on.Verified(other), on.Verified(stranger))))
     assert not stage.replica.recovery.is_silent
-    stage.happens(on.InquiryAnswered(stage.id("a"), (on.Verified(stage.signed(mine)),)))
+    stage.happens(on.RestartQueryAnswered(stage.id("a"), (on.Verified(stage.signed(mine)),)))
     assert stage.replica.recovery.is_silent
 
 
@@ -226,7 +226,7 @@ def test_in_a_view_that_it_may_have_left_nothing_is_said_after_a_silence(stage: 
     """P20, P9: the certificate lifts the silence, but a VIEW-CHANGE out of that very view may be forgotten."""
     chain = stage.chain_of(2)
     forgotten = on.Verified(stage.signed(stage.prepare("d", chain[0])))
-    stage.happens(on.InquiryAnswered(stage.id("a"), (forgotten,)))
+    stage.happens(on.RestartQueryAnswered(stage.id("a"), (forgotten,)))
     stage.happens(on.CertificateReceived(stage.certificate("commit", chain[1], 1, "abc")))
     assert not stage.replica.recovery.is_silent and stage.replica.view == 0
     assert not stage.replica.may_sign

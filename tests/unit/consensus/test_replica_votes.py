@@ -16,7 +16,7 @@ def stage() -> Stage:
     return Stage("d")
 
 
-def hears(stage: Stage, *messages: Message) -> None:
+def on_peer_message(stage: Stage, *messages: Message) -> None:
     """Whatever the bounds say: they are asked at the door, and may have moved since."""
     for message in messages:
         stage.happens(on.Received(on.Verified(stage.signed(message))))
@@ -66,7 +66,7 @@ def test_a_block_that_was_only_fetched_is_journalled_before_its_commit(stage: St
 
 def test_votes_out_of_bounds_are_not_counted(stage: Stage) -> None:
     """P23: also those that the door let in before the bounds moved."""
-    hears(stage, *stage.prepares("abc", stage.chain_of(5)[4]), *stage.commits("abc", stage.block(), 9))
+    on_peer_message(stage, *stage.prepares("abc", stage.chain_of(5)[4]), *stage.commits("abc", stage.block(), 9))
     assert len(stage.replica.ballots) == 0 and stage.committed == 0
 
 
@@ -93,7 +93,7 @@ def test_a_commit_is_said_and_its_lock_journalled_once(stage: Stage) -> None:
     block = stage.block()
     stage.sees(stage.proposal(block), *stage.prepares("abc", block))
     before = len(journalled(stage, LockRecord))
-    hears(stage, stage.prepare("c", block))
+    on_peer_message(stage, stage.prepare("c", block))
     stage.happens(on.BlockHeld(block))
     assert before == len(journalled(stage, LockRecord)) == 1
     assert stage.said(Commit) == [stage.commit("d", block)]

@@ -83,5 +83,5 @@ def test_moving_up_forgets_what_lies_below(stage: Stage, chain: list[Header]) ->
     window.advance(chain[1])
     assert window.committed == chain[1]
     assert list(window.headers.values()) == [chain[2]] and window.held == {chain[2].hash}
-    assert window.vouches_for(chain[1]) and window.vouches_for(chain[2])
-    assert not window.vouches_for(rival) and not window.vouches_for(chain[0])
+    assert window.is_valid_parent(chain[1]) and window.is_valid_parent(chain[2])
+    assert not window.is_valid_parent(rival) and not window.is_valid_parent(chain[0])

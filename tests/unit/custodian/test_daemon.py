@@ -117,7 +117,7 @@ def test_a_member_with_another_machine_keeps_copies_as_before(roots: list[Path])
     assert [holder.node for holder in holders_of(first)] == [new]
     assert custodians(first) == {seat.node: seat.organisation for seat in seats}
     assert second.node in running.members and [holder.node for holder in running.replicas.holders] == [second.node]
-    running.look_at_members()
+    running.reload_members()
     assert set(running.members) == {seat.node for seat in seats} - {first.node}
     assert [holder.node for holder in running.replicas.holders] == [new]
     first = Home.load(roots[0], {"P2PLEDGER_VAULT__REPLICAS": f"{new.hex()}=10.0.0.2:7423"})

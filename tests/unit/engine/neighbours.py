@@ -22,9 +22,9 @@ from p2pledger.engine.events import (
     Note,
     Now,
     Reopen,
-    Shelve,
     Transmit,
-    Woke,
+    WakeUpFired,
+    WriteStagingRows,
 )
 from p2pledger.engine.events import Write as WriteEffect
 from p2pledger.engine.executor import genesis_flush
@@ -84,7 +84,7 @@ class Neighbour:
     index: int
     ledger: MemoryLedgerStore
     state: MemoryStateStore = field(default_factory=MemoryStateStore)
-    shelf: MemoryStagingStore = field(default_factory=MemoryStagingStore)
+    staging: MemoryStagingStore = field(default_factory=MemoryStagingStore)
     engine: Engine = field(init=False)
     notes: list[str] = field(default_factory=list)
     disconnected: list[str] = field(default_factory=list)
@@ -97,7 +97,7 @@ class Neighbour:
         world = chain()
         if self.state.is_new:
             self.state.flush(genesis_flush(world.rulebook, world.consortium.founding))
-        install_staged_state(self.shelf, self.ledger, self.state)
+        install_staged_state(self.staging, self.ledger, self.state)
         self.engine = Engine(
             world.consortium.founding,
             world.rulebook,
@@ -107,7 +107,7 @@ class Neighbour:
             self.state,
             Now(now_ms, WALL_START_MS + now_ms),
             life=self.index,
-            shelf=self.shelf,
+            staging=self.staging,
         )
 
     @property
@@ -130,7 +130,7 @@ class Street:
         self.said: list[tuple[int, int, PeerMessage]] = []
         """(from, to, message)."""
         self._change, self._links = change, links
-        self._queue: deque[tuple[Neighbour, FromPeer | LinkUp | Flushed | Woke]] = deque()
+        self._queue: deque[tuple[Neighbour, FromPeer | LinkUp | Flushed | WakeUpFired]] = deque()
         for node in nodes:
             self._perform(node, node.engine.start())
             self._link(node)
@@ -152,7 +152,7 @@ class Street:
         end = self.now + ms
         while self.now < end:
             self.now += STEP_MS
-            self._queue.extend((node, Woke()) for node in self.nodes)
+            self._queue.extend((node, WakeUpFired()) for node in self.nodes)
             self._settle()
 
     def says(self, source: Neighbour, target: Neighbour, message: PeerMessage) -> None:
@@ -178,8 +178,8 @@ class Street:
                 case Flush():
                     node.state.flush(effect.flush)
                     self._queue.append((node, Flushed(effect.flush.height)))
-                case Shelve():
-                    node.shelf.put(effect.rows)
+                case WriteStagingRows():
+                    node.staging.put(effect.rows)
                 case Reopen():
                     self.restarts(node)
                     return

@@ -1,6 +1,6 @@
 """One source of nonces for all that a validator's node sends, and what becomes of what is not taken."""
 
-from p2pledger.engine.events import DutiesOwed, Note
+from p2pledger.engine.events import DutiesDue, Note
 from p2pledger.engine.node_account import OFFER_MS
 from p2pledger.mempool import Mempool
 from p2pledger.sim.application import Put
@@ -9,8 +9,8 @@ from tests.unit.engine.test_evidence import FOUNDING, Desk, evidence_of, pair
 
 
 def owed(desk: Desk, *seats: int) -> list[Note]:
-    event = DutiesOwed([evidence_of(pair(seat)) for seat in seats])
-    return [effect for effect in desk.duties.on_owed(event) if isinstance(effect, Note)]
+    event = DutiesDue([evidence_of(pair(seat)) for seat in seats])
+    return [effect for effect in desk.duties.on_duties_due(event) if isinstance(effect, Note)]
 
 
 def test_evidence_and_other_duties_never_take_one_nonce() -> None:
@@ -48,6 +48,6 @@ def test_what_is_not_taken_is_noted_and_its_nonce_stays_free() -> None:
 
 def test_what_is_no_duty_is_refused_at_the_door() -> None:
     desk = Desk()
-    (note,) = desk.duties.on_owed(DutiesOwed([Put(b"k", b"v")]))  # type: ignore[list-item]
+    (note,) = desk.duties.on_duties_due(DutiesDue([Put(b"k", b"v")]))  # type: ignore[list-item]
     assert isinstance(note, Note) and note.name == "duties_not_offered"
     assert not len(desk.mempool)

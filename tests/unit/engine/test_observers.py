@@ -108,10 +108,10 @@ def test_who_is_taken_off_the_list_has_to_go() -> None:
     host = guests(2, 0)
     come(host, 0)
     come(host, 1, pass_of(1, member=1))
-    assert host.unwelcome(WALL_MS) == []
+    assert host.no_longer_admitted(WALL_MS) == []
     host.listed = frozenset()
-    assert host.unwelcome(WALL_MS) == [OBSERVERS[0]]
-    assert host.unwelcome(WALL_MS + PASS_MS) == OBSERVERS[:2]
+    assert host.no_longer_admitted(WALL_MS) == [OBSERVERS[0]]
+    assert host.no_longer_admitted(WALL_MS + PASS_MS) == OBSERVERS[:2]
 
 
 def following(*own: int, told: tuple[int, ...] = ()) -> ObserverSources:

@@ -6,7 +6,7 @@ from dataclasses import replace as changed
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.chain.batch import Batch, JunkBatch, batch_id, check_batch, parse_batch, seal
+from p2pledger.chain.batch import Batch, InvalidBatch, batch_id, check_batch, parse_batch, seal
 from p2pledger.chain.receipt import executed
 from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.engine.dissemination import Dissemination
@@ -51,7 +51,7 @@ class Court:
         transactions: Sequence[Transaction],
         code: Code | None = Code.OK,
         origin: NodeId = ORIGIN,
-        came_ms: int | None = NOW,
+        arrived_ms: int | None = NOW,
     ) -> int:
         """A block with one batch in which all end alike (None: decided before); the halvings afterwards."""
         batch = Batch(origin, 1, tuple(item.data for item in transactions), bytes(64))  # type: ignore[arg-type]
@@ -59,7 +59,7 @@ class Court:
         receipts = [] if code is None else [executed(Height(1), i, t.id, code, ()) for i, t in enumerate(transactions)]
         keys = [(1, t.body.nonce) if uses_nonce else NOT_INDEXED for t in transactions[: len(receipts)]]
         effects = BlockEffects(receipts, keys, {}, [], bytes(32), [])
-        self.standing.judge(NOW, [(batch, transactions)], [came_ms], effects)
+        self.standing.judge(NOW, [(batch, transactions)], [arrived_ms], effects)
         return self.pool.halvings.get(origin, 0)
 
 
@@ -161,9 +161,9 @@ def test_what_was_decided_long_ago_is_junk_whoever_brought_it_first(court: Court
 
 def test_expired_before_it_came_is_junk_and_expired_while_it_waited_is_not(court: Court) -> None:
     """Clocks may differ by the drift; how long a batch waits is the primary's doing."""
-    assert court.orders(court.fresh(expires_ms=NOW - DRIFT_MS), Code.E_TX_EXPIRED, came_ms=NOW) == 0
-    assert court.orders(court.fresh(expires_ms=NOW - DRIFT_MS - 1), Code.E_TX_EXPIRED, came_ms=NOW) == 1
-    assert court.orders(court.fresh(expires_ms=NOW - 10 * DRIFT_MS), Code.E_TX_EXPIRED, came_ms=None) == 1
+    assert court.orders(court.fresh(expires_ms=NOW - DRIFT_MS), Code.E_TX_EXPIRED, arrived_ms=NOW) == 0
+    assert court.orders(court.fresh(expires_ms=NOW - DRIFT_MS - 1), Code.E_TX_EXPIRED, arrived_ms=NOW) == 1
+    assert court.orders(court.fresh(expires_ms=NOW - 10 * DRIFT_MS), Code.E_TX_EXPIRED, arrived_ms=None) == 1
 
 
 def test_clocks_may_differ_by_what_the_members_have_agreed_on_since() -> None:
@@ -196,15 +196,15 @@ def spoilt(transaction: Transaction) -> bytes:
 def test_only_the_signature_of_the_origin_makes_a_bad_batch_its_junk(court: Court) -> None:
     """P23: rejected input never consumes the quota of whom it names."""
     (good,) = court.fresh(1)
-    with pytest.raises(JunkBatch) as convicted:
+    with pytest.raises(InvalidBatch) as convicted:
         check_batch(CHAIN, parse_batch(seal(CHAIN, GREEDY, 1, [spoilt(good)])))
     assert convicted.value.origin == ORIGIN
-    with pytest.raises(JunkBatch):
+    with pytest.raises(InvalidBatch):
         check_batch(CHAIN, parse_batch(seal(CHAIN, GREEDY, 1, [b"nothing that could be parsed"])))
     forged = parse_batch(seal(CHAIN, OTHER, 1, [spoilt(good)]))
     with pytest.raises(InvalidInput) as named:
         check_batch(CHAIN, Batch(ORIGIN, 1, forged.transactions, forged.signature))
-    assert not isinstance(named.value, JunkBatch)
+    assert not isinstance(named.value, InvalidBatch)
 
 
 def test_the_same_junk_counts_once(court: Court) -> None:
@@ -212,7 +212,7 @@ def test_the_same_junk_counts_once(court: Court) -> None:
     for _ in range(3):
         court.standing.convict(ORIGIN, BatchId(b"j" * 32))
     assert court.pool.halvings == {ORIGIN: 1}
-    assert court.standing.is_known_junk(BatchId(b"j" * 32))
+    assert court.standing.is_known_invalid(BatchId(b"j" * 32))
 
 
 # In the engine
@@ -273,6 +273,6 @@ def test_junk_that_was_convicted_is_not_verified_again(held: tuple[World, Dissem
         batches.on_bad(batch_id(data))
         return len(asked)
 
-    with without(Dissemination.on_push, "if self.quota.is_known_junk(key)"):
+    with without(Dissemination.on_push, "if self.quota.is_known_invalid(key)"):
         assert verified() == 1
     assert verified() == 0

@@ -55,8 +55,8 @@ def test_an_odd_signature_waits_for_the_rules_that_let_it_in() -> None:
     checker = SignatureChecker(charters, RULES)
     early, never = checker.batch(batch(ODD)), checker.batch(batch(FORGER))
     assert isinstance(early, MessageBad) and isinstance(never, MessageBad)
-    assert (early.is_forged, early.junk_of, early.epoch) == (False, LIAR, 0)
-    assert (never.is_forged, never.junk_of, never.epoch) == (True, LIAR, 0)
+    assert (early.is_forged, early.faulty_origin, early.epoch) == (False, LIAR, 0)
+    assert (never.is_forged, never.faulty_origin, never.epoch) == (True, LIAR, 0)
     assert isinstance(checker.batch(batch(HONEST)), BatchVerified)
     charters.add(SECOND)
     assert isinstance(checker.batch(batch(ODD)), BatchVerified)
@@ -127,12 +127,12 @@ def test_what_was_junk_by_earlier_rules_is_looked_at_again() -> None:
     origin, now, quota = world.nodes[1].id, Now(0, 0), engine._batches.quota
     first, second = (BatchId(name * 32) for name in (b"1", b"2"))
     engine.handle(MessageBad(origin, "", first, True, origin, Epoch(0)), now)
-    assert quota.is_known_junk(first)
+    assert quota.is_known_invalid(first)
     charter = replace(engine.replica.charter, epoch=Epoch(1), rules=2)
     engine.charters.add(charter)
     engine._batches.follow(charter)
     engine.handle(MessageBad(origin, "", second, True, origin, Epoch(0)), now)  # under way while the epoch ended
-    assert not quota.is_known_junk(first) and not quota.is_known_junk(second)
+    assert not quota.is_known_invalid(first) and not quota.is_known_invalid(second)
 
 
 def proof(key: SigningKey) -> Check:

@@ -66,7 +66,7 @@ class Table:
     def perform(self, node: int, effects: list[on.EngineEffect]) -> None:
         engine = self.engines[node]
         self.ledgers[node].apply([effect.write for effect in effects if isinstance(effect, on.Write)])
-        for effect in sorted(effects, key=on.goes_ahead, reverse=True):
+        for effect in sorted(effects, key=on.skips_write_barrier, reverse=True):
             match effect:
                 case on.Transmit():
                     heard = on.FromPeer(engine.me, effect.transmission.body)
@@ -92,7 +92,7 @@ def test_a_backup_seals_with_its_commit_and_the_next_block_has_that_batch() -> N
     for _ in range(3):
         table.submit(1)
     table.settle()
-    sealing = [effects for node, effects in table.turns if node == 1 and any(map(on.goes_ahead, effects))]
+    sealing = [effects for node, effects in table.turns if node == 1 and any(map(on.skips_write_barrier, effects))]
     votes = [[type(effect.message) for effect in turn if isinstance(effect, on.SignMessage)] for turn in sealing]
     assert votes == [[], [Commit]]
     assert table.batches_by_block() == [1, 1]
@@ -112,6 +112,6 @@ def test_the_primary_waits_for_a_batch_that_it_is_verifying_but_not_for_long(is_
         table.perform(PRIMARY, [check])
     else:
         table.now_ms += limits.BLOCK_DELAY_MS
-        table.queue.append((PRIMARY, on.Woke()))
+        table.queue.append((PRIMARY, on.WakeUpFired()))
     table.settle()
     assert table.batches_by_block() == [2 if is_in_time else 1]

@@ -76,7 +76,7 @@ def of_another_epoch() -> ValidatorEvidence:
         (Check(statement.contradict, "place_of(first) == place_of(second)"), at_two_heights, Code.E_EVIDENCE),
         (Check(statement.contradict, "place_of(first) == place_of(second)"), in_two_views, Code.E_EVIDENCE),
         (Check(statement.contradict, "first != second"), the_same_twice, Code.E_EVIDENCE),
-        (Check(evidence.fault_of, "if not validator_set.sat_in("), of_another_epoch, Code.E_NOT_FOUND),
+        (Check(evidence.fault_of, "if not validator_set.was_validator_in("), of_another_epoch, Code.E_NOT_FOUND),
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )

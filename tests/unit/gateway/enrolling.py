@@ -36,7 +36,7 @@ def person(name: str, /, **more: Any) -> dict[str, Any]:
     return {"resourceType": "Patient", "id": name, "identifier": [{"system": MRN, "value": name}], **more}
 
 
-def pulse(patient: str, **more: Any) -> dict[str, Any]:
+def peer_activity(patient: str, **more: Any) -> dict[str, Any]:
     return observation(f"pulse-{patient}", subject={"reference": f"Patient/{patient}"}, **more)
 
 
@@ -55,10 +55,10 @@ class Hospital:
         """Put patients with one observation each on the upstream server."""
         for name in names:
             self.place.behind.put(person(name, meta={"versionId": "1"}))
-            self.place.behind.put(pulse(name))
+            self.place.behind.put(peer_activity(name))
 
     def pid(self, name: str) -> bytes:
-        found = PeopleTable(self.place.tables).find(self.place.running.desk.people, name)
+        found = PeopleTable(self.place.tables).find(self.place.running.directory.people, name)
         assert found is not None, f"{name} is not enrolled"
         return found.pid
 
@@ -82,7 +82,7 @@ class Hospital:
 
     async def send_journal(self) -> None:
         running = self.place.running
-        await send_once(running.desk.office, running.ledger, running.journal)
+        await send_once(running.directory.office, running.ledger, running.journal)
 
     async def command(self, *arguments: object, expect: int = 0) -> Result:
         with capture_logs():  # The servers in this process would otherwise log to the command's stdout.
@@ -93,7 +93,7 @@ class Hospital:
         assert self.place.setup is not None
         return ["--node", f"127.0.0.1:{self.place.setup.nodes[0].port}={self.place.home.card.name}"]
 
-    async def desk(self, *arguments: object, expect: int = 0) -> Result:
+    async def directory(self, *arguments: object, expect: int = 0) -> Result:
         """Run a `p2pledger patient` command."""
         where = ["--home", self.place.home.layout.root, "--gateway", self.place.folder, *self.node]
         return await self.command("patient", *arguments, *where, "--output", "json", expect=expect)
@@ -126,10 +126,10 @@ async def first_day(hospital: Hospital, store: Store, patients: int) -> None:
     address = [{"line": ["1 <High> Street"], "city": "Town"}]
     await store([person(f"enrolled-{number}") for number in range(1, patients)])
     await store([person(ann, name=[{"given": ["Ann"], "family": "Ott"}], address=address)])
-    await store([pulse(name) for name in (ann, twin, ben)])
+    await store([peer_activity(name) for name in (ann, twin, ben)])
 
     assert ids(await hospital.pulses(ann)) == [f"pulse-{ann}"]
-    written = await hospital.send("POST", "Observation", pulse(twin))
+    written = await hospital.send("POST", "Observation", peer_activity(twin))
     assert written.status_code == 201
     new = written.headers["location"].rpartition("/")[2]
     assert ids(await hospital.in_emergency(f"Observation?patient={ben}")) == [f"pulse-{ben}"]
@@ -140,9 +140,9 @@ async def first_day(hospital: Hospital, store: Store, patients: int) -> None:
     assert int(re.findall(r"(\d+) newly enrolled, 0 not enrolled", done.stderr)[0]) >= patients - 3
     assert all(hospital.status(f"enrolled-{number}").is_unclaimed for number in range(patients))
 
-    await hospital.desk("merge", f"Patient/{ann}", f"{MRN}|{twin}")
+    await hospital.directory("merge", f"Patient/{ann}", f"{MRN}|{twin}")
     assert {*ids(await hospital.pulses(ann))} == {f"pulse-{ann}", f"pulse-{twin}", new}
-    await hospital.desk("object", f"Patient/{twin}", *hospital.form())
+    await hospital.directory("object", f"Patient/{twin}", *hospital.form())
     assert [(await hospital.pulses(name)).status_code for name in (ann, twin)] == [403, 403]
     assert len(ids(await hospital.in_emergency(f"Observation?patient={ann}"))) == 3
     assert hospital.log(ann) == [("TREAT", 0), ("TREAT", 0), ("TREAT", Code.E_OBJECTION), ("BTG", 0)]
@@ -161,7 +161,7 @@ async def _treat_unidentified_arrival(hospital: Hospital) -> None:
 async def _claim(hospital: Hospital, ann: str, twin: str) -> None:
     place = hospital.place
     letter, wallet = place.folder / "letter.html", place.folder / "ann" / "wallet"
-    await hospital.desk("claim-code", f"Patient/{ann}", "--letter", letter)
+    await hospital.directory("claim-code", f"Patient/{ann}", "--letter", letter)
     page = letter.read_text()
     assert "Ann Ott\n1 &lt;High&gt; Street\nTown" in page
     codes = re.findall(r'class="code">([^<]+)', page)
@@ -172,7 +172,7 @@ async def _claim(hospital: Hospital, ann: str, twin: str) -> None:
         place.chain.tick()
         place.chain.tick()
         await hospital.command("wallet", "claim", code, *own)
-    refused = await hospital.desk("consent", f"Patient/{ann}", "--purpose", "research", *hospital.form(), expect=4)
+    refused = await hospital.directory("consent", f"Patient/{ann}", "--purpose", "research", *hospital.form(), expect=4)
     assert "her own key" in str(refused.exception)
     place.chain.tick()
     place.chain.tick()

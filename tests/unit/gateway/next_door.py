@@ -19,7 +19,7 @@ from p2pledger.gateway.serve import public_app
 from p2pledger.gateway.wiring import GatewaySetup, Running, opened
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.wallet.keyring import OrganisationWallet
-from tests.unit.gateway.place import AUDIENCE, Place, office_of
+from tests.unit.gateway.place import AUDIENCE, Place, open_custodian_client
 
 SYSTEM = "urn:city:patients"
 
@@ -64,7 +64,9 @@ async def next_door(place: Place, base: str | None = None) -> AsyncIterator[Next
         where = Addresses(url, url, issuer, "127.0.0.1:1=here", "127.0.0.1:1=here")
         account = create(folder, where, home.layout.genesis.read_bytes(), wallet.organisation)
         (folder / "staff.csv").write_text("subject,role,until,emergency\ngateway,clerk,,\ndr-klein,physician,,er\n")
-        office = await office_of(nursery, home, chain, nodes, folder, account, now_s, office_port, Counter())
+        office = await open_custodian_client(
+            nursery, home, chain, nodes, folder, account, now_s, office_port, Counter()
+        )
         settings = checked(
             {
                 "base": url,

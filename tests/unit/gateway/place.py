@@ -270,7 +270,7 @@ async def place_in(
         office_port, name = await free_port(), home.card.name
         where = Addresses(base, upstream, issuer.url, f"127.0.0.1:{port}={name}", f"127.0.0.1:{office_port}={name}")
         account = create(own, where, home.layout.genesis.read_bytes(), wallet.organisation)
-        office = await office_of(
+        office = await open_custodian_client(
             nursery, home, chain, nodes, own, account, now_s, office_port, node.asked, home.layout.office_tables
         )
         told_at = await free_port()
@@ -288,7 +288,7 @@ async def place_in(
         nursery.cancel_scope.cancel()
 
 
-async def office_of(
+async def open_custodian_client(
     nursery: trio.Nursery,
     home: Home,
     chain: HomesChain,
@@ -305,7 +305,7 @@ async def office_of(
     vault = Vault(MemoryStore(), wallet.custodian.box)
     replicas = Replicas(vault.store, [], home.keys.node, chain.chain, 1, vault.can_open)
     ledger = await nursery.start(_held, open_ledger(home.founding, nodes, wallet.account, PATIENT, now_s))
-    desk = CustodianDispatcher(
+    directory = CustodianDispatcher(
         lambda: ledger,
         lambda: wallet,
         vault,
@@ -320,7 +320,7 @@ async def office_of(
     async def answer(caller: Caller, question: Question) -> Answer:
         assert isinstance(question, CustodianRequest)
         asked[f"office: {type(question).__name__}"] += 1
-        return await desk.answer(caller, question)
+        return await directory.answer(caller, question)
 
     port = vault_port(home.keys.node, home.card.certificate, chain.chain, {}, answer, {gateway})
     await nursery.start(port.serve, "127.0.0.1", place)

@@ -33,7 +33,7 @@ VERSION = {"meta": {"versionId": "1"}}
 
 async def details(place: Place, name: str = "ann") -> list[AccessDetail]:
     await place.running.details.send()
-    return latest(await place.running.desk.office.details(place.people[name].did))
+    return latest(await place.running.directory.office.details(place.people[name].did))
 
 
 async def told(place: Place, name: str = "ann") -> list[tuple[str, ...]]:
@@ -174,7 +174,7 @@ async def test_details_survive_a_restart_and_a_lost_reply_exactly_once(
         for number in range(8):
             nursery.start_soon(place.get, f"Observation/o{number}")
     assert place.setup is not None
-    office = place.running.desk.office
+    office = place.running.directory.office
     restarted = DetailQueue(place.folder / "journal", place.setup.staff_keys().details_key(), office)
     assert len(restarted) == 8
     assert not any(b"Observation" in path.read_bytes() for path in (place.folder / "journal").glob("details.db*"))

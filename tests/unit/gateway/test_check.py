@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 import trio
 
-from p2pledger.gateway.health import check_house, findings
+from p2pledger.gateway.health import check_gateway, findings
 from p2pledger.gateway.upstream import Upstream
 from tests.unit.gateway.place import Place
 
@@ -32,7 +32,7 @@ async def test_check_reads_a_chart_and_the_staff_list(place: Place, monkeypatch:
     """Neither a forbidden type nor a doubtful row makes the gateway unready, but `gateway check` names both."""
     refuse(monkeypatch, lambda url: 403 if "/Goal?" in url else None)
     place.staff("dr-weber,physician,soon")
-    found = await check_house(place.setup)
+    found = await check_gateway(place.setup)
     assert "refuses to list Goal records" in found.pop("a whole chart (overlay.test_patient)")
     assert "line 3: the column 'until'" in found.pop("staff list (vault.staff there)")
     assert {*found.values()} == {*(await findings(place.running)).values()} == {"ok"}

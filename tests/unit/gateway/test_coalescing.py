@@ -13,18 +13,18 @@ from tests.unit.gateway.place import Place, observation
 
 async def test_requests_that_come_together_share_an_access(place: Place, frozen_time: FrozenTime) -> None:
     """Each gets its own part of it; whoever comes alone has an access of its own at once."""
-    ann, desk = (
+    ann, directory = (
         place.patient("ann", observation("pulse"), {"resourceType": "Condition", "id": "flu"}),
-        place.running.desk,
+        place.running.directory,
     )
     place.consent("ann")
     caller = await place.running.fhir.provider.caller(place.token()["Authorization"])
-    asker = RecordQuery(caller, None, place.chain.now_ms).requester(await desk.member(caller), 60_000)
+    asker = RecordQuery(caller, None, place.chain.now_ms).requester(await directory.member(caller), 60_000)
     accesses, found = SharedAccesses(place.running.decisions), dict[str, AccessOutcome]()
 
     async def ask(kind: str, ready: trio.Event) -> None:
         with accesses.coming(asker, ann.did):
-            chart = await PatientChart.of(desk, ann.did, kind)
+            chart = await PatientChart.of(directory, ann.did, kind)
             asked = chart.nothing(asker).asked
             ready.set()
             await others.wait()
@@ -47,11 +47,11 @@ async def test_who_was_to_share_an_access_asks_alone_if_the_other_one_is_cancell
     place: Place, frozen_time: FrozenTime
 ) -> None:
     """Nobody waits for an answer that never comes."""
-    ann, desk = place.patient("ann"), place.running.desk
+    ann, directory = place.patient("ann"), place.running.directory
     place.consent("ann")
     caller = await place.running.fhir.provider.caller(place.token()["Authorization"])
-    asker = RecordQuery(caller, None, place.chain.now_ms).requester(await desk.member(caller), 60_000)
-    accesses, chart = SharedAccesses(place.running.decisions), await PatientChart.of(desk, ann.did, "Goal")
+    asker = RecordQuery(caller, None, place.chain.now_ms).requester(await directory.member(caller), 60_000)
+    accesses, chart = SharedAccesses(place.running.decisions), await PatientChart.of(directory, ann.did, "Goal")
     asked, found = chart.nothing(asker).asked, list[AccessOutcome]()
 
     async def ask() -> None:

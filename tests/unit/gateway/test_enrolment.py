@@ -18,7 +18,7 @@ from p2pledger.health.consent.proxies import is_deceased
 from p2pledger.health.identity.directory import identity_of
 from p2pledger.primitives.errors import Code
 from p2pledger.rules import KNOWN
-from tests.unit.gateway.enrolling import MRN, Hospital, first_day, hospital_in, link, person, pulse
+from tests.unit.gateway.enrolling import MRN, Hospital, first_day, hospital_in, link, peer_activity, person
 from tests.unit.gateway.place import ids
 
 pytestmark = pytest.mark.slow
@@ -45,7 +45,7 @@ async def test_the_first_day_of_a_hospital(hospital: Hospital) -> None:
 
 async def test_only_real_patients_are_enrolled_and_each_only_once(hospital: Hospital) -> None:
     hospital.has("ann", "ben")
-    hospital.place.behind.put(pulse("ghost"))
+    hospital.place.behind.put(peer_activity("ghost"))
     assert (await hospital.pulses("ghost")).status_code == 403
     assert (await hospital.place.get("Observation/pulse-ghost")).status_code == 404
     assert (await hospital.pulses("ann", who="stranger")).status_code == 403
@@ -71,7 +71,7 @@ async def test_the_glass_breaks_for_a_new_patient_without_a_quorum(
         place = hospital.place
         hospital.has("ann", "ben")
         await hospital.pulses("ben")
-        object.__setattr__(place.running.desk.enrolment, "wait_s", 0)
+        object.__setattr__(place.running.directory.enrolment, "wait_s", 0)
         place.node.is_stuck = True
         answer = await hospital.in_emergency("Observation?patient=ann")
         assert (ids(answer), "later" in answer.headers["warning"]) == (["pulse-ann"], True)
@@ -92,13 +92,13 @@ async def test_the_gateway_follows_links_on_the_upstream_server(hospital: Hospit
     """The server has moved the duplicate's record to the survivor, so only the link can bring the objection along."""
     place = hospital.place
     hospital.has("ann", "twin")
-    objection = json.loads((await hospital.desk("object", "Patient/twin", *hospital.form())).stdout)["objection"]
+    objection = json.loads((await hospital.directory("object", "Patient/twin", *hospital.form())).stdout)["objection"]
     assert ids(await hospital.pulses("ann")) == ["pulse-ann"]
     place.behind.put(person("ann", link=[link("replaces", "twin")]))
     assert (await place.get("Observation/pulse-ann")).status_code == 404
     assert (await hospital.pulses("ann")).status_code == 403
 
-    await hospital.desk("withdraw", "Patient/twin", objection, *hospital.form())
+    await hospital.directory("withdraw", "Patient/twin", objection, *hospital.form())
     first = await place.get("Observation?patient=twin&_sort=_id&_count=1")
     following = next(one["url"] for one in first.json()["link"] if one["relation"] == "next")
     second = await place.http.get(following, headers=place.token())
@@ -110,7 +110,7 @@ async def test_the_gateway_follows_links_on_the_upstream_server(hospital: Hospit
     assert (ids(await hospital.pulses("twin")), hospital.status("ann").merged) == (["pulse-twin"], ())
     place.behind.put(person("twin", link=[link("replaced-by", "ann")]))
     assert len(ids(await hospital.pulses("twin"))) == 2
-    await hospital.desk("separate", "Patient/ann", "Patient/twin")
+    await hospital.directory("separate", "Patient/ann", "Patient/twin")
     assert (ids(await hospital.pulses("twin")), hospital.status("ann").merged) == (["pulse-twin"], ())
 
 
@@ -121,7 +121,7 @@ async def test_no_write_of_a_link_or_an_identifier_changes_whose_consents_apply(
     bundle = {"resourceType": "Bundle", "type": "transaction", "entry": [entry]}
     writes = [("PUT", "Patient/ann", linked), ("POST", "Patient", linked), ("POST", "", bundle)]
     assert [(await hospital.send(*one)).status_code for one in writes] == [422] * 3
-    await hospital.desk("merge", "Patient/ann", "Patient/ben")
+    await hospital.directory("merge", "Patient/ann", "Patient/ben")
     assert (await hospital.send(*writes[0])).status_code == 200
     assert (await hospital.send("PUT", "Patient/ann", person("ann"), **{"If-Match": 'W/"2"'})).status_code == 422
 
@@ -142,7 +142,7 @@ async def test_patients_are_created_in_all_the_ways_that_clients_use(hospital: H
     entries = [
         {"fullUrl": "urn:uuid:1", "resource": person("eve"), "request": {"method": "POST", "url": "Patient"}},
         {
-            "resource": pulse("x") | {"subject": {"reference": "urn:uuid:1"}},
+            "resource": peer_activity("x") | {"subject": {"reference": "urn:uuid:1"}},
             "request": {"method": "POST", "url": "Observation"},
         },
     ]
@@ -184,7 +184,7 @@ async def test_a_bulk_run_continues_after_a_failure_and_reports_what_it_cannot_e
 async def test_the_desk_records_forms_and_deaths_and_refuses_what_is_incomplete(hospital: Hospital) -> None:
     place = hospital.place
     hospital.has("ann")
-    place.behind.put(pulse("ann", id="virus", meta={"security": [{"code": "R"}]}))
+    place.behind.put(peer_activity("ann", id="virus", meta={"security": [{"code": "R"}]}))
     consent = ["consent", "Patient/ann", "--purpose", "treatment", "--sensitive"]
     for arguments, said in (
         ([*consent, *hospital.form("stranger")], "staff list"),
@@ -194,21 +194,21 @@ async def test_the_desk_records_forms_and_deaths_and_refuses_what_is_incomplete(
         (["merge", "Patient/ann", f"{MRN}|ann"], "nothing to merge"),
         (["claim-code", "Patient/ann", "--for", "1y"], "at most 90 days"),
     ):
-        assert said in str((await hospital.desk(*arguments, expect=2)).exception)
+        assert said in str((await hospital.directory(*arguments, expect=2)).exception)
     assert ids(await hospital.pulses("ann")) == ["pulse-ann"]
-    recorded = json.loads((await hospital.desk(*consent, *hospital.form())).stdout)["consent"]
+    recorded = json.loads((await hospital.directory(*consent, *hospital.form())).stdout)["consent"]
     assert ids(await hospital.pulses("ann")) == ["pulse-ann", "virus"]
-    shown = json.loads((await hospital.desk("show", hospital.pid("ann").hex())).stdout)
+    shown = json.loads((await hospital.directory("show", hospital.pid("ann").hex())).stdout)
     assert (shown["state"], shown["paper forms"]) == ("enrolled, not claimed", [f"consent {recorded} (in force)"])
 
     await hospital.registry.record_death([(MRN, "ann")], b"certificate")
-    assert "reported dead" in str((await hospital.desk("claim-code", "Patient/ann", expect=2)).exception)
+    assert "reported dead" in str((await hospital.directory("claim-code", "Patient/ann", expect=2)).exception)
     draft, signed, other = place.folder / "deaths", place.folder / "signed", place.homes[1]
-    await hospital.desk("deaths", "--with", other.card.name, "--to", draft)
+    await hospital.directory("deaths", "--with", other.card.name, "--to", draft)
     await hospital.command("tx", "sign", draft, "--to", signed, "--home", other.layout.root, *hospital.node)
     await hospital.command("tx", "submit", signed, "--home", other.layout.root, *hospital.node)
     assert is_deceased(hospital.pid("ann"), place.chain.state)
-    assert json.loads((await hospital.desk("deaths")).stdout) == []
+    assert json.loads((await hospital.directory("deaths")).stdout) == []
 
 
 async def test_version_2_enrols_and_does_the_rest_after_the_upgrade(
@@ -218,10 +218,10 @@ async def test_version_2_enrols_and_does_the_rest_after_the_upgrade(
         chain = hospital.place.chain
         hospital.has("ann", "twin", "ben")
         await hospital.command("gateway", "enrol", hospital.place.folder)
-        assert "protocol version 3" in (await hospital.desk("merge", "Patient/ann", "Patient/twin")).stderr
+        assert "protocol version 3" in (await hospital.directory("merge", "Patient/ann", "Patient/twin")).stderr
         assert ids(await hospital.pulses("ann")) == ["pulse-ann", "pulse-twin"]
         for arguments in (["claim-code", "Patient/ann"], ["object", "Patient/ann", *hospital.form()]):
-            assert "protocol version 3" in str((await hospital.desk(*arguments, expect=4)).exception)
+            assert "protocol version 3" in str((await hospital.directory(*arguments, expect=4)).exception)
 
         chain.adopt(3)
         chain.application = KNOWN[3]
@@ -230,4 +230,4 @@ async def test_version_2_enrols_and_does_the_rest_after_the_upgrade(
         assert [hospital.status(name).is_unclaimed for name in ("ann", "twin", "ben")] == [True] * 3
         assert [one.pid for one in hospital.status("ann").merged] == [hospital.pid("twin")]
         assert hospital.log("twin") == [("TREAT", Code.OK)]
-        assert len(json.loads((await hospital.desk("claim-code", "Patient/ann")).stdout)) == 2
+        assert len(json.loads((await hospital.directory("claim-code", "Patient/ann")).stdout)) == 2

@@ -81,7 +81,7 @@ async def test_who_breaks_the_glass_does_so_at_other_houses_as_well(place: Place
     answer = await door.get("Observation?patient=ann", **place.token("dr-klein", **claims), **headers)
     assert set(ids(answer)) == {"pulse", "weight", "virus"}
     assert [(line.purpose, line.decision) for line in place.log("ann")] == [("BTG", 0)]
-    (slip,) = await place.running.desk.office.slips(place.people["ann"].did)
+    (slip,) = await place.running.directory.office.slips(place.people["ann"].did)
     assert "unconscious" in slip
 
 
@@ -107,7 +107,7 @@ async def test_only_readers_of_welcome_houses_are_answered(place: Place, door: N
 async def signed_in(running: Running, place: Place, who: str) -> Persona:
     """One of a house's staff, whom the chain knows from now on."""
     caller = await running.fhir.provider.caller(place.token(who)["Authorization"])
-    return (await running.desk.member(caller)).persona
+    return (await running.directory.member(caller)).persona
 
 
 async def test_filters_and_warnings_cross_to_another_organisation(

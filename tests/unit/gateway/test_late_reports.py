@@ -23,9 +23,9 @@ SEARCH = "Observation?patient=ann"
 async def send_journal(place: Place, rounds: int = 3) -> None:
     assert place.setup is not None
     running = place.running
-    reports = LateReports(running.desk, place.setup.staff_keys(), running.decisions, running.journal)
+    reports = LateReports(running.directory, place.setup.staff_keys(), running.decisions, running.journal)
     for _ in range(rounds):
-        await send_once(running.desk.office, running.ledger, running.journal, set(), running.decisions, reports)
+        await send_once(running.directory.office, running.ledger, running.journal, set(), running.decisions, reports)
 
 
 async def outage(place: Place) -> ConsentCard:
@@ -42,7 +42,7 @@ async def sentences(place: Place) -> list[str]:
     """Return what the patient reads for each entry after the first."""
     place.chain.tick()
     place.chain.tick()
-    log = await proven_log(place.running.desk.office, place.running.ledger, place.people["ann"].did)
+    log = await proven_log(place.running.directory.office, place.running.ledger, place.people["ann"].did)
     explainer = Explainer(ENGLISH, [], place.chain.now_ms)
     return [explainer.visit(line, log.released.of_line(line), None)["what"] for line in log.lines[1:]]
 
@@ -112,7 +112,7 @@ async def test_a_reader_whom_the_chain_never_knew_is_registered_or_else_reported
     office = place.running.ledger.as_account(place.organisation.account)
     service = staff.Staff(lambda: office, lambda: place.organisation, place.tables, place.folder / "staff.csv")
     await service.remember_waiting()
-    await service.enter_waiting()
+    await service.submit_deferred()
     await send_journal(place)
     (line,) = place.log("ann")
     assert shown_in_outage_ms(line.access_id) is not None

@@ -29,7 +29,7 @@ async def test_staff_is_enrolled_by_the_key_that_the_house_has_now(tmp_path: Pat
     house.wallet = replace(house.wallet, account=new)
     async with house.open() as office:
         keys, marking = StaffKeys(bytes(32), id16("Berg")), CompartmentHandles(office.organisation, office.handles)
-        desk = MemberDirectory(office, AccountKey(BERG.public), house.ledger, keys, marking, "urn:berg:patients")
+        directory = MemberDirectory(office, AccountKey(BERG.public), house.ledger, keys, marking, "urn:berg:patients")
         persona = keys.persona("https://login.berg.example", "dr-weber")
-        assert (await desk.enrol(persona, "dr-weber", bytes(32))).did == persona.did
-        assert await desk.colleague("dr-weber").account() == new.public
+        assert (await directory.enrol(persona, "dr-weber", bytes(32))).did == persona.did
+        assert await directory.colleague("dr-weber").account() == new.public

@@ -124,9 +124,9 @@ async def test_each_request_of_a_batch_is_answered_as_if_it_had_come_alone(place
         {"request": {"method": "POST", "url": ""}},
     ]
     sent = {"resourceType": "Bundle", "type": "batch", "entry": entries}
-    found, pulse, virus, made, gone, again = (await send(place, "POST", "", sent)).json()["entry"]
+    found, peer_activity, virus, made, gone, again = (await send(place, "POST", "", sent)).json()["entry"]
     assert [entry["resource"]["id"] for entry in found["resource"]["entry"]] == ["pulse"]
-    assert (pulse["resource"]["id"], pulse["response"]) == ("pulse", {"status": "200", "etag": 'W/"1"'})
+    assert (peer_activity["resource"]["id"], peer_activity["response"]) == ("pulse", {"status": "200", "etag": 'W/"1"'})
     assert (virus["response"]["status"], virus["response"]["outcome"]["resourceType"]) == ("404", "OperationOutcome")
     assert (made["response"]["status"], "Encounter/new" in made["response"]["location"]) == ("201", True)
     assert (gone["response"]["status"], again["response"]["status"]) == ("405", "404")

@@ -34,7 +34,7 @@ def test_every_type_without_a_class_has_been_considered() -> None:
 @pytest.mark.parametrize(("kind", "field"), [("class", "classes"), ("compartment", "compartments")])
 async def test_a_consent_that_excludes_billing_hides_an_invoice(place: Place, kind: Any, field: str) -> None:
     ann, now_ms = place.patient("ann", INVOICE, FLAG), place.chain.now_ms
-    billing: dict[str, Any] = {field: await place.running.desk.office.handles(ann.did, [(kind, "billing")])}
+    billing: dict[str, Any] = {field: await place.running.directory.office.handles(ann.did, [(kind, "billing")])}
     grant, _ = grant_consent(ann, ann.did, (), ("TREAT",), now_ms - 1000, now_ms + HOUR_MS)
     place.submit(ann, replace(grant, actor_commits=(), exceptions=(PolicyException(**billing),)))
     assert ids(await place.get("Patient/ann/$everything?_type=Flag,Invoice")) == ["falls"]

@@ -44,7 +44,7 @@ def chart() -> Iterator[dict[str, Any]]:
 
 
 async def label_handles(place: Place, *labels: str) -> tuple[bytes, ...]:
-    return await place.running.desk.office.handles(place.people["ann"].did, [("label", one) for one in labels])
+    return await place.running.directory.office.handles(place.people["ann"].did, [("label", one) for one in labels])
 
 
 @pytest.mark.parametrize("excluded", ["all", "all but PSY", "HIV", "nothing"])
@@ -107,10 +107,10 @@ async def test_allergies_cost_the_same_requests_with_ten_observations_and_with_a
     place.patient("ann", allergy | {"encounter": {"reference": "Encounter/stay"}})
     place.consent("ann")
     await place.get("metadata")
-    costs, pulse = [], observation("pulse", subject={"reference": "Patient/ann"})
+    costs, peer_activity = [], observation("pulse", subject={"reference": "Patient/ann"})
     for count in (10, 100_000):
         for name in map(str, range(count)):
-            place.behind.records["Observation", name] = ExtractedResource(0, b"ann", pulse | {"id": name})
+            place.behind.records["Observation", name] = ExtractedResource(0, b"ann", peer_activity | {"id": name})
         place.behind.asked.clear()
         assert ids(await place.get("AllergyIntolerance?patient=ann")) == ["nuts"]
         costs.append(len(place.behind.asked))
@@ -119,5 +119,7 @@ async def test_allergies_cost_the_same_requests_with_ten_observations_and_with_a
 
 async def test_a_failed_lookup_does_not_reveal_a_record_that_its_class_hides(place: Place) -> None:
     ann = place.patient("ann", order("scan", "broken"))
-    place.consent("ann", scope=Scope(classes=await place.running.desk.office.handles(ann.did, [("class", "allergy")])))
+    place.consent(
+        "ann", scope=Scope(classes=await place.running.directory.office.handles(ann.did, [("class", "allergy")]))
+    )
     assert ids(await place.get(ORDERS)) == []

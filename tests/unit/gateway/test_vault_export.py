@@ -54,11 +54,11 @@ async def test_each_record_of_a_vault_comes_with_its_proof(tmp_path: Path) -> No
         trio.open_nursery() as nursery,
     ):
         marking, keys = CompartmentHandles(office.organisation, office.handles), StaffKeys(bytes(32), id16("Berg"))
-        desk = MemberDirectory(office, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
+        directory = MemberDirectory(office, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
         ledgers = Ledgers(ledger)
         decisions = Decisions(ledgers, Journal(tmp_path / "journal"), ledger.nodes[0])
         sessions = VaultSessions(chain.chain, ledgers, decisions)
-        reading = VaultReading([VaultCustodian(office, "Berg", SYSTEM)], desk, sessions)
+        reading = VaultReading([VaultCustodian(office, "Berg", SYSTEM)], directory, sessions)
         exports = Exports(files, reading, Writer("https://fhir", None), nursery, lambda: chain.now_ms / 1000)
         order = Order(RecordQuery(DOCTOR, None, chain.now_ms), ("Immunization", "Condition"), ("ann",), "")
         job = await exports.start(order)

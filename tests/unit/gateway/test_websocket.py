@@ -35,12 +35,12 @@ class Browser:
 
     async def opens(self, path: str) -> None:
         await self._stream.send_all(self._socket.send(Request(host=HOST, target=path)))
-        assert isinstance(await self.hears(), AcceptConnection)
+        assert isinstance(await self.on_peer_message(), AcceptConnection)
 
     async def says(self, event: Event) -> None:
         await self._stream.send_all(self._socket.send(event))
 
-    async def hears(self) -> Event:
+    async def on_peer_message(self) -> Event:
         with trio.fail_after(PATIENCE_S):
             while not self._events:
                 self._socket.receive_data(bytes(await self._stream.receive_some(2**20)) or None)
@@ -53,7 +53,7 @@ class Browser:
     async def frame(self, tag: Tag) -> bytes:
         frame = b""
         while True:
-            event = await self.hears()
+            event = await self.on_peer_message()
             assert isinstance(event, BytesMessage), event
             frame += event.data
             if event.message_finished:
@@ -61,7 +61,7 @@ class Browser:
                 return frame[1:]
 
     async def closed(self) -> int:
-        event = await self.hears()
+        event = await self.on_peer_message()
         assert isinstance(event, CloseConnection), event
         return int(event.code)
 
@@ -111,7 +111,7 @@ async def test_one_visitor_cannot_take_all_connections() -> None:
         with trio.fail_after(PATIENCE_S):
             while True:  # the first one's place is free again soon after it has left
                 async with browser(where, node.key) as third:
-                    if not isinstance(await third.hears(), CloseConnection):
+                    if not isinstance(await third.on_peer_message(), CloseConnection):
                         return
 
 

@@ -16,7 +16,7 @@ from p2pledger.gateway.federation.client import RemoteGateway
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.serve import public_app
 from p2pledger.gateway.wiring import GatewaySetup, opened
-from tests.unit.gateway.place import AUDIENCE, HospitalServer, Place, office_of
+from tests.unit.gateway.place import AUDIENCE, HospitalServer, Place, open_custodian_client
 
 NATIONAL = "urn:oid:2.999.1"
 
@@ -42,7 +42,7 @@ async def lakeside(city: Place, **remote: Any) -> AsyncIterator[Place]:
         where = Addresses(url, upstream, city.issuer.url, unused, unused)
         account = create(folder, where, home.layout.genesis.read_bytes(), home.card.organisation)
         (folder / "staff.csv").write_text("subject,role,until,emergency\ndr-weber,physician,,er\n")
-        office = await office_of(
+        office = await open_custodian_client(
             nursery, home, chain, nodes, folder, account, now_s, await free_port(), Counter(), home.layout.office_tables
         )
         settings = {

@@ -109,19 +109,19 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
         trio.open_nursery() as nursery,
     ):
         marking, ledgers = CompartmentHandles(office.organisation, office.handles), Ledgers(ledger)
-        desk = MemberDirectory(office, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
+        directory = MemberDirectory(office, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
         decisions = Decisions(ledgers, Journal(folder / "journal"), ledger.nodes[0])
         reading = VaultReading(
-            [VaultCustodian(office, "Berg", SYSTEM)], desk, VaultSessions(chain.chain, ledgers, decisions)
+            [VaultCustodian(office, "Berg", SYSTEM)], directory, VaultSessions(chain.chain, ledgers, decisions)
         )
-        changes = VaultWriting(desk, reading, ChainRules(ledger))
+        changes = VaultWriting(directory, reading, ChainRules(ledger))
         writer, details = Writer(base, None), DetailQueue(folder / "journal", keys.details_key(), office)
         exports = Exports(ExportFolder(folder / "exports", now_s), reading, writer, nursery, now_s)
         fhir = Fhir(
             base=base,
             interface=VAULT,
             provider=Provider(TokensSection(issuer=issuer.url, audience=_AUDIENCE), fetch, now_s),
-            desk=desk,
+            directory=directory,
             records=reading,
             changes=changes,
             writer=writer,
@@ -129,9 +129,11 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
             started="2026-01-01T00:00:00Z",
             now_s=now_s,
             details=details,
-            beside=[PixHandler(desk, reading, writer), ExportHandler(exports, VAULT, writer)],
+            beside=[PixHandler(directory, reading, writer), ExportHandler(exports, VAULT, writer)],
         )
-        fhir = replace(fhir, beside=[*fhir.beside, SummaryHandler(desk, decisions, fhir=fhir, organisation="Berg")])
+        fhir = replace(
+            fhir, beside=[*fhir.beside, SummaryHandler(directory, decisions, fhir=fhir, organisation="Berg")]
+        )
         await served(nursery, fhir.app("/r4", Gate(LimitsSection(request_s=120), CollectorRegistry())), port)
         yield VaultPlace(house, office, changes, issuer, http, base, details)
         details.close()

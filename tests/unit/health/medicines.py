@@ -11,7 +11,7 @@ from p2pledger.health.medicines.contracts import (
     UnitsCommission,
     UnitsDispense,
 )
-from p2pledger.health.medicines.stock import Fate
+from p2pledger.health.medicines.stock import UnitStatus
 from p2pledger.health.medicines.trade_keys import PERIOD_MS, TradeKeyTerms
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
@@ -61,7 +61,7 @@ class Trade(Ledger):
     def dispense(self, pharmacy: SigningKey, *numbers: int | str) -> Code:
         return self.submit(pharmacy, UnitsDispense(units(*numbers), None))
 
-    def fate(self, number: int) -> Fate:
+    def fate(self, number: int) -> UnitStatus:
         unit = stock.unit_of(units(number)[0], self.state)
         assert unit is not None
         return unit.fate

@@ -21,7 +21,7 @@ from p2pledger.health.medicines.contracts import (
     UnitSuspect,
     UnitSuspected,
 )
-from p2pledger.health.medicines.stock import Fate
+from p2pledger.health.medicines.stock import UnitStatus
 from p2pledger.health.registry import decode_event
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
@@ -54,7 +54,7 @@ def test_from_the_maker_to_a_patient(trade: Trade) -> None:
     assert trade.dispense(CORNER, 0, 1) == Code.OK
     assert trade.dispense(CORNER, 0) == Code.E_UNIT_GONE
     assert trade.dispense(CORNER, 5) == Code.E_NOT_OWNER
-    assert [trade.fate(number) for number in range(3)] == [Fate.DISPENSED, Fate.DISPENSED, Fate.THERE]
+    assert [trade.fate(number) for number in range(3)] == [UnitStatus.DISPENSED, UnitStatus.DISPENSED, UnitStatus.THERE]
     assert {pack.owner: n for _, pack, n in stock.holders(short("lot"), trade.state)} == {
         account(TRADER): 7,
         account(CORNER): 1,

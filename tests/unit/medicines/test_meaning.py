@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from p2pledger.health.medicines.stock import Fate
+from p2pledger.health.medicines.stock import UnitStatus
 from p2pledger.medicines.epcis.documents import event_of
 from p2pledger.medicines.epcis.vocabulary import DISPOSITIONS, STEPS
 from p2pledger.medicines.meaning import EventMeaning, meaning_of
@@ -32,15 +32,15 @@ def meaning(kind: str, action: str, step: str | None, **fields: Any) -> EventMea
 def test_the_steps_and_dispositions_that_decide_a_fate() -> None:
     by_step = {step: meaning("ObjectEvent", "OBSERVE", step) for step in STEPS.all}
     by_disposition = {one: meaning("ObjectEvent", "OBSERVE", None, disposition=one) for one in DISPOSITIONS.all}
-    found: dict[Fate, set[str]] = {}
+    found: dict[UnitStatus, set[str]] = {}
     for word, meant in (by_step | by_disposition).items():
         if meant is not None and meant.fate is not None:
             found.setdefault(meant.fate, set()).add(word)
     assert found == {
-        Fate.DISPENSED: {"dispensing", "retail_selling", "dispensed", "partially_dispensed", "retail_sold"},
-        Fate.DESTROYED: {"destroying", "destroyed"},
-        Fate.INACTIVE: {"decommissioning", "inactive"},
-        Fate.HELD_BACK: {"holding", "sampling", "damaged", "disposed", "expired", "no_pedigree_match"}
+        UnitStatus.DISPENSED: {"dispensing", "retail_selling", "dispensed", "partially_dispensed", "retail_sold"},
+        UnitStatus.DESTROYED: {"destroying", "destroyed"},
+        UnitStatus.INACTIVE: {"decommissioning", "inactive"},
+        UnitStatus.HELD_BACK: {"holding", "sampling", "damaged", "disposed", "expired", "no_pedigree_match"}
         | {"non_conformant", "non_sellable_other", "recalled", "stolen"},
     }
 
@@ -49,10 +49,10 @@ def test_the_steps_and_dispositions_that_decide_a_fate() -> None:
 def test_a_destruction_is_followed_or_refused_however_it_is_stated(kind: str) -> None:
     for action, step in product(ACTIONS, [None, "https://acme.example/step", *STEPS.all]):
         meant = meaning(kind, action, step, disposition="destroyed")
-        assert meant is None or meant.fate is Fate.DESTROYED, (action, step)
+        assert meant is None or meant.fate is UnitStatus.DESTROYED, (action, step)
     for action, disposition in product(ACTIONS, DISPOSITIONS.all):
         meant = meaning(kind, action, "destroying", disposition=disposition)
-        assert meant is None or meant.fate is Fate.DESTROYED, (action, disposition)
+        assert meant is None or meant.fate is UnitStatus.DESTROYED, (action, disposition)
 
 
 def test_the_action_counts_whatever_the_step() -> None:
@@ -61,6 +61,8 @@ def test_the_action_counts_whatever_the_step() -> None:
             meaning(kind, action, step)
             for kind, action in (("ObjectEvent", "DELETE"), ("AggregationEvent", "DELETE"), ("AggregationEvent", "ADD"))
         )
-        assert deleted is None or deleted.fate in (Fate.DISPENSED, Fate.DESTROYED, Fate.INACTIVE), step
+        assert deleted is None or deleted.fate in (UnitStatus.DISPENSED, UnitStatus.DESTROYED, UnitStatus.INACTIVE), (
+            step
+        )
         assert taken_out is None or taken_out.unpacks, step
         assert put_in is None or put_in.packs or put_in.handover == "receiving", step

@@ -20,7 +20,7 @@ from p2pledger.engine.events import (
     OwnSigned,
     SignMessage,
     Submitted,
-    Woke,
+    WakeUpFired,
     Write,
 )
 from p2pledger.engine.executor import genesis_flush
@@ -99,7 +99,7 @@ class Counterpart:
         groups, self.handed_in = self.handed_in, []
         together = [one for transactions, _ in groups for one in transactions]
         effects = self.engine.handle(Submitted(1, together), self.now) if groups else []
-        self._perform([*effects, *self.engine.handle(Woke(), self.now)], groups)
+        self._perform([*effects, *self.engine.handle(WakeUpFired(), self.now)], groups)
 
     def take_in(self) -> None:
         """The engine's word on all that was handed in, and no block yet."""

@@ -21,7 +21,7 @@ from p2pledger.engine.events import (
     SignMessage,
     Stop,
     Submitted,
-    Woke,
+    WakeUpFired,
     Write,
 )
 from p2pledger.execution.contract import Rulebook
@@ -124,7 +124,7 @@ class Lone:
 
     def wait_ms(self, passed: int) -> None:
         self.now = Now(self.now.monotonic_ms + passed, self.now.wall_ms + passed)
-        self.perform(self.engine.handle(Woke(), self.now))
+        self.perform(self.engine.handle(WakeUpFired(), self.now))
 
     def register(self, number: int) -> Height:
         """Somebody new at the hospital; the height at which that was executed."""

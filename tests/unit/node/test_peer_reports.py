@@ -29,9 +29,9 @@ def node(tmp_path: Path) -> Iterator[MemberNode]:
 @pytest.fixture
 def other(node: MemberNode) -> NodeId:
     """A node with a link, of a version that can be asked."""
-    other = next(one for one in node.engine.pulse.members if one != node.home.node)
+    other = next(one for one in node.engine.peer_activity.members if one != node.home.node)
     node.engine.router.link_up(other)
-    node.engine.pulse.members[other].promised = 1
+    node.engine.peer_activity.members[other].promised = 1
     return other
 
 
@@ -74,7 +74,7 @@ async def test_who_says_nothing_stands_still(
 ) -> None:
     """After two seconds. Who has no link, or runs release 0.1.0, is not even asked."""
     assert (await told(node, other)).is_still
-    node.engine.pulse.members[other].promised = None
+    node.engine.peer_activity.members[other].promised = None
     assert "does not send status reports" in (await told(node, other)).failure
     node.engine.router.link_down(other)
     assert (await told(node, other)) == MemberReply(7, None, "there is no link to it")

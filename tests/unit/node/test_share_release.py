@@ -48,7 +48,7 @@ class Tip:
         self.is_at_tip = True
         self.me = NodeId(bytes(32))
         self.replica = Replica(first_epoch_config(world.founding), None)
-        self.pulse = PeerActivity(self.replica, Timers(Now(0, 0)))
+        self.peer_activity = PeerActivity(self.replica, Timers(Now(0, 0)))
 
     @property
     def validator(self) -> ValidatorId | None:
@@ -304,7 +304,7 @@ async def test_what_is_foreseen_is_what_the_chain_then_decides(node: Node, chart
 
 def told(node: Node, *heights: int) -> None:
     for card, height in zip(node.tip.founding.genesis.cards[1:], heights, strict=False):
-        node.tip.pulse.hears(card.node, Status(Epoch(0), View(0), True, Height(height)))
+        node.tip.peer_activity.on_peer_message(card.node, Status(Epoch(0), View(0), True, Height(height)))
 
 
 async def test_a_node_that_is_behind_releases_nothing(node: Node, chart: Chart) -> None:
@@ -334,5 +334,5 @@ def test_a_restored_home_first_hears_or_executes_something(node: Node, chart: Ch
 
 def test_strangers_heights_do_not_count(node: Node, chart: Chart) -> None:
     for at in range(3):
-        node.tip.pulse.hears(NodeId(bytes([at]) * 32), Status(Epoch(0), View(0), True, Height(2**40)))
+        node.tip.peer_activity.on_peer_message(NodeId(bytes([at]) * 32), Status(Epoch(0), View(0), True, Height(2**40)))
     assert is_current(node.tip, Height(0))  # type: ignore[arg-type]

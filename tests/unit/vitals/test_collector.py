@@ -10,7 +10,7 @@ from p2pledger.vitals.samples import LINE_BYTES_MAX, Sample, read_csv, read_line
 START = 1_790_000_000_000
 
 
-def pulse(second: float, value: float = 72, sequence: int | None = None) -> Sample:
+def peer_activity(second: float, value: float = 72, sequence: int | None = None) -> Sample:
     return Sample("bed-1", "8867-4", "/min", START + round(second * 1000), value, sequence)
 
 
@@ -22,7 +22,9 @@ def collected(*samples: Sample) -> Collector:
 
 def test_a_minute_has_exactly_what_was_sent() -> None:
     """In the order of their times, whatever the order in which they came; by device and code."""
-    collector = collected(pulse(0, 36.5), pulse(2, 36.25), pulse(1, -1), Sample("bed-2", "x", "", START, 5))
+    collector = collected(
+        peer_activity(0, 36.5), peer_activity(2, 36.25), peer_activity(1, -1), Sample("bed-2", "x", "", START, 5)
+    )
     first, second = collector.close(START + 5_000)
     assert first.samples == [(START, 36.5), (START + 1_000, -1.0), (START + 2_000, 36.25)]
     assert (second.device, second.samples) == ("bed-2", [(START, 5.0)])
@@ -31,24 +33,36 @@ def test_a_minute_has_exactly_what_was_sent() -> None:
 
 def test_what_is_wrong_is_counted() -> None:
     """Repeated samples go; the others stay, with a note."""
-    collector = collected(*(pulse(second) for second in range(5)), pulse(4), pulse(9), pulse(10))
+    collector = collected(
+        *(peer_activity(second) for second in range(5)), peer_activity(4), peer_activity(9), peer_activity(10)
+    )
     (minute,) = collector.close(START + 11_000)
     assert (minute.repeated, minute.missing, minute.late, minute.clock) == (1, 4, 0, 0)
-    collector.add([pulse(11 - LATE_MS / 1000 - 0.5), pulse(11 + CLOCK_MS_MAX / 1000 + 1)], START + 11_000)
+    collector.add(
+        [peer_activity(11 - LATE_MS / 1000 - 0.5), peer_activity(11 + CLOCK_MS_MAX / 1000 + 1)], START + 11_000
+    )
     late, ahead = collector.close(START + 12_000)
     assert (late.late, late.clock, ahead.late, ahead.clock) == (1, 0, 0, 1)
 
 
 def test_a_device_s_own_count_says_best_what_is_missing() -> None:
     """This also works for a device that measures at irregular intervals."""
-    (minute,) = collected(pulse(0, sequence=1), pulse(30, sequence=2), pulse(31, sequence=5)).close(START)
+    (minute,) = collected(
+        peer_activity(0, sequence=1), peer_activity(30, sequence=2), peer_activity(31, sequence=5)
+    ).close(START)
     assert minute.missing == 2
-    (minute,) = collected(pulse(0, sequence=1), pulse(1, sequence=1)).close(START)
+    (minute,) = collected(peer_activity(0, sequence=1), peer_activity(1, sequence=1)).close(START)
     assert (minute.repeated, len(minute.values)) == (0, 2), "a counter that is stuck does not make a repetition"
 
 
 def test_only_an_identical_sample_is_a_repetition() -> None:
-    samples = [pulse(0, 70, 1), pulse(0, 70, 1), pulse(0, 70, 2), pulse(0, 140, 3), pulse(1, 71, 4)]
+    samples = [
+        peer_activity(0, 70, 1),
+        peer_activity(0, 70, 1),
+        peer_activity(0, 70, 2),
+        peer_activity(0, 140, 3),
+        peer_activity(1, 71, 4),
+    ]
     (minute,) = collected(*samples).close(START)
     assert minute.readings == [(START, 70, 1), (START, 70, 2), (START, 140, 3), (START + 1_000, 71, 4)]
     assert minute.faults == "repeated: 1, conflicting: 1"
@@ -63,15 +77,15 @@ def test_streams_beyond_the_limit_keep_their_samples(monkeypatch: pytest.MonkeyP
 
 def test_a_sample_that_was_overtaken_is_reordered_and_not_missing() -> None:
     """And it hides no gap elsewhere."""
-    (minute,) = collected(*(pulse(number, sequence=number) for number in (1, 3, 2, 4))).close(START)
+    (minute,) = collected(*(peer_activity(number, sequence=number) for number in (1, 3, 2, 4))).close(START)
     assert minute.faults == "reordered: 1"
-    (minute,) = collected(*(pulse(second) for second in (0, 1, 2, 6, 8, 7))).close(START)
+    (minute,) = collected(*(peer_activity(second) for second in (0, 1, 2, 6, 8, 7))).close(START)
     assert minute.faults == "missing: 3, reordered: 1"
 
 
 def test_who_falls_silent_is_named_once() -> None:
     """And is new when it comes back."""
-    collector = collected(pulse(0))
+    collector = collected(peer_activity(0))
     collector.close(START)
     assert collector.fell_silent(START + 59_000) == []
     assert collector.fell_silent(START + 61_000) == [("bed-1", "8867-4")]
@@ -81,7 +95,7 @@ def test_who_falls_silent_is_named_once() -> None:
 def test_a_device_with_a_wrong_clock_is_not_silent() -> None:
     """It is heard by the gateway's clock, whatever its own says."""
     collector = Collector()
-    collector.add([pulse(-600), Sample("bed-2", "x", "", START + 10**9, 5)], START)
+    collector.add([peer_activity(-600), Sample("bed-2", "x", "", START + 10**9, 5)], START)
     assert collector.fell_silent(START + 1_000) == []
     collector.close(START + 1_000)
     assert collector.fell_silent(START + 61_000) == [("bed-1", "8867-4"), ("bed-2", "x")]
@@ -89,7 +103,7 @@ def test_a_device_with_a_wrong_clock_is_not_silent() -> None:
 
 def test_a_count_that_jumps_wildly_can_be_written_down() -> None:
     """Many such devices together, too."""
-    jumps = [pulse(second, sequence=(second % 2) * (2**63 - 1)) for second in range(6)]
+    jumps = [peer_activity(second, sequence=(second % 2) * (2**63 - 1)) for second in range(6)]
     (minute,) = collected(*jumps).close(START)
     assert minute.missing == MISSING_MAX
     assert MISSING_MAX * STREAMS_MAX < 2**64

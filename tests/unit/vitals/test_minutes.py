@@ -18,7 +18,7 @@ from p2pledger.vitals.observations import ProvenMinute, minutes_in, observations
 from p2pledger.vitals.samples import Sample
 from tests.unit.client.chain import Chain
 from tests.unit.health.world import BERG
-from tests.unit.vitals.test_collector import START, pulse
+from tests.unit.vitals.test_collector import START, peer_activity
 
 BOX = BoxKey(b"b" * 32)
 
@@ -37,29 +37,29 @@ def closed(folder: GatewayFolder, *samples: Sample) -> None:
 def test_a_crash_loses_nothing_that_was_confirmed(tmp_path: Path) -> None:
     """Cut off in the midst of an entry, or between a minute and what was noted for it."""
     folder = folder_in(tmp_path)
-    folder.note([pulse(0)])
-    folder.note([pulse(1), pulse(2)])
+    folder.note([peer_activity(0)])
+    folder.note([peer_activity(1), peer_activity(2)])
     waiting = tmp_path / "vitals" / "1.waiting"
     whole = waiting.read_bytes()
     waiting.write_bytes(whole + whole[:50])
     assert [len(one) for one in folder_in(tmp_path).noted()] == [1, 2]
     assert b"bed-1" not in whole
-    closed(folder_in(tmp_path), pulse(3))
+    closed(folder_in(tmp_path), peer_activity(3))
     assert folder_in(tmp_path).minute(1).anchor.samples == 4
     waiting.write_bytes(whole)  # as if the process had died before it was removed
     (tmp_path / "vitals" / "anchor").unlink()
     again = folder_in(tmp_path)
     assert list(again.noted()) == []
-    closed(again, pulse(4))
+    closed(again, peer_activity(4))
     assert (again.minute(2).anchor.number, again.minute(2).anchor.samples) == (2, 1)
 
 
 def test_what_is_sent_again_after_its_minute_closed_is_kept_once(tmp_path: Path) -> None:
     """The confirmation was lost, with or without a restart of the gateway."""
-    closed(folder_in(tmp_path), pulse(0), pulse(1))
+    closed(folder_in(tmp_path), peer_activity(0), peer_activity(1))
     with folder_in(tmp_path).taking() as collector:
         for second in (2, 3):
-            collector.add([pulse(second - 1), pulse(second)], START)
+            collector.add([peer_activity(second - 1), peer_activity(second)], START)
             (minute,) = collector.close(START)
             assert (minute.samples, minute.faults) == ([(START + 1_000 * second, 72)], "repeated: 1")
 
@@ -99,7 +99,7 @@ def test_one_clock_that_is_ahead_holds_up_no_minute(tmp_path: Path) -> None:
     folder, chain = folder_in(tmp_path), Chain(rules=2)
     year_s = 365 * 24 * 3600
     with folder.taking() as collector:
-        collector.add([pulse(0), pulse(year_s)], START)
+        collector.add([peer_activity(0), peer_activity(year_s)], START)
         minute = folder.close(collector.close(START + 1_000), START + 1_000)
     assert minute.streams[-1][1].end_ms == START + 1_000 * year_s, "the sample is as it was sent"
     assert chain.run(chain.signed(BERG, minute.anchor)).receipts[0].receipt.code == Code.OK
@@ -141,7 +141,7 @@ def test_whose_bed_it_was() -> None:
     stays = read_stays(table, "beds.csv")
     for seconds, patient in (((0, 0.5), "P1"), ((1, 2), "P2"), ((0, 1), None)):
         collector = Collector()
-        collector.add([pulse(second) for second in seconds], START)
+        collector.add([peer_activity(second) for second in seconds], START)
         assert whose(collector.close(START)[0], stays) == patient
     with pytest.raises(InvalidInput, match="two patients"):
         read_stays(table.replace("2026-09-21T14:13:21Z,-", "2026-09-21T14:13:20Z,-"), "beds.csv")
