@@ -37,11 +37,14 @@ $(VENV)/.runtime: requirements/runtime.txt
 	@test -x $(PY) || $(PYTHON) -m venv $(VENV)
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/runtime.txt
 	@echo "$(CURDIR)" > $$($(PY) -c 'import sysconfig; print(sysconfig.get_path("purelib"))')/p2pledger-checkout.pth
-	@# pytest finds the simulator's plugin by an entry point, which only an installed package would otherwise have.
+	@printf '#!/bin/sh\nexec "$(CURDIR)/$(PY)" -m p2pledger "$$@"\n' > $(BIN)/p2pledger && chmod +x $(BIN)/p2pledger
+	@touch $@
+
+# pytest finds the simulator's plugin by an entry point, which a checkout lacks because it is not an installed package.
+$(VENV)/.plugin: | $(VENV)/.runtime
 	@d=$$($(PY) -c 'import sysconfig; print(sysconfig.get_path("purelib"))')/p2pledger_checkout-0.dist-info && mkdir -p "$$d" && \
 		printf 'Metadata-Version: 2.1\nName: p2pledger-checkout\nVersion: 0\n' > "$$d/METADATA" && \
 		printf '[pytest11]\np2pledger.sim.pytest_plugin = p2pledger.sim.pytest_plugin\n' > "$$d/entry_points.txt"
-	@printf '#!/bin/sh\nexec "$(CURDIR)/$(PY)" -m p2pledger "$$@"\n' > $(BIN)/p2pledger && chmod +x $(BIN)/p2pledger
 	@touch $@
 
 # Only saves time, so whatever is missing for it stops nothing; `make native` says what it was.
@@ -55,7 +58,7 @@ native: $(VENV)/.runtime  ## code that saves time: needs Rust, and is built for 
 	$(PY) native/check_pins.py
 	@touch $(VENV)/.native
 
-$(VENV)/.dev: $(VENV)/.runtime $(VENV)/.native requirements/dev.txt
+$(VENV)/.dev: $(VENV)/.runtime $(VENV)/.native requirements/dev.txt | $(VENV)/.plugin
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/dev.txt
 	@touch $@
 
@@ -63,7 +66,7 @@ $(VENV)/.model: $(VENV)/.runtime requirements/model.txt
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/model.txt
 	@touch $@
 
-demo: $(VENV)/.runtime $(if $(filter --pages,$(DEMO_ARGS)),pages)  ## the main job: a real four-node network finalises real health transactions
+demo: $(VENV)/.runtime $(VENV)/.plugin $(if $(filter --pages,$(DEMO_ARGS)),pages)  ## the main job: a real four-node network finalises real health transactions
 	@$(PY) -m p2pledger demo $(DEMO_ARGS)
 
 $(VENV)/.pages: $(VENV)/.runtime requirements/pages.txt

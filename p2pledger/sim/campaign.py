@@ -109,6 +109,7 @@ def run_plan(
         name, application = name_workload(workload, unused)
         plan = replace(plan, workload=name, application=application)
     failure.plan = plan
+    failure.has_probed = world is not None and world.recording.has_probed
     failure.recorded = [] if world is None else _spelt_out(plan, world)
     raise failure.with_traceback(None)
 
@@ -196,6 +197,7 @@ def _end_epoch(world: World) -> None:
 def _probe(world: World, index: int, choices: Iterator[Choices] | None) -> TransactionId | None:
     """Submit a transaction that tests progress. Its random numbers are the next `choices`, or else are recorded."""
     submit = partial(world.submit_fresh, index)
+    world.recording.has_probed = True
     if choices is None:
         return world.random.record(submit, world.recording.probes.append)
     return world.random.replay(submit, Step(world.now, -len(world.history), next(choices)))

@@ -47,12 +47,12 @@ def contract_alarm(world: "World", node: "SimNode", height: int, alarm: str) -> 
 def check_failed(world: "World", node: "SimNode", error: Exception) -> Failure:
     """Explain why the workload's `check` failed on a node's state."""
     assert node.engine is not None
+    culprit, error = _last_to_break(world, node, error)
     finding = replace(
         _exception("The workload's check of the state failed with", error),
         node=node.index,
         height=node.engine.executor.executed,
     )
-    culprit = _last_to_break(world, node)
     if not culprit:
         return _failure(world, finding)
     changes = [
@@ -66,8 +66,12 @@ def check_failed(world: "World", node: "SimNode", error: Exception) -> Failure:
     return _failure(world, replace(finding, height=culprit[0].height, operation=operation, details=details))
 
 
-def _last_to_break(world: "World", node: "SimNode") -> Sequence[Execution]:
-    """Undo a node's latest transactions one by one, and return the one before which the state passes the check."""
+def _last_to_break(world: "World", node: "SimNode", error: Exception) -> tuple[Sequence[Execution], Exception]:
+    """Undo a node's latest transactions one by one, until its state passes the check.
+
+    Return the transaction that was undone last, and the check's error just after that transaction.
+    """
+    earliest = error
     assert node.engine is not None
     state = Overlay(node.engine.executor.state)
     unchecked = [execution for execution in node.instance.executions if execution.height > node.checked]
@@ -77,11 +81,12 @@ def _last_to_break(world: "World", node: "SimNode") -> Sequence[Execution]:
             state.apply(execution.before)
         try:
             world.workload.check(state)
-        except Exception:  # noqa: S112 - the state is still invalid, so an earlier transaction broke it
-            continue
-        return executions[::-1]
+        except Exception as earlier:
+            earliest = earlier
+        else:
+            return executions[::-1], earliest
     # The check depends on more than the state, or fails from the start.
-    return unchecked[-1:]
+    return unchecked[-1:], error
 
 
 def history_failed(world: "World", error: Exception) -> Failure:
@@ -148,6 +153,7 @@ def _divergence(world: "World", finding: Finding, first: Execution, second: Exec
 def _exception(what: str, error: Exception) -> Finding:
     """Describe an exception, with its traceback from the user's code on, or else from where it leaves the simulator."""
     report = traceback.TracebackException.from_exception(error)
+    report.__suppress_context__ |= isinstance(error.__context__, Failure)  # A rerun from an `except Failure` block.
     frames = list(report.stack)
     last_own = max((at for at, frame in enumerate(frames) if Path(frame.filename).parent == _SIMULATOR), default=-1)
     first_users = [at for at, frame in enumerate(frames) if not Path(frame.filename).is_relative_to(_SIMULATOR.parent)]

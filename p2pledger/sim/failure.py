@@ -43,6 +43,8 @@ class Failure(InvariantBroken):
         """The plan that failed, with its workload and protocol version. None unless it came from `run_plan`."""
         self.recorded: list[Plan] = []
         """Variants of the plan in which what happened at random is written out, so that it can be shrunk."""
+        self.has_probed = False
+        """Whether the run got as far as the transactions that test progress after healing."""
         self.saved_in: Path | None = None
         super().__init__(self._report())
 

@@ -5,9 +5,12 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from p2pledger.chain.validators import Validator, faults
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16, NodeId
 from p2pledger.sim.application import Adopt
 from p2pledger.sim.consortium import organisation
+from p2pledger.sim.script_runner import ScriptError
 
 if TYPE_CHECKING:
     from p2pledger.sim.world import World
@@ -42,4 +45,12 @@ def seats_of(world: "World", members: Iterable[int]) -> tuple[Validator, ...]:
 def adopt(world: "World", members: Members, by: int) -> None:
     """Submit a change of validator set to node `by`. Every second change also raises the protocol version."""
     rules = min(1 + (world.observer.terms.newest_epoch + 1) // 2, max(world.workload.rulebook))
-    world.submit_operations(by, [Adopt(seats_of(world, members), world.parameters, rules)])
+    operation = Adopt(seats_of(world, members), world.parameters, rules)
+    try:
+        world.decode(encode((operation,)))
+    except InvalidInput as error:
+        raise ScriptError(
+            "cannot change the validator set: the workload's application does not know the simulator's operation "
+            "Adopt. Use a profile other than `members`, and a plan without `changes`"
+        ) from error
+    world.submit_operations(by, [operation])

@@ -83,7 +83,7 @@ def pytest_runtest_makereport(
                 advice = failure.save(folder if number == 1 else folder / str(number))
             except OSError as error:
                 advice = f"cannot save it: {error}"
-            report.sections.append(("the failed simulation", advice))
+            report.sections.append(("the failed simulation", f"{failure.summary()}\n{advice}"))
     return report
 
 

@@ -21,7 +21,7 @@ PATIENCE_MS = 60_000
 
 
 class ScriptError(InvalidInput):
-    """A script cannot be performed as it is written, so the run would pass without the faults that it asks for."""
+    """A script or plan cannot be performed as it is written, so the run would pass without its faults."""
 
 
 def check_script(instructions: Sequence[Instruction], nodes: int) -> None:

@@ -52,7 +52,10 @@ def shrink(
         progress()
         with suppress(ScriptError):
             failure = _failure_of(candidate, workload)
-            if failure is not None and failure.finding.cause == first.finding.cause:
+            if failure is None or failure.finding.cause != first.finding.cause:
+                return False
+            # The transactions that test progress cannot be removed, so a plan that needs them is no simpler.
+            if smallest.has_probed or not failure.has_probed:
                 smallest = failure
                 return True
         return False

@@ -49,6 +49,8 @@ class Recording:
     actions: list[tuple[int, Action]] = field(default_factory=list)
     """The crashes, the network faults and the script's other actions, each with its time."""
     healed_ms: int | None = None
+    has_probed: bool = False
+    """Whether the transactions that test progress after healing have been submitted."""
     _down: dict[int, int] = field(default_factory=dict)
     """For each crashed node, the position of its crash in `actions`."""
 

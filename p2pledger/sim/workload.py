@@ -63,13 +63,20 @@ class Workload:
 
 
 def first_rules_of(workload: Workload) -> int:
-    """Return the protocol version with which a workload's worlds start, unless the plan names one."""
-    from p2pledger.rules import KNOWN  # A real node with its own application imports this module, but not the rules.
+    """Return the protocol version with which a workload's worlds start, unless the plan names one.
+
+    That is the newest, except for the health application, whose contracts each belong to one version. A variant of the
+    health application starts with version 1 unless the workload sets `first_rules`.
+    """
+    # A real node with its own application imports this module, and must not load the health application.
+    from p2pledger.health.application import HealthApplication
+    from p2pledger.rules import KNOWN
 
     if workload.first_rules is not None:
         return workload.first_rules
-    own = (version for version, health in KNOWN.items() if health is workload.application)
-    return next(own, min(PROTOCOL_VERSION, max(workload.rulebook)))
+    if isinstance(workload.application, HealthApplication):
+        return next((version for version, health in KNOWN.items() if health is workload.application), 1)
+    return min(PROTOCOL_VERSION, max(workload.rulebook))
 
 
 def load_workload(reference: str, folder: Path = Path()) -> Workload:

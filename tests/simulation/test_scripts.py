@@ -20,7 +20,7 @@ from p2pledger.sim.script import (
     Submit,
     Wait,
 )
-from tests.simulation.counters import Count
+from tests.simulation.counters import Count, Counter, Counting
 
 
 def log_of(script, seed=1, **changes):
@@ -126,6 +126,7 @@ def test_the_same_mistakes_are_refused_in_python():
         lambda: Faults(crash_at="prepare"),
         lambda: run_plan(Plan(1, liars={7: "Silent"})),
         lambda: run_plan(Plan(1, parameters=Parameters(window=0))),
+        lambda: run_plan(Plan(1, candidates=1, changes=((0, 1, 2, 4),)), Counting(Counter())),
         lambda: World(1, amnesiacs=frozenset({4})),
     ):
         with pytest.raises(InvalidInput):
