@@ -20,7 +20,7 @@ def page() -> list[str]:
     # The log file itself writes `log_lines_lost`, without going through a logger.
     levels = defaultdict(set, log_lines_lost={"warning"})
     fields = defaultdict(set, log_lines_lost={"lines"})
-    for _, call in source.calls(*_DAEMONS, "vitals"):
+    for _, call in source.calls(*_DAEMONS, "client", "vitals"):
         for name, level, keys in _events(call):
             levels[name].add(level)
             fields[name].update(keys)
