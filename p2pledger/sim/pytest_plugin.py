@@ -54,7 +54,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 
 @pytest.fixture
-def run_world(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[Plan, Workload], Result]:
+def run_world(tmp_path: Path) -> Callable[[Plan, Workload], Result]:
     """Return a function that runs a plan with a workload, and saves the run if it fails."""
     from p2pledger.sim import Failure, run_plan
 
@@ -63,7 +63,7 @@ def run_world(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[Plan,
         try:
             return run_plan(plan, workload)
         except Failure as failure:
-            failure.add_line(failure.save(_chosen_folder(request.node) or tmp_path))
+            failure.add_line(failure.save(tmp_path))
             raise
 
     return run
@@ -73,12 +73,13 @@ def run_world(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[Plan,
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Save the simulations that have failed a test, unless `run_world` has done so already."""
+    """Save the simulations that have failed a test. Those that `run_world` saved are saved again for `--sim-out`."""
     report = yield
     if report.failed and call.excinfo is not None and "p2pledger.sim.failure" in sys.modules:
-        unsaved = [failure for failure in _failures_in(call.excinfo.value) if failure.saved_in is None]
+        chosen = _chosen_folder(item)
+        unsaved = [failure for failure in _failures_in(call.excinfo.value) if chosen or failure.saved_in is None]
         for number, failure in enumerate(unsaved, 1):
-            folder = _chosen_folder(item) or Path(tempfile.mkdtemp(prefix="p2pledger-sim-"))
+            folder = chosen or Path(tempfile.mkdtemp(prefix="p2pledger-sim-"))
             try:
                 advice = failure.save(folder if number == 1 else folder / str(number))
             except OSError as error:
