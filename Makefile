@@ -52,7 +52,7 @@ $(VENV)/.native: $(VENV)/.runtime requirements/native.txt native/Cargo.toml $(wi
 	@if command -v cargo >/dev/null; then $(MAKE) --silent native >/dev/null 2>&1 || true; fi
 	@touch $@
 
-native: $(VENV)/.runtime  ## code that saves time: needs Rust, and is built for tests and bench where it is there
+native: $(VENV)/.runtime  ## build the optional Rust extension; the tests and benchmarks do so if Rust is installed
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/native.txt
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(PY) -m pip install --quiet --disable-pip-version-check --no-build-isolation --no-deps --force-reinstall ./native
 	$(PY) native/check_pins.py
@@ -66,17 +66,17 @@ $(VENV)/.model: $(VENV)/.runtime requirements/model.txt
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/model.txt
 	@touch $@
 
-demo: $(VENV)/.runtime $(VENV)/.plugin $(if $(filter --pages,$(DEMO_ARGS)),pages)  ## the main job: a real four-node network finalises real health transactions
+demo: $(VENV)/.runtime $(VENV)/.plugin $(if $(filter --pages,$(DEMO_ARGS)),pages)  ## start four real nodes, share sample records, and attack them
 	@$(PY) -m p2pledger demo $(DEMO_ARGS)
 
 $(VENV)/.pages: $(VENV)/.runtime requirements/pages.txt
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/pages.txt
 	@touch $@
 
-pages: $(VENV)/.pages  ## the patient's web pages, from web/ into the package: needs no Node.js
+pages: $(VENV)/.pages  ## build the portal from web/ into the package; Node.js is not needed
 	$(PY) web/build.py
 
-test-pages: $(VENV)/.pages $(VENV)/.dev build/peers/.npm  ## their types and tests, then Chromium and Firefox with real nodes
+test-pages: $(VENV)/.pages $(VENV)/.dev build/peers/.npm  ## the portal's types and tests, then Chromium and Firefox with real nodes
 	@(command -v chromium || command -v google-chrome) >/dev/null && (command -v firefox-esr || command -v firefox) >/dev/null || \
 		{ echo "install both browsers: apt-get install chromium firefox-esr" >&2; exit 1; }
 	$(PY) web/build.py --with-tests
@@ -181,7 +181,7 @@ $(VENV)/.fuzz: $(VENV)/.dev requirements/fuzz.txt
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/fuzz.txt
 	@touch $@
 
-fuzz: $(VENV)/.fuzz  ## what reads bytes of others gets changed ones, guided by coverage, HOURS=1; needs x86-64
+fuzz: $(VENV)/.fuzz  ## coverage-guided fuzzing of everything that parses outside input, HOURS=1; needs x86-64
 	$(PY) -m tests.fuzz --minutes $$(($(HOURS) * 60))
 
 process: $(VENV)/.dev  ## real node processes over TLS: kills, restarts, cut links
@@ -193,17 +193,17 @@ bench-guard: $(VENV)/.dev  ## CPU cost per transaction and per key release, as r
 bench-cometbft: $(VENV)/.dev  ## the CometBFT baseline of the benchmark builds and commits; needs Go
 	$(PYTEST) --group cometbft
 
-first-step: $(VENV)/.dev  ## nodes of release 0.1.0 itself adopt rules 2 under load, one of them forgotten
+first-step: $(VENV)/.dev  ## nodes of release 0.1.0 itself adopt protocol version 2 under load, while one stays behind
 	released=$$(mktemp -d) && trap "rm -rf $$released" EXIT && git archive 199cfdd p2pledger | tar -x -C $$released && \
 	RELEASED=$$released $(PY) -m pytest -q tests/node/test_first_step.py
 
-renewals: $(VENV)/.dev  ## every member's disk is renewed in turn, with real processes
+renewals: $(VENV)/.dev  ## every member's disk is replaced in turn, with real processes
 	$(PYTEST) --group renewals
 
-observers: $(VENV)/.dev  ## thirty nodes without a vote on one machine, a third of which freezes
+observers: $(VENV)/.dev  ## thirty observers on one machine, a third of which freeze
 	$(PYTEST) -s --group observers
 
-chaos: $(VENV)/.dev  ## real nodes amid bad networks, kills, full disks and wrong clocks, MINUTES=2 SEED=7; needs root
+chaos: $(VENV)/.dev  ## real nodes with bad networks, kills, full disks and wrong clocks, MINUTES=2 SEED=7; needs root
 	$(PY) -m p2pledger chaos --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 
 gateway-faults: $(VENV)/.dev  ## two gateways behind a balancer, while each part of a hospital fails; needs haproxy
@@ -236,11 +236,11 @@ build/peers/clients/.npm: $(wildcard tests/peers/clients/package*.json tests/pee
 	cd build/peers/clients && npm ci --omit=optional --legacy-peer-deps --no-audit --no-fund --loglevel=error
 	@touch $@
 
-gateway-figures: $(VENV)/.dev build/peers/classpath  ## what gateways add and carry, and a sample of a hospital's day; for a quiet machine
+gateway-figures: $(VENV)/.dev build/peers/classpath  ## the gateway's latency and throughput, and a replay of a hospital's day; for a quiet machine
 	$(PY) -m bench.gateway --patients 6 --rounds 1
 	$(PY) -m bench.gateway.replay --reads 300
 
-soak: $(VENV)/.dev  ## four nodes under load and among strangers, whose memory must stay flat, HOURS=1
+soak: $(VENV)/.dev  ## four nodes under load and unauthenticated connections; their memory must stay flat, HOURS=1
 	$(PY) -m tests.soak --minutes $$(($(HOURS) * 60))
 
 gateway-peers: $(VENV)/.dev build/peers/ips/package.json build/peers/classpath build/peers/jpa/classpath build/peers/.npm build/peers/clients/.npm  ## compare the gateway with HAPI JPA, and try other vendors' clients, validator and OAuth server; needs Java, Maven and npm
@@ -258,7 +258,7 @@ mutants-changed: $(VENV)/.dev  ## plant the mutants whose patch, source file or 
 mutation: $(VENV)/.dev  ## which small changes of consensus/ and health/ no test notices
 	$(PY) -m tests.mutation.run --jobs $(WORKERS)
 
-model: $(VENV)/.model  ## TLC on every model of the agreement (tests/model/README.md): half an hour, needs Java
+model: $(VENV)/.model  ## TLC on every model of the consensus protocol (tests/model/README.md): half an hour, needs Java
 	$(PY) -m tests.model.run --workers $(WORKERS)
 
 model-short: $(VENV)/.model $(VENV)/.dev  ## TLC on the small models and every unsafe variant: minutes, needs Java

@@ -57,14 +57,17 @@ class Suspension:
         if type(stated) is not int or type(until) is not int or type(is_oral) is not bool or len(agency) != 16:
             raise InvalidInput("a suspension needs a 16-byte agency, integers stated_ms and until_ms, and boolean oral")
         if not isinstance(document, str) or not 0 < len(document) <= _TEXT_MAX:
-            raise InvalidInput("a suspension must name the custodian's document for it (164.528(a)(2)(i))")
+            raise InvalidInput(
+                "cannot suspend the accounting of disclosures: 'document' must refer to your record of the agency's "
+                f"statement, in 1 to {_TEXT_MAX} characters (45 CFR 164.528(a)(2)(i))"
+            )
         if not stated < until:
             period = f"{moment(stated)} to {moment(until)}"
-            raise InvalidInput(f"a suspension from {period}: it must end after it starts (164.528(a)(2)(i))")
+            raise InvalidInput(f"a suspension from {period}: it must end after it starts (45 CFR 164.528(a)(2)(i))")
         if is_oral and until - stated > ORAL_MS_MAX:
             days = (until - stated) / 86_400_000
             raise InvalidInput(
-                f"an oral suspension of {days:g} days; more than 30 must be in writing (164.528(a)(2)(ii))"
+                f"an oral suspension of {days:g} days; more than 30 must be in writing (45 CFR 164.528(a)(2)(ii))"
             )
         return Suspension(agency, stated, until, is_oral, document)
 

@@ -1,5 +1,5 @@
-"""FHIR R4 over HTTP, in front of what a hospital has: other systems ask here, and the ledger decides and keeps the log.
+"""A FHIR R4 gateway in front of a hospital's records. The ledger decides and logs each access.
 
-A process of its own and a client of nodes. `config` has its settings, `r4` says what it answers, `app` serves that.
-Its libraries are in the extra `p2pledger[gateway]`.
+The gateway is a separate process and a client of the nodes. `config` defines its settings and `r4` what it supports.
+Its dependencies are in the extra `p2pledger[gateway]`.
 """

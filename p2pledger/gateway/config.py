@@ -319,7 +319,7 @@ def _check_types(name: str, types: Sequence[str]) -> None:
 
 
 def _check_url(name: str, url: str, schemes: Sequence[str]) -> None:
-    """Plain HTTP may stay on this machine or in the house's own network; who signs tokens must be proven."""
+    """Check a URL. Plain HTTP is only for this machine or an internal network, and never for the token issuer."""
     try:
         parts = urlsplit(url)
     except ValueError as error:

@@ -1,8 +1,7 @@
-"""A patient's own gateway: the same interface on the patient's machine, with the keys of the wallet (F-12).
+"""A patient's own gateway: the same FHIR API on the patient's machine, using the wallet's keys.
 
-Each custodian has an address of its own, so that references inside its records lead somewhere. The wallet's owner reads
-without anybody's leave; the custodian's log has it all the same. Programs on the machine show a token that lies in a
-file beside the wallet.
+Each custodian has its own base URL, so that references within its records resolve. The wallet's owner needs no consent,
+but the reads still appear in the access log. Local programs authenticate with a token from a file next to the wallet.
 """
 
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence

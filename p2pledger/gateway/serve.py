@@ -1,4 +1,4 @@
-"""Runs a gateway until it is told to stop."""
+"""Runs a gateway until it is stopped."""
 
 import signal
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Puts the gateway together: from its folder to everything that a request needs."""
+"""Builds a gateway's parts from its folder, and connects them."""
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, closing
@@ -80,7 +80,7 @@ _log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class Neighbour:
-    """Another house whose vault is read."""
+    """Another organisation whose vault this gateway reads."""
 
     name: str
     organisation: bytes
@@ -323,7 +323,7 @@ def _sources(
 
 
 def _custodians(setup: GatewaySetup, links: FailoverLinks, own: CustodianClient) -> Iterator[VaultCustodian]:
-    """Ours first. Stand-ins become known to the links; a request has time left for them, and for the other houses."""
+    """Yield the custodians, our own first. Register replica holders as fallbacks, with time left to ask them."""
     request_s = setup.config.limits.request_s
     found = [VaultCustodian(own, setup.card.name, setup.config.vault.people)]
     for other in setup.custodians:
@@ -347,7 +347,7 @@ async def _fetched(http: httpx2.AsyncClient, url: str) -> bytes:
 
 
 def _elsewhere(fhir: Fhir, other: RemoteGateway, records: RemoteGatewayReader) -> Elsewhere:
-    """The same people, asking another house."""
+    """Return the routes through which the same callers read from another organisation."""
     base = f"{fhir.base}/at/{other.name}"
     writer = Writer(base, other.base)
     there = replace(fhir, base=base, interface=ELSEWHERE, records=records, changes=None, writer=writer)
@@ -380,7 +380,7 @@ async def upstream_patients(setup: GatewaySetup) -> AsyncIterator[UpstreamPatien
 
 
 async def hand_over(setup: GatewaySetup, cards: Sequence[ConsentCard]) -> None:
-    """Consent cards to the house's office. Raises Rejected for one that belongs to no consent, Unavailable."""
+    """Send consent cards to the vault service. Raise Rejected for a card that matches no consent, or Unavailable."""
     async with open_custodian_client(setup) as office:
         for card in cards:
             await office.keep_card(card)

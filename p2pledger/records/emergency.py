@@ -259,7 +259,7 @@ class EmergencyStore:
         data = decrypt(self._box.open(capsule.key), capsule.nonce, capsule.ciphertext, _context(capsule))
         summary = decode(_Summary, data, _FILE_BYTES_MAX)
         if not verify(capsule.patient, _signed_summary(capsule, summary.content), summary.signature):
-            raise InvalidInput(f"the summary of patient {capsule.pid.hex()} is not signed by its key")
+            raise InvalidInput(f"the emergency summary of patient {capsule.pid.hex()} is not signed by the patient")
         return summary.content
 
     # Anchoring

@@ -135,7 +135,7 @@ class Proposals:
                 await self._keep(pid, left)
 
     async def drafts(self, pid: bytes) -> tuple[ProposedConsent, ...]:
-        """Return a patient's pending proposals, each with a fresh draft to sign."""
+        """Return the consents that wait for a patient's signature, each with a new draft transaction to sign."""
         await self.settle(pid)
         waiting = await self._waiting(pid)
         if not waiting:

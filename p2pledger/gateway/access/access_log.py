@@ -1,4 +1,4 @@
-"""A patient's access log as the house's office hands it over, checked against the members' signatures."""
+"""Fetches a patient's access log from the vault service, and verifies it against the validators' signatures."""
 
 from functools import partial
 
@@ -19,7 +19,7 @@ async def proven_log(office: CustodianClient, ledger: LedgerClient, pid: bytes) 
     while True:
         reply = await office.ask_node(GetLog(0, Bytes16(pid), reached.count + 1, reached.releases + 1))
         if not isinstance(reply, LogReply):
-            raise Unavailable("the house's node does not hand over a log")
+            raise Unavailable("this organisation's node did not return the access log")
         check = partial(proven_page, ledger.epochs.charters, pid, reached, reply)
         _, page = await ledger.checked(ledger.nodes[0], check)
         lines += reply.lines

@@ -1,7 +1,7 @@
-"""Breaking the glass (F-15): whoever may do so is told of it with a refusal, and asks again with a reason.
+"""Emergency access (breaking the glass). A refusal tells eligible staff that they can ask again with a reason.
 
-The person has shown a second factor within minutes, and the house's office signs the request as well. Whether somebody
-is told depends on that person alone, never on the patient.
+The caller must have used a second factor in the last few minutes, and the vault service co-signs the request. Whether a
+refusal offers this depends only on the caller, never on the patient.
 """
 
 from msgspec.structs import replace

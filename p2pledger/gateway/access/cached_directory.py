@@ -1,6 +1,6 @@
-"""The house's office, whose last word counts while it is silent: staff goes on reading the charts that it reads (F-72).
+"""Caches the vault service's answers, so that staff can keep reading their current charts while it is down.
 
-Nothing is permitted by that. The chain decides about each access, and the office only says how to ask.
+The cache grants no access. The chain still decides each access; the cached answers only say how to ask for it.
 """
 
 from collections import OrderedDict
@@ -20,7 +20,7 @@ from p2pledger.vault.enrolment_wire import EnrolledPatient, PatientEntry
 T = TypeVar("T")
 KEPT_S = 3600.0
 ANSWER_S = 2.0
-"""An office that runs answers in milliseconds."""
+"""A running vault service answers within milliseconds."""
 AGAIN_S = 3.0
 """After a silence others do not wait for it."""
 _KEPT = 10_000

@@ -1,6 +1,6 @@
-"""One access for all that somebody asks about a patient at the same moment, as programs do when they open a chart.
+"""Combines one caller's concurrent requests about a patient into one access, as when an application opens a chart.
 
-The patient's log gets one line instead of ten, and the chain is asked once. Nobody waits who asks alone.
+The patient's log gets one line instead of ten, and the chain is asked once. A lone request is not delayed.
 """
 
 from collections import Counter

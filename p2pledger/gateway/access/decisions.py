@@ -1,8 +1,8 @@
-"""The chain's word on accesses, before the answer leaves; and what becomes of them while it cannot speak.
+"""Gets the chain's decision on each access before the answer is sent, and journals accesses while there is no quorum.
 
-Our own node's word suffices for records that lie in our own house; what another node says needs proof. Without a quorum
-the house's own staff gets what our node's last state allows: the signed request is in the journal first, and is sent as
-soon as the chain moves.
+For this organisation's own records, its own node is trusted; another node's answer needs a proof. Without a quorum, the
+organisation's staff can read what its node's last state allows. The signed request is journalled first, and is
+submitted as soon as the chain advances.
 """
 
 from collections import OrderedDict
@@ -72,9 +72,10 @@ class Decisions:
         """The chain did not decide in time, and journalled accesses still wait for it."""
 
     async def on(self, asker: Requester, requests: Sequence[Request], *, may_wait: bool = True) -> AccessOutcome:
-        """All of them in one block. Raises NO_LEDGER, Rejected.
+        """Have the chain decide all these requests in one block. Raise NO_LEDGER or Rejected.
 
-        `may_wait`: without a quorum the journal will do, for records that our house has in the clear.
+        With `may_wait`, journalling them is enough if there is no quorum. That is for records that this organisation
+        holds unencrypted.
         """
         ledger = self._ledgers.of(asker.persona.signing)
         if self.is_degraded and may_wait:
@@ -111,7 +112,7 @@ class Decisions:
         return outcomes
 
     async def _catch_up(self, ledger: LedgerClient) -> None:
-        """Skip the numbers that other gateways have left behind: the chain would never take them from the journal."""
+        """Skip the nonces that other gateways have passed, since the chain would reject them from the journal."""
         if self._own is None or ledger.account in self._caught_up:
             return
         with suppress(*FAULTS):
@@ -146,7 +147,7 @@ class Decisions:
         return True
 
     def _collided(self, ledger: LedgerClient) -> None:
-        """Another gateway has used a nonce of ours, or has left it far behind."""
+        """Handle a nonce that another gateway has already used or is far ahead of."""
         ledger.collided()
         self._resumed.discard(ledger.account)
 

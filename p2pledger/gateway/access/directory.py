@@ -1,4 +1,4 @@
-"""What the interface needs to know of people, whoever answers: a house (`front_desk`), or a wallet (`own`)."""
+"""The interface through which the gateway looks up staff and patients, in a member's tables or in a wallet."""
 
 from typing import Protocol
 

@@ -117,7 +117,7 @@ class Journal:
 
     @property
     def contradicted(self) -> int:
-        """How many accesses the privacy officer should look at."""
+        """Return the number of journalled accesses that the chain denied, which the privacy officer should review."""
         return sum(1 for _ in self._files(self._contradicted))
 
     @staticmethod

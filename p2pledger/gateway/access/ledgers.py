@@ -1,4 +1,4 @@
-"""Clients of the ledger in the names of many people, over the sessions of one."""
+"""Ledger clients for many accounts that share one client's connections."""
 
 from collections import OrderedDict
 

@@ -1,5 +1,4 @@
-"""What only the house itself can say, as its office tells the gateway: who is on the staff, who a patient is, and what
-decides about a chart.
+"""Looks up staff, patients and the state that decides access to a chart, by asking the vault service.
 
 The gateway faces the network and has none of the organisation's keys. It checks once a minute that a caller is still on
 the staff list. While the custodian service is down, the last reply counts for up to a day.
@@ -53,7 +52,7 @@ _TRUSTED = ("auditor", "clerk")
 
 @dataclass(frozen=True, slots=True)
 class Practitioner:
-    """One of the house's staff, known to the chain."""
+    """A member of the organisation's staff who has an account on the chain."""
 
     persona: Persona
     reader: Reader
@@ -96,7 +95,7 @@ class MemberDirectory:
         people: str,
         enrolment: UpstreamPatients | None = None,
     ) -> None:
-        """`house`: an account key that it has had; `people`: the system of the ids that the server behind has."""
+        """Take one of the organisation's account keys, and in `people` the system of the upstream server's ids."""
         self.office, self.ledger, self.enrolment = office, ledger, enrolment
         self._house, self._staff_keys, self._marking, self.people = house, staff_keys, marking, people
         self._staff: _Kept[str, Practitioner] = _Kept()
@@ -114,7 +113,7 @@ class MemberDirectory:
         return await self._staff.get(caller.subject, now_ms, lambda: self._entered(caller))
 
     async def reader(self, caller: Bearer) -> Practitioner:
-        """Who reads from vaults. Raises DENIED for patients: their keys are theirs, and no house can read with them."""
+        """Return the caller's keys for reading vaults. Raise DENIED for patients, whose keys the gateway never has."""
         if caller.is_patient:
             raise Ended(DENIED)
         return await self.member(caller)
@@ -170,7 +169,7 @@ class MemberDirectory:
         return self._house
 
     def colleague(self, subject: str) -> Colleague:
-        """The house, which signs as well when one of its staff breaks the glass."""
+        """Return the co-signer for emergency access, which is the organisation itself."""
 
         async def sign(draft: Draft, slip: AccessStatement | None) -> Draft:
             return await self.office.cosign_emergency(subject, draft, None if slip is None else slip.dump())
@@ -205,19 +204,19 @@ class MemberDirectory:
         return (await self._patients.get((custodian, system, patient), now_ms, ask))[0]
 
     async def patient(self, pid: bytes) -> str | None:
-        """By which id the server behind knows somebody."""
+        """Return the id by which the upstream server knows a patient."""
         found = await self.office.identifier(self.people, pid)
         return found if found is not None and await self.pid(found) == pid else None
 
     async def identifiers(self, token: str) -> tuple[tuple[str, str], ...]:
-        """(system, value) of each by which the house knows the patient with this one, `SYSTEM|VALUE`."""
+        """Return the (system, value) identifiers of the patient who has the given one, written `SYSTEM|VALUE`."""
         system, _, value = token.rpartition("|")
         if not value or len(value) > IDENTIFIER_MAX or len(system) > IDENTIFIER_MAX:
             return ()
         return await self.office.identifiers(system, value)
 
     async def chart(self, pid: bytes) -> Chart:
-        """What decides about a patient now, as the house's node says."""
+        """Return the state that currently decides access to a patient, according to the organisation's node."""
         return deciding(await self.office.chart(pid), self.ledger)
 
     async def chart_of(self, patient: str) -> tuple[bytes | None, Chart]:
@@ -248,12 +247,12 @@ class MemberDirectory:
         return await self._ordinary.get((pid, resource_type, now.year, now.month), self.ledger.time.now_ms(), ask)
 
     async def index_nothing(self, resource_type: str) -> None:
-        """Ask the office as much as `index` would about a record, where there is none."""
+        """Send the vault service as many requests as `index` would, so a missing record looks like a hidden one."""
         await self._marking.of_type(_NOBODY, resource_type)
 
 
 def deciding(found: DescribedChart, ledger: LedgerClient) -> Chart:
-    """What decides about a patient now, by what the house's office says."""
+    """Return the state that currently decides access to a patient, from the vault service's answer."""
     policy = ledger.epochs.charters.newest.parameters.default_policy
     setting = EvaluationContext(policy, ledger.time.now_ms())
     return Chart(ledger.founding.chain, found.consents, found.cards, setting, found.held, found.is_waiting)

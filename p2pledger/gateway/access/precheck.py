@@ -1,7 +1,8 @@
-"""Which records a reader may see, as the chain will decide it, and the requests that have it decided.
+"""Predicts which records the chain will let a reader see, and builds the access requests for them.
 
-The contract's own `decide` is asked about each kind of record under each consent that the reader can open. What is
-allowed together becomes one request, so that mostly one is sent. Nothing here is an answer: the chain's is.
+The contract's own `decide` is called for each kind of record under each consent that the reader can open. Records that
+are allowed together go into one request, so usually only one is sent. The prediction grants nothing: only the chain's
+decision does.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -116,7 +117,9 @@ class Chart:
     chain: ChainId
     consents: Sequence[Consent]
     cards: Sequence[ConsentCard]
-    """Those that the house has been given: without its card, nobody can show that a consent means them."""
+    """The consent cards that the organisation has received. Without its card, a reader cannot prove that a consent
+    names them.
+    """
     setting: EvaluationContext
     held: PatientConsents | None = None
     """The same consents with those of merged identities, if the patient has paper consents or merges."""

@@ -1,4 +1,4 @@
-"""How long a decision takes: what is not there must not be told from what is hidden by the time of the answer."""
+"""Evens out response times, so that timing does not reveal whether a record is missing or hidden."""
 
 from collections import deque
 from random import SystemRandom

@@ -1,7 +1,7 @@
-"""What of a patient's chart somebody may see, page by page, and the requests that have it decided.
+"""Filters each page of a patient's chart to what a reader may see, and builds the access requests for it.
 
-The chain is asked for what may be shown. Where that is nothing it is asked for an ordinary record, as every chart might
-have: so neither answer nor log tells of records that are there and hidden.
+The chain is asked about the records that may be shown. If there are none, it is asked about an ordinary record that any
+chart might have, so neither the answer nor the log reveals that hidden records exist.
 """
 
 import json
@@ -54,7 +54,7 @@ class ChartSelection:
 
 @dataclass(frozen=True, slots=True)
 class PatientChart:
-    """What decides about one patient's records, at the house that has them."""
+    """The state that decides access to one patient's records at their custodian."""
 
     directory: MemberDirectory
     pid: bytes
@@ -64,7 +64,7 @@ class PatientChart:
 
     @staticmethod
     async def of(directory: MemberDirectory, pid: bytes, resource_type: str) -> "PatientChart":
-        """As the house's office says now. Raises Unavailable."""
+        """Fetch the current state from the vault service. Raise Unavailable."""
         return PatientChart(directory, pid, await directory.chart(pid), await directory.ordinary(pid, resource_type))
 
     def is_open_to(self, asker: Requester) -> bool:

@@ -1,6 +1,7 @@
-"""What readers may ask for at all, by their role or as a program: the settings say it, and consents decide within it.
+"""Configured limits on what each role or application may request. Consents decide only within these limits.
 
-So insurers and agencies see the types and periods that their task needs, however much a patient has consented to.
+For example, insurers and agencies see only the resource types and periods that their task needs, however much a patient
+has allowed.
 """
 
 from collections.abc import Collection, Mapping
@@ -57,7 +58,7 @@ EVERYTHING = RoleLimits()
 
 @dataclass(frozen=True, slots=True)
 class RoleLimitTable:
-    """Those of one house."""
+    """All the role limits of one organisation."""
 
     services: Mapping[str, RoleLimitsSection] = field(default_factory=dict)
     roles: Mapping[Role, RoleLimitsSection] = field(default_factory=dict)

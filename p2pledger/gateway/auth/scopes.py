@@ -1,7 +1,7 @@
-"""SMART scopes, versions 1 and 2: they narrow what a token may ask for, before the chain is asked.
+"""SMART scopes, versions 1 and 2, which restrict what a token may request before the chain is asked.
 
-`user/Observation.read`, `patient/*.*` (version 1); `user/Observation.rs`, with `?category=…` (version 2). A filter that
-a scope has is a condition on what is shown.
+Version 1 has `user/Observation.read` and `patient/*.*`. Version 2 has `user/Observation.rs`, optionally with a filter
+such as `?category=…`, which then restricts the records shown.
 """
 
 import re

@@ -37,7 +37,7 @@ class StaffKeys:
         return Wallet(self._derived("wallet", issuer, subject)).at(self._organisation)
 
     def attestation(self, issuer: str, subject: str) -> bytes:
-        """What the chain keeps of whom the house has enrolled; this secret and the two names open it."""
+        """Return the commitment to a staff member that the chain stores. This secret and the two names open it."""
         return self._derived("attestation", issuer, subject)
 
     def cursor_key(self) -> bytes:
@@ -45,7 +45,7 @@ class StaffKeys:
         return self._derived("cursor")
 
     def offer_key(self) -> bytes:
-        """Seals what the house offers to readers of others."""
+        """Return the key that seals what this organisation offers to other organisations' readers."""
         return self._derived("offer")
 
     def details_key(self) -> bytes:

@@ -43,7 +43,7 @@ _CLASS = "urn:p2pledger:compartment"
 
 @dataclass(frozen=True, slots=True)
 class LedgerRecords:
-    """Resources that no server behind has."""
+    """Serves the resources that come from the ledger instead of the upstream server."""
 
     office: CustodianClient
     ledger: LedgerClient
@@ -96,7 +96,7 @@ class LedgerRecords:
 
 
 async def whose(directory: PeopleDirectory, enquiry: RecordQuery, patient: str) -> bytes:
-    """The pid. Raises DENIED for everybody but the patient and the house's auditors."""
+    """Return the patient's pid. Raise DENIED for everybody but the patient and the organisation's auditors."""
     pid = await directory.pid(patient)
     is_theirs = enquiry.caller.is_patient or "auditor" in (await directory.member(enquiry.caller)).reader.roles
     if pid is None or not is_theirs or not enquiry.is_about(patient):
@@ -110,7 +110,7 @@ def proposed(one: ProposedConsent) -> dict[str, Any]:
 
 
 def _consent(consent: Consent, card: ConsentCard | None, patient: str, custodian: bytes, now_ms: int) -> dict[str, Any]:
-    """The document that was granted, or what the chain says; a consent that has ended is `inactive` (F-06)."""
+    """Return the granted document, or else a Consent built from the chain. An ended consent is `inactive`."""
     terms = consent.terms
     is_over = consent.revoked is not None or now_ms >= terms.valid_to_ms
     state = {"id": terms.consent_id.hex(), "status": "inactive" if is_over else "active"}

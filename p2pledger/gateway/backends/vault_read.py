@@ -1,4 +1,4 @@
-"""Reading from vaults: a patient's sealed records at one or several custodians, as one chart (F-37)."""
+"""Reads a patient's encrypted records from the vaults of one or more custodians, as one chart."""
 
 import math
 from collections import Counter, OrderedDict
@@ -55,7 +55,7 @@ class VaultCustodian:
     office: CustodianClient
     name: str
     people: str
-    """The system of its patients' ids in our house's table of identifiers."""
+    """The system under which our identifier table lists this custodian's patient ids."""
     patience_s: float = math.inf
     """After so long an answer leaves without its records, and says so."""
     failover: Failover | None = None
@@ -148,7 +148,7 @@ class VaultReading:
         raise Ended(NEEDS_PATIENT)
 
     async def named(self, enquiry: RecordQuery, identifier: str) -> str | None:
-        """As the house's own table has it."""
+        """Look the patient up in this organisation's own identifier table."""
         known = await self.directory.identifiers(identifier)
         return next((value for system, value in known if system == self.directory.people), None)
 
@@ -284,7 +284,7 @@ class VaultReading:
         return readable, silent
 
     async def _charts(self, patient: str) -> list[tuple[VaultCustodian, bytes]]:
-        """Of the houses that know the patient, each with the pid there."""
+        """Return the patient's chart at each custodian that knows them, with their pid there."""
         pids = [
             (house, await self.directory.pid_at(house.office.organisation, house.people, patient))
             for house in self.houses

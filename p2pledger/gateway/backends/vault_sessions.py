@@ -1,7 +1,8 @@
-"""One access, many answers: readers of a chart in a vault ask the chain once, and read under that access for a while.
+"""Lets a reader of a vault ask the chain once, and then read under that access for a while.
 
-Validators judge each release by the state of now, so nothing outlives a consent. What is kept is noise without their
-shares: sealed records and the list of those that may be asked for. Keys and opened records are never kept.
+Validators check each key release against the current state, so no read outlives a consent. Only encrypted records and
+the list of allowed records are cached, and they are useless without the validators' shares. Keys and decrypted records
+are never cached.
 """
 
 from collections import OrderedDict

@@ -1,7 +1,7 @@
-"""New records for the vault: one of them, or a transaction Bundle, of which all are taken in or none; and new versions.
+"""Writes to the vault: single records, new versions, and transaction Bundles, which are stored whole or not at all.
 
-A record's id follows from the request. So the same request made twice, perhaps because nobody heard the answer, stores
-nothing twice and gets the same answer; and no request can name, and so touch, a record that is there.
+A record's id is derived from the request. A repeated request therefore stores nothing twice and gets the same answer,
+and no request can choose the id of an existing record.
 """
 
 import json
@@ -35,12 +35,14 @@ from p2pledger.primitives.json_text import read_members
 
 _TEMPORARY = re.compile(rb'"(urn:uuid:[0-9A-Za-z-]{1,64})"')
 T = TypeVar("T")
-_MALFORMED = Fault(400, "invalid", "This is no resource of the type in the address, and no transaction of new records.")
-_REFUSED = Fault(422, "invalid", "The vault does not take these records: each is about a patient of this house.")
-_NO_VERSIONS = Fault(
-    405, "not-supported", "Records cannot be changed here yet: this ledger has rules 1, which know no versions of them."
+_MALFORMED = Fault(
+    400, "invalid", "The body must be a resource of the type in the URL, or a transaction of new records."
 )
-_ELSEWHERE = Fault(403, "forbidden", "Only the house that keeps this record can change it.")
+_REFUSED = Fault(422, "invalid", "The vault refused these records. Each must be about a patient of this organisation.")
+_NO_VERSIONS = Fault(
+    405, "not-supported", "Records cannot be updated until the consortium upgrades to protocol version 2."
+)
+_ELSEWHERE = Fault(403, "forbidden", "Only the organisation that holds this record can change it.")
 _log = structlog.get_logger()
 _RULES_KEPT_S, _SILENCE_KEPT_S = 60.0, 1.0
 _REFERENCES_MAX = 64
@@ -189,7 +191,7 @@ class VaultWriting:
         return {name: tags.get(name) for name in names}
 
     async def _patients(self, enquiry: RecordQuery, items: Sequence[ExtractedResource]) -> list[tuple[str, bytes]]:
-        """Whom the records are about: each about one patient of this house whom the token allows."""
+        """Return the patient of each record. Each must be one patient of this organisation whom the token allows."""
         if not enquiry.caller.is_patient:
             await self.directory.member(enquiry.caller)
         found = dict[str, bytes]()

@@ -64,7 +64,7 @@ from p2pledger.primitives.ids import Bytes16, Bytes32, Bytes64, Millis
 
 N = TypeVar("N", OfferNote, ChartNote)
 _PAUSES_S = (0.05, 0.1, 0.2, 0.4, 0.8)
-"""Our own node may be a block behind the reader's."""
+"""Pauses between retries: our own node may be a block behind the reader's."""
 _FOR_ALL_TYPES = ("_id", "_lastUpdated")
 _DUPLICATE = "This patient is merged with another Patient, whose records are not included."
 _NO_DIRECTORY = "Records that the results refer to could not be read."

@@ -1,4 +1,4 @@
-"""Asking others over HTTP: bounded answers, bounded times, no redirects, no proxies that the environment names."""
+"""The gateway's HTTP client. It limits the size and duration of answers, and ignores proxy environment variables."""
 
 import ssl
 from collections.abc import Mapping
@@ -14,7 +14,7 @@ ANSWER_BYTES_MAX = 64 * 1024 * 1024
 
 @cache
 def _trusted() -> ssl.SSLContext:
-    """The authorities that this machine trusts, the house's own among them."""
+    """Return the certificate authorities that this machine trusts, which include the organisation's own."""
     return ssl.create_default_context()
 
 

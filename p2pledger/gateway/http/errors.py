@@ -1,7 +1,7 @@
-"""What goes wrong, as FHIR says it: a status and an OperationOutcome with a fixed text.
+"""The gateway's errors, each an HTTP status and an OperationOutcome with a fixed text.
 
-Texts are fixed because the library's messages name hashes, nodes and codes; those go to the log. What a caller must
-not learn looks like what does not exist.
+The texts are fixed because the library's messages name hashes, nodes and codes, which go to the log instead. Whatever a
+caller must not learn about looks as if it did not exist.
 """
 
 import json
@@ -68,24 +68,26 @@ class Ended(Exception):
 
 NOT_FOUND = Fault(404, "not-found", "There is no such resource, or you may not see it.")
 DENIED = Fault(403, "forbidden", "No consent allows you to see anything of this patient for this purpose.")
-NOT_ENROLLED = Fault(403, "forbidden", "You are not on the staff list of this house yet.")
-NO_TOKEN = Fault(401, "login", "A token of the house's identity provider is needed.", challenge="Bearer")
-BAD_TOKEN = Fault(401, "login", "The token is not valid here, or has ended.", challenge='Bearer error="invalid_token"')
+NOT_ENROLLED = Fault(
+    403, "forbidden", "You are not on this organisation's staff list. Ask its administrator to add you."
+)
+NO_TOKEN = Fault(401, "login", "Send a bearer token from this organisation's identity provider.", challenge="Bearer")
+BAD_TOKEN = Fault(401, "login", "The token is invalid or has expired.", challenge='Bearer error="invalid_token"')
 NO_SCOPE = Fault(
     403, "forbidden", "The token's scopes do not cover this.", challenge='Bearer error="insufficient_scope"'
 )
 NEEDS_PATIENT = Fault(
     400, "invalid", "This search must name one patient: add patient=ID, or for Patient _id or identifier."
 )
-TOO_MANY = Fault(400, "too-costly", "There is too much for one search: narrow it by date or type.")
-NO_FORMAT = Fault(406, "not-supported", "Answers are application/fhir+json.")
+TOO_MANY = Fault(400, "too-costly", "This search finds too many records. Narrow it by date or type.")
+NO_FORMAT = Fault(406, "not-supported", "Only application/fhir+json is supported.")
 NO_METHOD = Fault(405, "not-supported", "This is not supported; the CapabilityStatement says what is.")
 BUSY = Fault(429, "throttled", "Too many requests at once.", retry_s=1)
-TOO_SLOW = Fault(503, "timeout", "This took too long.", retry_s=5)
-NO_LEDGER = Fault(503, "transient", "The ledger cannot decide just now.", retry_s=10)
+TOO_SLOW = Fault(503, "timeout", "The request timed out. Try again, or ask for less.", retry_s=5)
+NO_LEDGER = Fault(503, "transient", "The ledger is unavailable. Try again shortly.", retry_s=10)
 NO_PROVIDER = Fault(503, "transient", "The identity provider does not answer.", retry_s=10)
-NO_UPSTREAM = Fault(502, "transient", "The server behind does not answer as it should.", retry_s=10)
-STRANGERS = Fault(502, "exception", "The server behind answered with records of somebody else; none is passed on.")
+NO_UPSTREAM = Fault(502, "transient", "The upstream FHIR server did not return a valid answer.", retry_s=10)
+STRANGERS = Fault(502, "exception", "The upstream FHIR server returned another patient's records, so none are shown.")
 OURS = Fault(500, "exception", "The gateway has failed; its log says why.")
 
 

@@ -1,7 +1,7 @@
-"""What all requests together may hold in memory, and what becomes of a body that nobody wants.
+"""Limits the memory that all requests together may use, and drains unwanted request bodies.
 
-Whoever sends more than is taken hears so: the rest is read and thrown away first, since clients that still send do not
-listen.
+The rest of an oversized body is read and discarded before the error is sent, because clients do not read a response
+while they are still sending.
 """
 
 from collections.abc import Iterator

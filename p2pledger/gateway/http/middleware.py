@@ -1,6 +1,6 @@
-"""What each request passes, whatever it asks: limits, time, errors as FHIR has them, and one line in the log.
+"""Middleware for every request: limits, a timeout, errors as OperationOutcomes, and one log line.
 
-The log has the route, the status and the time. It never has an address, a query, an id or a body.
+The log line has the route, status and duration, but never an address, query, id or body.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -29,7 +29,7 @@ from p2pledger.gateway.http.errors import (
 )
 
 _TAKEN = ("application/fhir+json", "application/json", "application/*", "*/*", "json")
-_GONE = Fault(400, "invalid", "The client has gone before it had sent everything.")
+_GONE = Fault(400, "invalid", "The client disconnected before the request was complete.")
 """Nobody hears it."""
 _log = structlog.get_logger()
 

@@ -1,7 +1,7 @@
-"""A port of the gateway: anycorn speaks HTTP, over connections that no client can hold for long by doing nothing.
+"""Serves HTTP with anycorn, over connections that an idle client cannot hold open for long.
 
-anycorn's own listener would end the program once it may open no more files, and a client that does not take its answer
-would keep that in memory for ever.
+anycorn's own listener would exit when it runs out of file descriptors, and would keep an unread response in memory for
+ever.
 """
 
 import socket

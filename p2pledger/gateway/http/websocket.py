@@ -1,9 +1,9 @@
-"""A postman between browsers and nodes: client frames over a WebSocket, unchanged, a message for each frame.
+"""A WebSocket proxy between browsers and nodes, which forwards each client frame unchanged as one message.
 
-The browser knows each node's key from the genesis and signs the challenge for that key alone. TLS ends here, so a
-gateway that was taken over could read what passes, and ask in a session that is open. It can sign nothing, and the
-browser believes proofs. What a session may do is the node's to judge; how many sessions one visitor has, and how much
-it sends, is judged here: to the node all of them are one address.
+The browser knows each node's key from the genesis, and signs the challenge for that key only. TLS ends here, so a
+compromised gateway could read the traffic and send requests in an open session. It cannot sign anything, and the
+browser verifies proofs. The node decides what a session may do. This proxy limits each visitor's sessions and traffic,
+because the node sees all visitors as one address.
 """
 
 from collections import OrderedDict
@@ -62,7 +62,7 @@ class BrowserRelay:
         visitor: Callable[[WebSocket], str] | None = None,
         transport: Transport = TLS_OVER_TCP,
     ) -> None:
-        """`visitor` tells visitors apart, by default by their addresses: behind a proxy those are all the proxy's."""
+        """`visitor` identifies a visitor. The default is the client's address, which behind a proxy is the proxy's."""
         self.open = 0
         self._nodes = {node.key.hex(): node for node in nodes}
         self._settings = settings or RelayLimits()
@@ -187,7 +187,7 @@ def visitor_of(socket: HTTPConnection) -> str:
 
 
 def forwarded_visitor_of(socket: HTTPConnection) -> str:
-    """Behind one proxy: the last address in X-Forwarded-For. Those before it are the visitor's own words."""
+    """Return the last address in X-Forwarded-For, for use behind one proxy. The visitor can forge the earlier ones."""
     last = ",".join(socket.headers.getlist("x-forwarded-for")).rpartition(",")[2].strip()
     return _network_of(last) if last else visitor_of(socket)
 

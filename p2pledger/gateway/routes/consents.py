@@ -1,7 +1,7 @@
-"""Consents that are written through the gateway: patients keep their keys, so each waits for a signature.
+"""Routes for writing consents. Patients keep their own keys, so each consent waits for the patient's signature.
 
-What was posted is `proposed`, and opens nothing. `$draft` gives what the wallet signs. The patient writes consents, and
-so do the house's clerks, who take them down at the desk.
+A posted consent is `proposed` and grants nothing. `$draft` returns what the wallet must sign. Patients can post
+consents, and so can the organisation's clerks on their behalf.
 """
 
 import json
@@ -33,8 +33,8 @@ _ENDED = ("inactive", "rejected", "entered-in-error")
 _REFUSED: dict[Code, tuple[int, IssueType, str]] = {
     Code.E_UNENFORCEABLE: (422, "not-supported", "The ledger cannot enforce this element of the consent."),
     Code.E_CONSENT_INCOMPLETE: (422, "invalid", "The consent lacks this element."),
-    Code.E_FORMAT: (400, "invalid", "This is no Consent of FHIR R4."),
-    Code.E_QUOTA: (422, "too-costly", "Too many consents wait for this patient's signature."),
+    Code.E_FORMAT: (400, "invalid", "This is not a FHIR R4 Consent."),
+    Code.E_QUOTA: (422, "too-costly", "Too many consents are waiting for this patient's signature."),
 }
 
 
@@ -184,8 +184,8 @@ async def _require_named(upstream: Upstream, written: WrittenConsent) -> None:
 
 
 def waits() -> bytes:
-    """That something was taken down and counts once the patient has signed it."""
-    text = "This counts as soon as the patient has signed it; a proposal that nobody had signed is gone."
+    """Return an OperationOutcome which says that a change waits for the patient's signature."""
+    text = "This takes effect once the patient signs it. Only an unsigned proposal is deleted at once."
     issue = {"severity": "information", "code": "informational", "details": {"text": text}}
     return json.dumps({"resourceType": "OperationOutcome", "issue": [issue]}).encode()
 

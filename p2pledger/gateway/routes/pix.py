@@ -1,6 +1,6 @@
-"""Other identifiers of a patient: IHE's PIXm query (ITI-83), from the table that the house has filled.
+"""IHE's PIXm query (ITI-83): returns a patient's other identifiers from the organisation's identifier table.
 
-Only who may see the patient is told any; for all others the patient is unknown.
+To a caller who may not see the patient, the patient appears unknown.
 """
 
 import json

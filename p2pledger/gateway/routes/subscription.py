@@ -1,6 +1,6 @@
-"""Subscription over HTTP: whoever may search for a patient's AuditEvents or Consents can be told of new ones.
+"""Routes for Subscriptions. Whoever may search a patient's AuditEvents or Consents can subscribe to new ones.
 
-Only what can be done is taken; all else is 422 with its element.
+A subscription with an unsupported element is refused with status 422, which names the element.
 """
 
 import json
@@ -28,7 +28,7 @@ from p2pledger.primitives.json_text import read_json
 _BYTES_MAX = 16 * 1024
 _TEXT_MAX = 1_000
 _CRITERIA = re.compile(r"(AuditEvent|Consent)\?patient=(?:Patient/)?([A-Za-z0-9.-]{1,64})")
-_NONE = Fault(400, "invalid", "This is no Subscription of FHIR R4.")
+_NONE = Fault(400, "invalid", "This is not a FHIR R4 Subscription.")
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,14 +94,14 @@ class SubscriptionHandler:
             raise Ended(_NONE)
         channel = given.get("channel")
         if not isinstance(channel, dict) or channel.get("type") != "rest-hook":
-            raise _refusal("channel.type", "Subscribers are told by rest-hook.")
+            raise _refusal("channel.type", "Only the channel type rest-hook is supported.")
         if channel.get("payload") or channel.get("header"):
-            raise _refusal("channel", "Subscribers get empty requests, without headers of their own.")
+            raise _refusal("channel", "Notifications cannot have a payload or custom headers.")
         if "end" in given:
             raise _refusal("end", "A subscription lasts until it is deleted.")
         criteria, endpoint = _CRITERIA.fullmatch(str(given.get("criteria"))), str(channel.get("endpoint"))
         if criteria is None or not enquiry.is_about(criteria[2]):
-            raise _refusal("criteria", "This can be AuditEvent?patient=ID or Consent?patient=ID.")
+            raise _refusal("criteria", "The criteria must be AuditEvent?patient=ID or Consent?patient=ID.")
         if len(endpoint) > _TEXT_MAX or not self.subscription_sender.may_reach(endpoint):
             raise _refusal("channel.endpoint", "The gateway's settings do not allow this host.")
         return _subscription(enquiry, criteria, endpoint, str(given.get("reason", ""))[:_TEXT_MAX])

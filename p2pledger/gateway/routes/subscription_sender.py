@@ -1,8 +1,8 @@
-"""Tells subscribers that there is news: an empty request, after which they look for themselves.
+"""Notifies subscribers with an empty request, after which they search for what is new.
 
-The house's office says how long a patient's log is and which consents there are; gateways may not follow the chain's
-own feed. Whoever may not see that any more is not told either. A subscriber that does not answer is asked again after
-ever longer pauses, for about a day.
+Gateways may not follow the chain's event feed, so they ask the vault service for the length of a patient's log and the
+list of consents. A subscriber who has lost access is not notified. One that does not answer is retried with increasing
+pauses for about a day.
 """
 
 from collections.abc import Callable
@@ -93,7 +93,7 @@ class SubscriptionSender:
         while True:
             reply = await self._desk.office.ask_node(GetLog(0, pid, known + 1, _NO_RELEASES))
             if not isinstance(reply, LogReply):
-                raise Unavailable("the house's node does not hand over a log")
+                raise Unavailable("this organisation's node did not return the access log")
             if not reply.lines:
                 return known
             known += len(reply.lines)
@@ -102,7 +102,7 @@ class SubscriptionSender:
         """Granted ones, and those that wait for a signature."""
         reply = await self._desk.office.ask_node(GetConsents(0, pid))
         if not isinstance(reply, ConsentsReply):
-            raise Unavailable("the house's node does not say which consents there are")
+            raise Unavailable("this organisation's node did not return the list of consents")
         waiting = tuple(one.consent_id for one in await self._desk.office.proposed(pid))
         return blake2b(encode((reply.consents, waiting)), digest_size=16).hexdigest()
 

@@ -1,7 +1,7 @@
-"""Who is told of news about a patient: subscriptions as they are kept, one file for each.
+"""Stores subscriptions, one file for each.
 
-What a subscriber was told of last stands in it. So a gateway that starts again goes on from there, and tells a thing
-twice rather than never.
+Each file records the last notification, so a restarted gateway continues from there. It may repeat a notification but
+never loses one.
 """
 
 from collections.abc import Callable, Sequence

@@ -156,7 +156,7 @@ def test_a_suspension_keeps_an_agency_s_disclosures_out_while_it_holds() -> None
     [
         ({"until_ms": NOON + ORAL_MS_MAX + 1}, r"more than 30 must be in writing \(164.528\(a\)\(2\)\(ii\)\)"),
         ({"until_ms": NOON}, "must end after it starts"),
-        ({"document": ""}, "must name the custodian's document"),
+        ({"document": ""}, "must refer to your record of the agency"),
         ({"oral": "yes"}, "boolean oral"),
         ({"agency": "a1"}, "a 16-byte agency"),
         ({"format": "letter"}, "format 'letter'"),
