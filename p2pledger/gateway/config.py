@@ -319,7 +319,7 @@ def _check_types(name: str, types: Sequence[str]) -> None:
 
 
 def _check_url(name: str, url: str, schemes: Sequence[str]) -> None:
-    """Check a URL. Plain HTTP is only for this machine or an internal network, and never for the token issuer."""
+    """Check that a URL has a host and one of these schemes. Plain HTTP to this machine is always allowed."""
     try:
         parts = urlsplit(url)
     except ValueError as error:

@@ -154,7 +154,7 @@ def test_a_suspension_keeps_an_agency_s_disclosures_out_while_it_holds() -> None
 @pytest.mark.parametrize(
     ("changes", "words"),
     [
-        ({"until_ms": NOON + ORAL_MS_MAX + 1}, r"more than 30 must be in writing \(164.528\(a\)\(2\)\(ii\)\)"),
+        ({"until_ms": NOON + ORAL_MS_MAX + 1}, r"more than 30 must be in writing \(45 CFR 164.528\(a\)\(2\)\(ii\)\)"),
         ({"until_ms": NOON}, "must end after it starts"),
         ({"document": ""}, "must refer to your record of the agency"),
         ({"oral": "yes"}, "boolean oral"),
