@@ -208,7 +208,7 @@ def consent(found: Consent, card: ConsentCard | None, cards: Sequence[NamedMembe
     what = extent(terms, card, what)
     why = ", ".join(purpose(code) for code in terms.purposes) or "any purpose"
     end = "you take it back" if terms.valid_to_ms >= FOREVER_MS else moment(terms.valid_to_ms)
-    return {"who": who, "what": what, "why": why, "until": end, "now": _now(found, now_ms)}
+    return {"who": who, "what": what, "why": why, "until": end, "now": consent_status(found, now_ms, _JSON_STATUSES)}
 
 
 def extent(terms: ConsentGrant, card: ConsentCard | None, what: str) -> str:
@@ -274,12 +274,19 @@ def _erasing(found: Erasure, cards: Sequence[NamedMember], now_ms: int) -> str:
             return f"erased, as all {len(found.holders)} holders certify{stays}"
 
 
-def _now(found: Consent, now_ms: int) -> str:
+_PLAIN_STATUSES = ("revoked", "expired", "active")
+_JSON_STATUSES = ("taken back", "over", "holds")
+"""The words that release 0.1.0 printed in JSON for the same statuses."""
+
+
+def consent_status(found: Consent, now_ms: int, names: tuple[str, str, str] = _PLAIN_STATUSES) -> str:
+    """Say whether a consent is revoked, expired or active, with `names` as the words for these three."""
+    revoked, expired, active = names
     uses = f", used {found.uses} of {found.terms.max_uses} times" if found.terms.max_uses else ""
     if found.revoked is not None:
-        return f"taken back at height {found.revoked} ({found.revoke_reason})"
+        return f"{revoked} at height {found.revoked} ({found.revoke_reason})"
     if now_ms >= found.terms.valid_to_ms:
-        return f"over{uses}"
+        return f"{expired}{uses}"
     if now_ms < found.terms.valid_from_ms:
-        return f"holds from {moment(found.terms.valid_from_ms)} on"
-    return f"holds{uses}"
+        return f"{active} from {moment(found.terms.valid_from_ms)} on"
+    return f"{active}{uses}"

@@ -2,13 +2,13 @@
 
     <folder>/<time>/home/        a verified copy of the home (`node/home/backup.py`), one for each backup
     <folder>/<time>/gateways/    the gateways' folders
-    <folder>/vault/              encrypted vault sets (`backup.py`)
+    <folder>/vault/              encrypted vault backups (`backup.py`)
     <folder>/archives/           archived blocks. They never change, so all backups share them
-    <folder>/keys/               the vault sets' keys, unless the operator keeps them elsewhere
+    <folder>/keys/               the vault backups' keys, unless the operator keeps them elsewhere
 
-The home is copied before the vault, so the vault set has every record batch that the copied chain knows. An erasure
-replaces vault sets and their keys, but no copy of the home. A restore therefore takes the newest vault set, whichever
-copy of the home it uses.
+The home is copied before the vault, so the vault backup has every record batch that the copied chain knows. An erasure
+replaces vault backups and their keys, but no copy of the home. A restore therefore takes the newest vault backup,
+whichever copy of the home it uses.
 """
 
 import re
@@ -43,7 +43,7 @@ class BackupFolder:
 
     root: Path
     keys: Path
-    """Where the keys of the vault sets are."""
+    """Where the keys of the vault backups are."""
 
     def backups(self) -> list[Path]:
         """Return the complete backups, oldest first."""
@@ -61,7 +61,7 @@ class BackupFolder:
         return found[-1] if name is None else self.root / name
 
     def vault_sets(self) -> list[BackupSet]:
-        """Return the vault sets that have both their file and their key here, oldest first."""
+        """Return the vault backups that have both their file and their key here, oldest first."""
         keys = Backups(self.keys).sets() if self.keys.is_dir() else []
         return [one for one in keys if (self.root / "vault" / one.path.name).exists()]
 
@@ -104,7 +104,7 @@ def back_up(
 
 
 def keep_newest(home: Home, target: BackupFolder, count: int) -> None:
-    """Delete all but the newest `count` backups and vault sets in a folder. Raises StoreError."""
+    """Delete all but the newest `count` member backups and vault backups in a folder. Raises StoreError."""
     for folder in target.backups()[:-count]:
         shutil.rmtree(folder.rename(folder.with_suffix(".partial")))
     backups = Backups(home.layout.vault_backups)
@@ -121,7 +121,7 @@ def restore(source: BackupFolder, name: str | None, root: Path, progress: Progre
     backup, sets = source.chosen(name), source.vault_sets()
     if not sets:
         raise InvalidInput(
-            f"{source.keys} has no key for any vault set in {source.root / 'vault'}. If the keys were kept elsewhere, "
+            f"{source.keys} has no key for any backup in {source.root / 'vault'}. If the keys were kept elsewhere, "
             "name their folder with --keys"
         )
     if root.exists() and any(root.iterdir()):

@@ -1,9 +1,10 @@
-"""Warn, before signing, if a FHIR Consent names sensitive labels without giving access to their records.
+"""Warn, before signing, if a FHIR Consent permits a sensitive label but would not open the records that have it.
 
-A permission covers a record only if it includes all of the record's labels, and under protocol version 1 every
-sensitive record also has the label `R`. Adding `R` to a permission for psychiatry would grant too much: on the chain, a
-psychiatric record that is also restricted for some unnamed reason looks the same as one that is not. If the chain's
-protocol version distinguishes the two, the names file has the label `r` (see `sensitivity.by_reason`).
+A permission covers a record only if it includes all of the record's labels. Under protocol version 1, every sensitive
+record also has the label `R` (restricted), so a permission for psychiatry alone covers no records. Adding `R` would
+grant too much: it would also cover psychiatric records that are restricted for a second, unnamed reason. Later protocol
+versions write `r` where `R` is only implied by another label (see `sensitivity.by_reason`). The names file contains `r`
+if the chain makes this distinction.
 """
 
 from collections.abc import Container, Iterator

@@ -68,6 +68,8 @@ def consents(connection: Connection, cards: tuple[Path, ...], language: str | No
     for number, (one, consent) in enumerate(_numbered(connection), start=1):
         card = _checked(opened.get(consent.terms.consent_id), consent)
         says = words.consent(consent, card, members, now_ms())
+        if connection.session.form == "table":
+            says["now"] = words.consent_status(consent, now_ms())
         if consent.terms.consent_id in paper:
             says["now"] += f" ({ENGLISH.say('terms.bases.paper')})"
         rows.append({"number": number, "at": _name(connection, one), **says})
@@ -267,7 +269,7 @@ def revoke(connection: Connection, number: int, yes: bool, language: str | None)
     says = words.consent(consent, None, connection.members(), now_ms())
     identifier = consent.terms.consent_id
     if consent.revoked is not None:
-        raise InvalidInput(f"consent {identifier.hex()} cannot be revoked: it is {says['now']}")
+        raise InvalidInput(f"consent {identifier.hex()} was already revoked at height {consent.revoked}")
     at, explainer = _name(connection, one), explainer_for(connection, language)
     if explainer is None:
         say(for_people(f"consent {identifier.hex()} at {at}: {says['who']}, {says['what']}, {says['until']}"))

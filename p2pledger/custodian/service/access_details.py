@@ -54,7 +54,7 @@ class AccessDetails:
         return DetailsReply(tuple(found), total)
 
     def of(self, pid: bytes) -> list[AccessDetail]:
-        """Return all details of a patient, in the order in which they arrived."""
+        """Return all access details recorded for a patient, in the order in which they arrived."""
         found = list[AccessDetail]()
         while more := self.page(pid, len(found)).details:
             found += more

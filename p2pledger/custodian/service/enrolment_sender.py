@@ -70,7 +70,7 @@ class EnrolmentSender:
     # Enrolments
 
     async def enrol(self, pids: Sequence[bytes]) -> None:
-        """Enrol patients on the chain. One whom it refuses keeps waiting."""
+        """Enrol patients on the chain. An enrolment that the chain refuses stays queued and is retried later."""
         if self.has_enrolment:
             await _each(self._enrol_together, _parts(pids, limits.ENROL_PATIENTS_MAX))
         elif pids:

@@ -269,7 +269,10 @@ def grant(operation: ConsentGrant, call: Call, state: StateView) -> Outcome:
 
 
 def store(operation: ConsentGrant, call: Call, state: StateView, until_ms: int | None = None) -> Outcome:
-    """Check a consent's terms and store it. The caller has checked that the sender may consent until `until_ms`."""
+    """Check a consent's terms and store it. The caller must have checked that the sender may give consent.
+
+    `until_ms` is when a proxy's authority ends. A consent that would last longer is refused.
+    """
     _check_terms(operation)
     if until_ms is not None and operation.valid_to_ms > until_ms:  # It must not outlast the proxy's powers.
         raise Refused(Code.E_CAPACITY)

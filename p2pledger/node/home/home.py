@@ -87,7 +87,7 @@ class RemoteConsensusKey:
     public: bytes = b""
 
     def sign(self, message: bytes) -> Signature:
-        """Raise ConfigError, because the key is not here."""
+        """Always raise ConfigError, because the remote signer holds the consensus key."""
         raise ConfigError("this home does not hold its consensus key: the remote signer in signer.at holds it")
 
 

@@ -170,7 +170,7 @@ def test_who_may_see_what_until_when_and_one_step_back(town: Town, two_places: d
     run("wallet", "revoke", 1, *owner, input="y\n")
     after = rows("wallet", "consents", *owner)
     assert after[0]["now"].startswith("taken back at height") and after[1]["now"] == "holds"
-    assert "cannot be revoked" in said(run("wallet", "revoke", 1, *owner, "--yes", expect=2))
+    assert "already revoked at height" in said(run("wallet", "revoke", 1, *owner, "--yes", expect=2))
     assert "no number 3 among 2 consents" in said(run("wallet", "revoke", 3, *owner, "--yes", expect=2))
 
 
