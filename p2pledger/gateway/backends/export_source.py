@@ -30,6 +30,8 @@ class ExportCriteria(msgspec.Struct, frozen=True):
     """Only records that have changed since this time are exported."""
     filters: tuple[tuple[str, tuple[tuple[str, str], ...]], ...] = ()
     """The searches in `_typeFilter`, each with its type. A record must match one of those for its type, if any."""
+    has_ignored: bool = False
+    """Whether the client asked for lenient handling, and a parameter or a type was ignored."""
 
     def searches(self, resource_type: str) -> list[tuple[tuple[str, str], ...]]:
         """Return the parameters of the searches that together find the records of this type."""

@@ -78,7 +78,8 @@ class OverlayExport:
                     raise
                 continue
             rest = {name: value for name, value in group.resource.items() if name not in ("id", "member")}
-            if (await self._records.labeller.begin("", [_item(rest)], "")).own != [("N",)]:
+            labels = await self._records.labeller.begin("", [_item(rest)], "")
+            if labels.has_failed or labels.own != [("N",)]:
                 sensitive.append(json.dumps(rest, default=str))
             for entity in _current_members(group.resource, task.query().now_ms):
                 kind, name = await self._resolved(task, entity)

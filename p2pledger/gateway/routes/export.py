@@ -105,7 +105,7 @@ class ExportHandler:
         chart = self.interface.chart_types
         every = (*chart, *(name for name, one in self.interface.types.items() if one.source == "directory"))
         types = types_in(given, every, chart if level else every, enquiry.caller.scopes, is_lenient=is_lenient)
-        criteria = criteria_in(given, self.interface, named[0] if level == "Group" else None)
+        criteria = criteria_in(given, self.interface, named[0] if level == "Group" else None, types)
         url = self.writer.url((*filter(None, [level]), *named, "$export"), query)
         order = Order(enquiry, types, patients, url, criteria)
         if order.is_for_cohort:

@@ -31,7 +31,7 @@ from p2pledger.gateway.backends.overlay import OverlayReading
 from p2pledger.gateway.backends.overlay_export import OverlayExport
 from p2pledger.gateway.backends.vault_export import VaultExport
 from p2pledger.gateway.backends.vault_read import VaultReading
-from p2pledger.gateway.bundles import Writer
+from p2pledger.gateway.bundles import Writer, incomplete
 from p2pledger.gateway.http.errors import NOT_ENROLLED, NOT_FOUND, OURS, Ended, Fault, fault_of
 from p2pledger.gateway.http.limits import apart
 from p2pledger.gateway.routes.export_files import FULL, ORDER, ExportFolder, ExportManifest, ExportOutput, read_lines
@@ -46,6 +46,9 @@ _OUTAGES_MAX = 8
 _ACCESS_S = 15 * 60
 _NOBODY = Fault(404, "not-found", "There is no such group, or none of these patients has allowed you to see anything.")
 _WITHDRAWN = Fault(410, "suppressed", "You may no longer see any record in this file. Start a new export.")
+_IGNORED = ExportLine(
+    OUTCOMES, incomplete(["Unsupported parameters or types were ignored, as you asked."], "not-supported").data
+)
 _log = structlog.get_logger()
 
 
@@ -122,6 +125,7 @@ class _Job:
             raise Ended(failures[0][1] if failures else _NOBODY)
         await self.source.write_directory(task)
         await self.output.add(NO_PATIENT, [ExportLine(OUTCOMES, _outcome(*one)) for one in failures])
+        await self.output.add(NO_PATIENT, [_IGNORED] if order.criteria.has_ignored else [])
         purpose, groups = order.enquiry.named_purpose, cohort.sensitive_groups
         await self.output.finish(ExportManifest(order.request, started_ms, (), purpose, groups))
 

@@ -51,9 +51,17 @@ def _value(parameter: dict[str, Any]) -> str:
 
 def require_known(given: _Given) -> None:
     """Refuse a parameter or an output format that is not supported."""
-    formats = [value.replace(" ", "+") for name, value in given if name == "_outputFormat"]
-    if any(name not in _KNOWN for name, _ in given) or any(one not in NDJSON for one in formats):
+    if not _are_known(given):
         raise Ended(_UNKNOWN)
+
+
+def _are_known(given: _Given) -> bool:
+    formats = [value.replace(" ", "+") for name, value in given if name == "_outputFormat"]
+    return all(name in _KNOWN for name, _ in given) and all(one in NDJSON for one in formats)
+
+
+def _named_types(given: _Given) -> set[str]:
+    return {one.strip() for name, value in given if name == "_type" for one in value.split(",")} - {""}
 
 
 def patients_in(given: _Given) -> tuple[str, ...]:
@@ -68,7 +76,7 @@ def types_in(
     given: _Given, exportable: Sequence[str], default: Sequence[str], scopes: Scopes, *, is_lenient: bool
 ) -> tuple[str, ...]:
     """Return the types that `_type` names, or else the default types that the token covers."""
-    named = {one.strip() for name, value in given if name == "_type" for one in value.split(",")} - {""}
+    named = _named_types(given)
     asked = [one for one in exportable if one in named] if named else default
     if not asked or (len(asked) < len(named) and not is_lenient):
         raise Ended(_UNKNOWN_TYPE)
@@ -78,8 +86,8 @@ def types_in(
     return covered
 
 
-def criteria_in(given: _Given, interface: Interface, group: str | None) -> ExportCriteria:
-    """Return the group, `_since` and `_typeFilter` of a request."""
+def criteria_in(given: _Given, interface: Interface, group: str | None, types: Sequence[str]) -> ExportCriteria:
+    """Return the group, `_since` and `_typeFilter` of a request for which these types are exported."""
     # Clients often forget to escape the plus sign of a time zone.
     since = [value.replace(" ", "+") for name, value in given if name == "_since" and value]
     if len(since) > 1:
@@ -90,7 +98,8 @@ def criteria_in(given: _Given, interface: Interface, group: str | None) -> Expor
         search_range(value)  # Refuses a malformed date.
     lists = (value for name, value in given if name == "_typeFilter" and value)
     filters = tuple(_filter(interface, one) for value in lists for one in re.split(r",(?=[A-Z][A-Za-z]+\?)", value))
-    return ExportCriteria(group, next(iter(since), None), filters)
+    has_ignored = not _are_known(given) or not _named_types(given) <= {*types}
+    return ExportCriteria(group, next(iter(since), None), filters, has_ignored)
 
 
 def _filter(interface: Interface, text: str) -> tuple[str, tuple[tuple[str, str], ...]]:

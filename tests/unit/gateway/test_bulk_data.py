@@ -1,9 +1,9 @@
 """Bulk Data: groups, filters, jobs that outlive tokens and restarts, and downloads that follow today's consents."""
 
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Any
 
-import httpx2
 import pytest
 from starlette.requests import Request
 from starlette.responses import Response
@@ -101,6 +101,17 @@ async def test_since_and_type_filters_select_the_records(place: Place) -> None:
     assert await exported(place, f"{path}&_typeFilter=Observation?code=8867-4,Observation?_id=new") == ["new", "old"]
 
 
+async def test_a_lenient_export_says_that_it_has_ignored_something(place: Place) -> None:
+    consenting(place, "ann")
+    for more in (",Questionnaire", "&_elements=id"):
+        begun = await place.get(
+            f"Patient/ann/$export?_type=Observation{more}", Prefer="respond-async, handling=lenient"
+        )
+        manifest = (await finished(place, begun)).json()
+        assert await ids_in(place, manifest["output"]) == ["ann"]
+        assert "ignored" in (await fetch(place, manifest["error"][0]["url"])).text
+
+
 async def test_a_download_shows_only_what_is_allowed_by_then(place: Place) -> None:
     """A consent is revoked, and a record turns out to be about a sensitive condition."""
     consenting(place, "ann")
@@ -171,7 +182,7 @@ async def test_a_chart_is_exported_in_batches_whatever_the_limit_of_a_search(
 
 
 async def test_a_job_waits_for_a_rate_limit_and_reports_a_refused_type(
-    tmp_path: Any, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Difficult(HospitalServer):
         throttled = 2
@@ -188,5 +199,5 @@ async def test_a_job_waits_for_a_rate_limit_and_reports_a_refused_type(
         consenting(place, "ann")
         manifest = await manifest_of(place, "Patient/ann/$export?_type=Observation,Claim")
         assert await ids_in(place, manifest["output"]) == ["ann"]
-        errors: httpx2.Response = await fetch(place, manifest["error"][0]["url"])
+        errors = await fetch(place, manifest["error"][0]["url"])
         assert "refuses to list Claim" in errors.text

@@ -25,7 +25,7 @@ async def finished(place: Place, answer: httpx2.Response, who: str = "dr-weber")
 
 async def fetch(place: Place, url: str, who: str = "dr-weber") -> httpx2.Response:
     headers = {**place.token(who), "Accept": "application/fhir+ndjson, application/json"}
-    return await place.http.get(url, headers=headers)
+    return await place.http.get(url, headers=headers, timeout=None)
 
 
 async def lines(place: Place, file: dict[str, Any]) -> list[dict[str, Any]]:
