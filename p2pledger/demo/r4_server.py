@@ -146,11 +146,16 @@ class R4Server:
         version = 0 if found is None else int(found.resource.get("meta", {}).get("versionId", 1))
         if (found is not None or match) and match != f'W/"{version}"':
             return _response(b'{"resourceType":"OperationOutcome","issue":[]}', 412)
-        name = identifier or f"new-{len(self.records)}"
+        name = identifier or self._new_id()
         self.put({**resource, "id": name, "meta": {**resource.get("meta", {}), "versionId": str(version + 1)}})
         where = f"{str(request.base_url).rstrip('/')}{BASE}/{resource['resourceType']}/{name}/_history/{version + 1}"
         status = 201 if found is None else 200
         return Response(status_code=status, headers={"Location": where, "ETag": f'W/"{version + 1}"'})
+
+    def _new_id(self) -> str:
+        """Return an unused id that does not reveal how many records the server was loaded with."""
+        used = {name for _, name in self.records}
+        return next(name for number in range(len(used) + 1) if (name := f"new-{number}") not in used)
 
     async def _search(self, request: Request) -> Response:
         self._note(request)

@@ -47,6 +47,7 @@ from p2pledger.gateway.bundles import Cursors, Writer
 from p2pledger.gateway.config import OWN_VAULT, GatewayConfig
 from p2pledger.gateway.federation.aliases import Aliases
 from p2pledger.gateway.federation.client import RemoteGateway, RemoteGatewayReader
+from p2pledger.gateway.federation.disclosures import Disclosures
 from p2pledger.gateway.federation.discovery import DiscoveryHandler
 from p2pledger.gateway.federation.guests import Guests
 from p2pledger.gateway.federation.merged import MergedReading
@@ -192,7 +193,7 @@ class Running:
 
 @asynccontextmanager
 async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
-    """All parts, with their connections; raises ConfigError."""
+    """Build all parts of a gateway and open their connections. Raises ConfigError."""
     config, limits = setup.config, setup.config.limits
     staff_keys, judges, journal = setup.staff_keys(), setup.judges(), Journal(setup.folder / "journal")
     own = staff_keys.persona("", GATEWAY)
@@ -212,18 +213,18 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
         tried, details = trio.Event(), DetailQueue(setup.folder / "journal", staff_keys.details_key(), office)
         nursery.start_soon(_enter, directory, staff_keys, tried)
         decisions, sessions = _deciders(setup, ledger, journal)
+        base = config.base.rstrip("/")
+        writer = Writer(base, None if upstream is None else upstream.base)
         records: OverlayReading | VaultReading
         changes: OverlayWriting | VaultWriting
-        base = config.base.rstrip("/")
-        writer, guests = Writer(base, None if upstream is None else upstream.base), list[Routed]()
+        guests: list[Routed] = []
         if config.mode == "overlay" and upstream is not None:
             labeller = Labeller(upstream, judges, limits.request_s / 2, limits.listed_records)
             records = OverlayReading(upstream, directory, decisions, labeller, SharedAccesses(decisions))
             changes = OverlayWriting(upstream, directory, records, base)
             if setup.welcome:
-                guests.append(
-                    FederationHandler(upstream, directory, labeller, writer, setup.welcome, staff_keys.offer_key())
-                )
+                key, log = staff_keys.offer_key(), Disclosures(details, directory, base)
+                guests.append(FederationHandler(upstream, directory, labeller, writer, setup.welcome, key, log))
                 guests.append(DiscoveryHandler(upstream, directory, Guests(directory, setup.welcome)))
         else:
             records = VaultReading(list(_custodians(setup, links, office)), directory, sessions)
@@ -231,18 +232,16 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
         chart, remotes = _sources(setup, records, _Parts(directory, decisions, sessions, links, http))
         interface = OVERLAY if config.mode == "overlay" else VAULT
         exports = Exports(setup.export_folder(), records, writer, nursery, setup.now_s)
-        told = SubscriptionFolder(setup.folder / "subscriptions")
-        subscription_sender = SubscriptionSender(told, directory, http, allowed_by(config.subscriptions), setup.now_s)
+        sender = _subscription_sender(setup, directory, http)
         guests.append(PixHandler(directory, records, writer))
         beside: list[Routed] = [ExportHandler(exports, interface, writer), *guests]
         if config.subscriptions:
             interface = interface.with_subscriptions()
-            beside.append(SubscriptionHandler(subscription_sender, writer))
-        servers = [base, upstream.base] if config.mode == "overlay" and upstream is not None else [base]
+            beside.append(SubscriptionHandler(sender, writer))
         fhir = Fhir(
             base=base,
             interface=interface,
-            provider=Provider(config.tokens, partial(_fetched, http), setup.now_s, config.services, servers),
+            provider=_provider(setup, http, upstream),
             directory=directory,
             records=chart,
             changes=changes,
@@ -260,19 +259,25 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
         with closing(details):
             yield Running(
-                fhir,
-                directory,
-                ledger,
-                journal,
-                decisions,
-                upstream,
-                registry,
-                exports,
-                subscription_sender,
-                patient,
-                tried,
+                fhir, directory, ledger, journal, decisions, upstream, registry, exports, sender, patient, tried
             )
         nursery.cancel_scope.cancel()
+
+
+def _provider(setup: GatewaySetup, http: httpx2.AsyncClient, upstream: Upstream | None) -> Provider:
+    """Return the checker of tokens, which accepts a `fhirUser` only of the gateway or the server behind it."""
+    config = setup.config
+    servers = [config.base.rstrip("/")]
+    if config.mode == "overlay" and upstream is not None:
+        servers.append(upstream.base)
+    return Provider(config.tokens, partial(_fetched, http), setup.now_s, config.services, servers)
+
+
+def _subscription_sender(
+    setup: GatewaySetup, directory: MemberDirectory, http: httpx2.AsyncClient
+) -> SubscriptionSender:
+    folder = SubscriptionFolder(setup.folder / "subscriptions")
+    return SubscriptionSender(folder, directory, http, allowed_by(setup.config.subscriptions), setup.now_s)
 
 
 def _deciders(setup: GatewaySetup, ledger: LedgerClient, journal: Journal) -> tuple[Decisions, VaultSessions]:

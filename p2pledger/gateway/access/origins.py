@@ -4,7 +4,9 @@ A record says only which ward or role it comes from. A patient who excludes a st
 and all of their roles, so these are fetched. Nothing is fetched for a patient whose consents name neither.
 """
 
-from collections.abc import Iterable, Sequence
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from p2pledger.fhir.origins import UNKNOWN, OriginResolver
@@ -14,6 +16,7 @@ from p2pledger.gateway.search.references import comma_lists
 from p2pledger.gateway.upstream import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream
 from p2pledger.health.records.commitments import AUTHORS_MAX
 
+_ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
 _DEPTH_MAX = 8
 """How many levels of `Encounter.partOf` are followed."""
 
@@ -53,13 +56,23 @@ class Origins:
 
 
 async def _fetched(upstream: Upstream, kind: str, ids: Iterable[str]) -> list[Resource]:
-    """Return those of these records that the server has and lets the gateway search. Any other failure raises."""
-    found = list[Resource]()
-    for some in comma_lists(sorted(ids)):
-        try:
+    """Search for these records, and read those that the search misses. Leave out any that cannot be had."""
+    wanted, found = sorted(one for one in ids if _ID.fullmatch(one)), dict[object, Resource]()
+    for some in comma_lists(wanted):
+        with _unless_missing():
             items = await upstream.search((kind,), [("_id", some)])
-            found += (one.resource for one in items if one.resource_type == kind)
-        except Ended as ended:
-            if ended.fault not in (NOT_FOUND, FORBIDDEN_UPSTREAM, SEARCH_REFUSED):
-                raise
-    return found
+            found |= {one.resource.get("id"): one.resource for one in items if one.resource_type == kind}
+    for name in wanted:
+        if name not in found:
+            with _unless_missing():
+                found[name] = (await upstream.read(kind, name)).resource
+    return list(found.values())
+
+
+@contextmanager
+def _unless_missing() -> Iterator[None]:
+    try:
+        yield
+    except Ended as ended:
+        if ended.fault not in (NOT_FOUND, FORBIDDEN_UPSTREAM, SEARCH_REFUSED):
+            raise

@@ -26,6 +26,7 @@ from p2pledger.gateway.access.query import WHOLE, Slice, name_of
 from p2pledger.gateway.access.visible import ChartSelection, PatientChart
 from p2pledger.gateway.backends.overlay_records import patient_records
 from p2pledger.gateway.bundles import Writer, remarks_of
+from p2pledger.gateway.federation.disclosures import Disclosures
 from p2pledger.gateway.federation.guests import Guests
 from p2pledger.gateway.federation.wire import (
     CHART_PATH,
@@ -89,6 +90,7 @@ class _Disclosure:
     items: Sequence[ExtractedResource]
     total: int
     reader_key: bytes
+    access_ids: Sequence[bytes]
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +105,7 @@ class FederationHandler:
     """The organisations whose staff may ask."""
     key: bytes
     """Encrypts the notes of offers. All of an organisation's gateways share it."""
+    disclosures: Disclosures
 
     def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
         """Return the routes, which need no token because the reader signs each request."""
@@ -117,7 +120,7 @@ class FederationHandler:
             note = self._opened(ChartNote, ask.search.note)
             allowed = await self._allowed(ask, note.offer, asked)
             if allowed is not None and allowed.total == note.offer.total:
-                return _sealed(allowed, await self._chart_page(ask, allowed, note.listed))
+                return await self._disclose(ask, asker, allowed, await self._chart_page(ask, allowed, note.listed))
         selection = await self._select(ask, asker)
         listed = () if ask.names is not None else tuple(name_hash(ask.search.pid, one) for one in selection.order)
         offered = _note(asked, ask, selection)
@@ -132,7 +135,7 @@ class FederationHandler:
         if ask.search.note:
             allowed = await self._allowed(ask, self._opened(OfferNote, ask.search.note), asked)
             if allowed is not None:
-                return _sealed(allowed, self._page(allowed, ()))
+                return await self._disclose(ask, asker, allowed, self._page(allowed, ()))
         offered = _note(asked, ask, await self._select(ask, asker))
         return HttpReply(encode(self._offer(offered, offered)), media_type=OCTETS)
 
@@ -142,9 +145,8 @@ class FederationHandler:
         """Choose the records to offer."""
         if any(kind not in SHARED_TYPES for kind in ask.search.types):
             raise unsupported("_type")
-        await self.directory.merged(
-            await self.directory.patient(ask.search.pid) or NOBODY
-        )  # A new link brings objections.
+        patient = await self.directory.patient(ask.search.pid)
+        await self.directory.merged(patient or NOBODY)  # A new link brings the duplicate's objections.
         chart = await PatientChart.of(self.directory, ask.search.pid, ask.search.types[0])
         if not chart.is_open_to(asker):
             return chart.nothing(asker)
@@ -200,12 +202,11 @@ class FederationHandler:
         """Return what the chain has allowed, or None if those records have changed since. Raises DENIED for nothing."""
         if note.question != asked:
             raise Ended(DENIED)
-        allowed, keys, denied = set[bytes](), set[bytes](), 0
+        allowed, keys, access_ids = set[bytes](), set[bytes](), list[bytes]()
         for part in note.parts:
             request = await self._standing(ask.search, part)
-            if request is None:
-                denied += 1
-            else:
+            if request is not None:
+                access_ids.append(request.access_id)
                 allowed.update(part.items)
                 keys.add(request.reader_eph_x25519)
         if len(keys) != 1:
@@ -215,10 +216,10 @@ class FederationHandler:
                 await self.directory.office.keep_slip(access_id, slip)
         results = await self._results(ask)
         items = [item for item in results.items if _hash(item) in allowed]
-        if len(items) < len(allowed) or (denied and _discloses_ranks(ask)):
+        if len(items) < len(allowed) or (len(access_ids) < len(note.parts) and _discloses_ranks(ask)):
             return None
         missing = sum(len(part.items) for part in note.parts) - len(allowed)
-        return _Disclosure(results, items, note.total - missing, keys.pop())
+        return _Disclosure(results, items, note.total - missing, keys.pop(), access_ids)
 
     async def _standing(self, question: AskHouse, part: OfferedPart) -> AccessRequest | None:
         """Return the reader's request on the chain, if it is the one that was offered and the chain allows it."""
@@ -231,6 +232,13 @@ class FederationHandler:
         if found.code != Code.OK or found.request is None or _said(found.request) != _said(part.request):
             return None
         return found.request
+
+    async def _disclose(
+        self, ask: AskChart, asker: Requester, allowed: _Disclosure, page: HousePage | ChartPage
+    ) -> HttpReply:
+        """Record the page in the patient's log, and then encrypt it to the reader."""
+        await self.disclosures.record(ask.search, asker, allowed.items, allowed.access_ids)
+        return HttpReply(encode(SealedPage(seal_to(allowed.reader_key, encode(page)))), media_type=OCTETS)
 
     def _page(self, allowed: _Disclosure, warnings: Sequence[str]) -> HousePage:
         remarks = remarks_of([*allowed.results.warnings, *warnings])
@@ -279,10 +287,6 @@ def _note(asked: Bytes32, ask: AskChart, selection: ChartSelection) -> OfferNote
         for one in selection.asked.requests
     )
     return OfferNote(asked, tuple(parts), selection.total)
-
-
-def _sealed(allowed: _Disclosure, page: HousePage | ChartPage) -> HttpReply:
-    return HttpReply(encode(SealedPage(seal_to(allowed.reader_key, encode(page)))), media_type=OCTETS)
 
 
 def _checked(interface: Interface, types: Sequence[str], given: Sequence[tuple[str, str]]) -> Sequence[tuple[str, str]]:

@@ -35,7 +35,7 @@ _Given = Sequence[tuple[str, str]]
 def parameters_in(data: bytes) -> list[tuple[str, str]]:
     """Return the names and values in a Parameters resource; none for an empty body. Raises Ended."""
     try:
-        found = read_json(data.decode(), "Parameters") if data else {"resourceType": "Parameters"}
+        found: Any = read_json(data.decode(), "Parameters") if data else {"resourceType": "Parameters"}
         if found["resourceType"] != "Parameters":
             raise Ended(_NO_PARAMETERS)
         return [(str(one["name"]), _value(one)) for one in found.get("parameter", ())]

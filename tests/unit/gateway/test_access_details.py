@@ -10,15 +10,18 @@ import trio
 from fhir.resources.R4B.auditevent import AuditEvent
 
 from p2pledger.audit.access_details import latest
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.gateway.access.detail_queue import DetailQueue
 from p2pledger.gateway.backends import overlay
 from p2pledger.gateway.backends.overlay_write import OverlayWriting
 from p2pledger.gateway.http.errors import NO_UPSTREAM, Ended
 from p2pledger.primitives.codec import encode
-from p2pledger.primitives.errors import StoreError, Unavailable
+from p2pledger.primitives.errors import Rejected, StoreError, Unavailable
 from p2pledger.vault.details_wire import AccessDetail
+from p2pledger.vault.links import VaultConnectionPool
 from tests.unit.audit.test_balp import PROFILES, faults
+from tests.unit.gateway.next_door import next_door
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.test_export import finished
 from tests.unit.gateway.test_overlay import HIV
@@ -227,3 +230,30 @@ async def test_reads_and_writes_in_a_vault_are_recorded_too(tmp_path: Path) -> N
         (action, "done", 1) for action in ("search-type", "read", "update", "create")
     ]
     assert all(one.records[0].startswith("Observation/weight/_history/") for one in found[:3])
+
+
+async def test_the_custodian_records_what_it_hands_to_another_organisation(place: Place) -> None:
+    place.patient("ann", observation("pulse"))
+    place.consent("ann", to=place.homes[1])
+    async with next_door(place) as other:
+        other.knows("ann")
+        assert ids(await other.get("Observation?patient=ann")) == ["pulse"]
+    assert await told(place) == [("search-type", "Observation/pulse")]
+    profiles = [one["meta"]["profile"][0].removeprefix(PROFILES) for one in await events(place)]
+    assert sorted(profiles) == ["AuthZconsent", "PatientQuery", "PrivacyDisclosure.Source"]
+
+
+async def test_a_patient_can_list_only_their_own_details_at_the_custodian_service(place: Place) -> None:
+    ann, ben = place.patient("ann", observation("pulse")), place.patient("ben")
+    place.consent("ann")
+    await place.get("Observation/pulse")
+    await place.running.details.send()
+    assert place.setup is not None
+    async with trio.open_nursery() as nursery:
+        links = VaultConnectionPool(nursery, place.chain.chain, ann.signing)
+        office = CustodianClient(links, place.setup.office, ann.organisation)
+        (detail,) = await office.details(ann.did)
+        with pytest.raises(Rejected, match="only for"):
+            await office.details(ben.did)
+        nursery.cancel_scope.cancel()
+    assert (detail.records[0].startswith("Observation/pulse"), detail.requestor.subject) == (True, "")
