@@ -15,7 +15,7 @@ from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.genesis import VerifiedGenesis, check_application_name
 from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.execution import epoch_configs, keys
-from p2pledger.execution.contract import Application, Call, Contracts, LedgerHistory, Outcome, Pruning
+from p2pledger.execution.contract import Application, Call, Contracts, Duty, LedgerHistory, Outcome, Pruning
 from p2pledger.execution.evidence import ValidatorEvidence
 from p2pledger.execution.governance import Governance, Periods
 from p2pledger.primitives import limits
@@ -37,6 +37,13 @@ class OpenAccount(Record, frozen=True, tag=110):
     key: AccountKey
 
 
+class StartChain(Duty, frozen=True, tag=111):
+    """The operation, without effect, that validators send while the chain is empty.
+
+    It causes the first block and checkpoint, without which no state value could be proven.
+    """
+
+
 class PlainApplication(Application):
     """An application made of one function for each type of operation.
 
@@ -55,7 +62,11 @@ class PlainApplication(Application):
         self.name = check_application_name(name)
         _check_tags(contracts)
         self._own = dict(contracts)
-        self._ledgers: Contracts = {**Governance(self, self.periods).contracts, OpenAccount: self._open_account}
+        self._ledgers: Contracts = {
+            **Governance(self, self.periods).contracts,
+            OpenAccount: self._open_account,
+            StartChain: _start_chain,
+        }
         self._kinds = (*self._own, *self._ledgers, ValidatorEvidence)
 
     def initial_writes(self, founding: VerifiedGenesis) -> Writes:
@@ -141,6 +152,10 @@ class PlainApplication(Application):
 def _shape_of(kinds: tuple[type[Record], ...]) -> Shape[tuple[Record, ...]]:
     """Return the type of a list of these operations. It is kept outside the application so that copies share it."""
     return Shape(tuple[reduce(or_, kinds), ...])  # type: ignore[misc]
+
+
+def _start_chain(operation: StartChain, call: Call, state: StateView) -> Outcome:
+    return Outcome()
 
 
 def _is_taken(key: AccountKey, state: StateView) -> bool:

@@ -342,7 +342,11 @@ Reply: TypeAlias = (
 )
 
 NODE = replace(
-    ledger_api.LEDGER, requests=Shape(Request), questions=Shape(Question | SubmitMany), subscription=Subscribe
+    ledger_api.LEDGER,
+    requests=Shape(Request),
+    questions=Shape(Question | SubmitMany),
+    failure=ledger_api.failure,
+    subscription=Subscribe,
 )
 """The client port of a node that runs the health application."""
 

@@ -3,7 +3,7 @@
 It covers the handshake, transactions, receipts, blocks and state. `api` adds the health application's requests.
 """
 
-from typing import Annotated, TypeAlias
+from typing import Annotated, Any, TypeAlias
 
 from msgspec import Meta
 
@@ -245,10 +245,21 @@ LedgerQuery: TypeAlias = (
 )
 """A request that every node answers, which submits no transaction and has exactly one reply."""
 
+
+def failure(request: Any, code: int, words: str) -> Failure:
+    """Return the refusal of a request or, without a request, the reason for ending a session."""
+    return Failure(0 if request is None else request.id, code, words)
+
+
+def _failure_without_health(request: Any, code: int, words: str) -> Failure:
+    note = "this node runs another application, and so does not know the health application's requests: "
+    return failure(request, code, words if request is not None else f"{note}{words}"[:DETAIL_CHARS_MAX])
+
+
 LEDGER = Dialect(
     requests=Shape(Submit | LedgerQuery | SubmitMany | InNameOf),
     questions=Shape(Submit | LedgerQuery | SubmitMany),
-    failure=lambda request, code, words: Failure(0 if request is None else request.id, code, words),
+    failure=_failure_without_health,
     frame_bytes_max=limits.CLIENT_FRAME_BYTES_MAX,
     stranger_frame_bytes_max=limits.CLIENT_FRAME_BYTES_MAX,
     reply_bytes_max=limits.CLIENT_REPLY_BYTES_MAX,

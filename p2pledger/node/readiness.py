@@ -12,6 +12,7 @@ from p2pledger.engine.events import DutiesDue
 from p2pledger.execution import readiness
 from p2pledger.execution.contract import Call
 from p2pledger.execution.governance import Ready
+from p2pledger.execution.plain import PlainApplication, StartChain
 from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.driver import Driver
 from p2pledger.node.home.home import RemoteConsensusKey
@@ -38,6 +39,8 @@ class ReadyForChange:
     """The newest protocol version that this node can execute."""
     _due_ms: dict[int, int] = field(default_factory=dict)
     """By proposal number, when to submit again if the chain has not recorded the announcement."""
+    _start_ms: int = 0
+    """When to submit `StartChain` again if the chain is still empty."""
 
     async def run(self) -> None:
         """Announce on the chain that this node is ready for a proposed change, whenever that is due, until
@@ -46,8 +49,16 @@ class ReadyForChange:
         while True:
             if self.engine.is_at_tip and self.engine.admission.has_seat:
                 self._announce()
+                self._start_chain()
             with trio.move_on_after(LOOK_S):
                 await self.receipts.news()
+
+    def _start_chain(self) -> None:
+        """Give an empty chain its first block. The health application does that with its own first duties."""
+        executor, now_ms = self.engine.executor, self.driver.now.monotonic_ms
+        if not executor.executed and isinstance(executor.application, PlainApplication) and self._start_ms <= now_ms:
+            self._start_ms = now_ms + SAY_AGAIN_MS
+            self.driver.post(DutiesDue((StartChain(),), ()))
 
     def _announce(self) -> None:
         now_ms = self.driver.now.monotonic_ms
