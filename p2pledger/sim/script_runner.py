@@ -75,6 +75,13 @@ class ScriptRunner:
         """Whether every instruction has been performed, and every temporary fault has ended."""
         return not self._left and not self._timers
 
+    def extend(self, instructions: Sequence[Instruction]) -> None:
+        """Append instructions to the script, and perform those that are due."""
+        check_script(instructions, self._world.n + self._world.candidates)
+        self._count += len(instructions)
+        self._left.extend(instructions)
+        self.advance()
+
     def finish(self) -> None:
         """Let time pass until the script is done. Raise ScriptError if it waits for something that does not happen."""
         world = self._world
