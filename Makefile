@@ -278,7 +278,7 @@ $(VENV)/.remote: $(VENV)/.bench requirements/remote.txt
 remote: $(VENV)/.remote  ## install what the benchmark needs for SSH hosts and Kubernetes manifests
 
 test-remote: $(VENV)/.remote $(VENV)/.dev  ## the benchmark across real SSH servers in network namespaces, and its Kubernetes manifests; needs root
-	$(APT_INSTALL) iproute2 iptables nftables faketime
+	$(APT_INSTALL) iproute2 iptables nftables faketime libwrap0 openssh-client
 	$(PYTEST) --group remote
 
 bench-pairs: $(VENV)/.bench  ## beside CometBFT (needs Go) and release 0.1.0, five times in turn, 20 minutes

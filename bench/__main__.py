@@ -20,6 +20,10 @@ from bench.environment import describe, differences
 from bench.goals import judge_all
 from bench.progress import ProgressDisplay
 from bench.publish import publish
+from bench.remote.commands import load_running, run_on_hosts, write_manifests
+from bench.remote.hosts import load_hosts
+from bench.remote.kubernetes import Deployment
+from bench.remote.running import Consortium, single_load
 from bench.report import write_report
 from bench.run import ENVIRONMENT, SCENARIO, Results, load_results, start
 from bench.scenario import SCENARIOS, Scenario, load, overridden, scaled
@@ -31,16 +35,23 @@ from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, Unavailabl
 from p2pledger.sim.regions import PRESETS
 
 RESULTS = Path("bench-results")
+_OUT = f"a new folder for the results; default {RESULTS}/NAME-TIME"
 
 
 def run(arguments: argparse.Namespace) -> int:
     """Run a scenario, print its tables and write its report."""
+    if arguments.hosts and (arguments.namespace or arguments.external):
+        raise InvalidInput("--namespace and --external work only on this machine, so they cannot be used with --hosts")
     if arguments.namespace and NAMESPACE not in os.environ:
         _enter_namespace()
     scenario = _scenario(arguments)
     out = _new_folder(arguments.out, scenario.name)
     _stop_on_signals()
-    results = start(scenario, out, ProgressDisplay(), tuple(shlex.split(arguments.external or "")), arguments.minutes)
+    show, external = ProgressDisplay(), tuple(shlex.split(arguments.external or ""))
+    if arguments.hosts:
+        results = run_on_hosts(scenario, load_hosts(Path(arguments.hosts)), out, show, arguments.minutes)
+    else:
+        results = start(scenario, out, show, external, arguments.minutes)
     report = write_report(out)
     shown = (tables.summary,) if scenario.rounds > 1 else (tables.caliper, tables.latencies, tables.resources)
     for table in shown:
@@ -49,6 +60,39 @@ def run(arguments: argparse.Namespace) -> int:
     if measured:
         print(tables.plain(tables.goals(measured)))
     return _conclude(results, report)
+
+
+def load_consortium(arguments: argparse.Namespace) -> int:
+    """Send load to a running consortium, print its tables and write its report."""
+    given = {"--rate": arguments.rate, "--seconds": arguments.seconds, "--workload": arguments.workload}
+    if arguments.scenario and (options := [name for name, value in given.items() if value is not None]):
+        raise InvalidInput(f"{options[0]} cannot be used with a scenario, which describes the load itself")
+    scenario = load(Path(arguments.scenario)) if arguments.scenario else single_load(*given.values())
+    scenario = overridden(scenario, {} if arguments.rounds is None else {"rounds": arguments.rounds}, {})
+    consortium = Consortium.of(arguments.home, arguments.organisation_keys, arguments.node)
+    if not arguments.yes:
+        raise InvalidInput(
+            f"the load's synthetic transactions would stay on the chain of {consortium.founding.genesis.name!r} for "
+            "ever; add --yes if that is what you want"
+        )
+    out = _new_folder(arguments.out, f"{scenario.name}-running")
+    _stop_on_signals()
+    results = load_running(scenario, consortium, out, ProgressDisplay())
+    report = write_report(out)
+    print(tables.plain((tables.summary if scenario.rounds > 1 else tables.caliper)(results.points)))
+    return _conclude(results, report)
+
+
+def kubernetes(arguments: argparse.Namespace) -> int:
+    """Write the Kubernetes manifests of a run, and print the commands that perform it."""
+    scenario = _scenario(arguments)
+    largest = max((n for stage in scenario.stages for n in stage.n), default=1)
+    name = arguments.name or f"bench-{scenario.name}"[:46].rstrip("-")
+    pods = largest if arguments.pods is None else arguments.pods
+    deployment = Deployment(name, arguments.image, pods, arguments.client_pods, arguments.cpu, arguments.memory)
+    path = Path(arguments.out or f"{name}.yaml")
+    print(write_manifests(scenario, deployment, arguments.kubernetes_version, path))
+    return 0
 
 
 def simulate(arguments: argparse.Namespace) -> int:
@@ -174,9 +218,9 @@ def list_scenarios(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _add_scenario_options(command: argparse.ArgumentParser) -> None:
+def _add_scenario_options(command: argparse.ArgumentParser, out: str = _OUT) -> None:
     command.add_argument("scenario", help="a built-in name, a TOML file, or the scenario.json of a run to repeat")
-    command.add_argument("--out", help=f"a new folder for the results; default {RESULTS}/NAME-TIME")
+    command.add_argument("--out", help=out)
     command.add_argument("--seed", type=int, help="override the scenario's random seed")
     command.add_argument("--rounds", type=int, help="override the number of rounds")
     command.add_argument("--n", type=int, nargs="+", help="run every stage with these numbers of validators")
@@ -184,6 +228,49 @@ def _add_scenario_options(command: argparse.ArgumentParser) -> None:
         "--wan", choices=PRESETS, help="replace every wan with these cloud regions, without jitter or loss"
     )
     command.add_argument("--time-scale", type=float, default=1.0, help="multiply all durations and prefills by this")
+
+
+def _add_load_options(command: argparse.ArgumentParser) -> None:
+    command.add_argument("scenario", nargs="?", help="a scenario without faults; default: one load, set by the options")
+    command.add_argument(
+        "--home", type=Path, action="append", required=True, help="a sending member's home; repeatable"
+    )
+    command.add_argument(
+        "--organisation-keys",
+        type=Path,
+        action="append",
+        default=[],
+        metavar="DIR",
+        help="one for each --home, if its keys are elsewhere",
+    )
+    command.add_argument(
+        "--node",
+        action="append",
+        default=[],
+        metavar="NAME=HOST:PORT",
+        help="a client port; default: the homes' own nodes",
+    )
+    command.add_argument("--rate", type=float, help="transactions per second; default: as many as possible")
+    command.add_argument("--seconds", type=float, help="the length of the measurement; default 10")
+    command.add_argument("--workload", help="minimal (the default), health, or your own as FILE.py:NAME or MODULE:NAME")
+    command.add_argument("--rounds", type=int, help="override the number of rounds")
+    command.add_argument("--out", help=_OUT)
+    command.add_argument("--yes", action="store_true", help="accept that the transactions stay on the chain")
+    command.set_defaults(do=load_consortium)
+
+
+def _add_kubernetes_options(command: argparse.ArgumentParser) -> None:
+    _add_scenario_options(command, "a new file for the manifests; default NAME.yaml")
+    command.add_argument("--image", required=True, help="the image that was built from bench/remote/Containerfile")
+    command.add_argument("--name", help="the name of the run's objects; default bench-SCENARIO")
+    command.add_argument("--pods", type=int, help="the number of pods for validators; default: one for each")
+    command.add_argument("--client-pods", type=int, default=0, help="the number of further pods for load processes")
+    command.add_argument("--cpu", default="1", help="each pod's CPU request; default 1")
+    command.add_argument("--memory", default="1Gi", help="each pod's memory request; default 1Gi")
+    command.add_argument(
+        "--kubernetes-version", default="", metavar="X.Y", help="validate against these schemas; default: the newest"
+    )
+    command.set_defaults(do=kubernetes)
 
 
 def main() -> int:
@@ -199,7 +286,10 @@ def main() -> int:
     command.add_argument(
         "--namespace", action="store_true", help="delay real packets in a network namespace (needs root)"
     )
+    command.add_argument("--hosts", metavar="FILE", help="run on the SSH hosts in this file instead of this machine")
     command.set_defaults(do=run)
+    _add_load_options(commands.add_parser("load", help="send load to a consortium that already runs"))
+    _add_kubernetes_options(commands.add_parser("kubernetes", help="write a run as Kubernetes manifests"))
     command = commands.add_parser("simulate", help="run a scenario in virtual time, with measured CPU costs")
     _add_scenario_options(command)
     command.add_argument(
