@@ -20,7 +20,7 @@ from p2pledger.sim.workload import Registers, Workload, load_workload
 
 
 def build_workload(reference: str, application: str = "") -> Workload:
-    """Return a new workload, given the two names in a plan. Raise InvalidInput if it cannot be built."""
+    """Build the workload from the `reference` and `application` that a plan records. Raises InvalidInput."""
     if not reference:
         return Registers()
     if ":" not in reference:

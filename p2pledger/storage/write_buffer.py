@@ -92,7 +92,10 @@ class WriteBuffer:
         return EvictedRows(leaving, shards, is_over)
 
     def repeat(self, writes: Writes, left: Iterable[bytes]) -> None:
-        """Replay a call of `follow` from the write-ahead log. The buffer must have no readers yet."""
+        """Replay one flush from the write-ahead log. The buffer must have no readers yet.
+
+        Apply `writes`, and then drop the shards in `left`, which that flush moved to the tables.
+        """
         self._put(writes, {})
         for shard in left:
             if shard in self.shards:  # otherwise its rows predate the log

@@ -197,8 +197,10 @@ class _Taken:
     # Installing
 
     def pieces(self) -> Iterator[StateFlush]:
-        """Yield the flushes that install the state. The tree comes last, as a part with the right hash
-        counts as done.
+        """Yield the flushes that install the state.
+
+        The Merkle tree is written after the rows. An interrupted installation skips every range whose hash in the tree
+        already matches, so writing the tree first could leave rows missing.
         """
         yield from (self._piece(writes=writes) for writes in _together(self._changes()))
         yield from self._outcomes()
