@@ -38,8 +38,6 @@ FORMAT = "p2pledger/access-log/1"
 LINE_FORMAT = "p2pledger/access-log-line/1"
 LATER_FORMAT = "p2pledger/access-log/2"
 LATER_LINE_FORMAT = "p2pledger/access-log-line/2"
-GATEWAY_FORMAT = "p2pledger/access-log/3"
-"""For logs with accesses that a gateway has marked. Earlier releases would word these entries differently."""
 """Version 2 of the format for one exported access log entry. It adds epoch change proofs, for when the validators have
 changed since the genesis. Release 0.1.0 cannot read it.
 """
@@ -88,7 +86,7 @@ def verify_export(data: bytes, chain: ChainId, known: EpochConfigs | None = None
     """
     export = read_export(data)
     founding, log = _check(export, chain)
-    if data not in (_dump(export, founding, log), _dump(export, founding, log, reads_marks=False)):
+    if _dump(export, founding, log) != data:
         raise ProofError("text: the readable part of the file does not match the proven data")
     if known is not None:
         check_history(export.passages, known)
@@ -101,7 +99,7 @@ def read_export(data: bytes) -> Export:
         raise ProofError(f"text: the file has {len(data)} bytes, but the limit is {_FILE_BYTES_MAX}")
     try:
         parts = _parts_of(data)
-        _check_format(parts, FORMAT, LATER_FORMAT, GATEWAY_FORMAT)
+        _check_format(parts, FORMAT, LATER_FORMAT)
         proof = parts["proof"]
         head = proof["head"]
         return Export(
@@ -248,18 +246,17 @@ def _check(export: Export, chain: ChainId) -> tuple[VerifiedGenesis, VerifiedLog
     return founding, check_log(charters, export.pid, export.height, export.lines, *proven, export.releases)
 
 
-def _dump(export: Export, founding: VerifiedGenesis, log: VerifiedLog, *, reads_marks: bool = True) -> bytes:
-    """Write the file. Without `reads_marks`, write it as release 0.2.0 does, which knows no marks in access ids."""
+def _dump(export: Export, founding: VerifiedGenesis, log: VerifiedLog) -> bytes:
+    """Write the file. Every release must write the same bytes, because verification compares them."""
     names = {card.organisation: card.name for card in founding.genesis.cards}
-    has_marks = reads_marks and any(needs_no_keys(line.access_id) for line in log.lines)
 
     def released(line: LogLine) -> str:
-        if has_marks or not needs_no_keys(line.access_id):
+        if not needs_no_keys(line.access_id):
             return log.released.told(line)
         return log.released.about(line.access_id).text if line.decision == Code.OK else "-"
 
     document = {
-        "format": GATEWAY_FORMAT if has_marks else LATER_FORMAT if export.passages else FORMAT,
+        "format": LATER_FORMAT if export.passages else FORMAT,
         "says": (
             f"All {len(log.lines)} decisions about the records of this patient up to height {log.height}, "
             f"proven by a block of {_time(log.proven_ms)}."

@@ -38,6 +38,7 @@ from p2pledger.vault.custodian_wire import (
     EnrolledReply,
     FindIdentifier,
     FindPerson,
+    FindStaff,
     HandleKind,
     HandlesReply,
     IdentifierReply,
@@ -325,6 +326,10 @@ class CustodianClient:
         draft = Draft.new(chain, persona.account, _FIRST, Millis(expires_ms), [operation], [house])
         signed = draft.signed(persona.signing).dump()
         return await self.links.ask(self.address, Enrol(subject, signed), EnrolledReply)
+
+    async def staff_subject(self, account: AccountKey) -> str | None:
+        """Return the subject of the registered staff member who has this key, or None if there is none."""
+        return (await self.links.ask(self.address, FindStaff(account), IdentifierReply)).value
 
     async def check_staff_list(self) -> None:
         """Raise Rejected(E_FORMAT) with the reason if the staff list, or any row of it, is unusable."""

@@ -31,7 +31,9 @@ async def run(setup: GatewaySetup, task_status: trio.TaskStatus[list[str]] = tri
     config, stopping = setup.config, trio.Event()
     async with opened(setup) as running, trio.open_nursery() as nursery:
         app = public_app(setup, running)
-        reports = LateReports(running.directory, setup.staff_keys(), running.decisions, running.journal)
+        reports = LateReports(
+            running.directory, setup.staff_keys(), running.decisions, running.journal, config.tokens.issuer
+        )
         nursery.start_soon(
             send_always, running.directory.office, running.ledger, running.journal, running.decisions, reports
         )

@@ -315,6 +315,12 @@ class CheckStaffList(Record, frozen=True, tag=62):
     """Check that the whole staff list is usable. Reply: Done. Fails with E_FORMAT and the reason if it is not."""
 
 
+class FindStaff(Record, frozen=True, tag=63):
+    """Find the subject of the registered staff member who has this account key. Reply: IdentifierReply."""
+
+    account: AccountKey
+
+
 CustodianRequest: TypeAlias = (
     ListAllowed
     | KeepCard
@@ -342,6 +348,7 @@ CustodianRequest: TypeAlias = (
     | DescribeChartOf
     | ListIdentifiers
     | CheckStaffList
+    | FindStaff
     | ProposeUpstreamConsent
     | KeepDetails
     | ListDetails

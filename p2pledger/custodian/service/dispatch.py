@@ -44,6 +44,7 @@ from p2pledger.vault.custodian_wire import (
     Enrol,
     FindIdentifier,
     FindPerson,
+    FindStaff,
     HandlesReply,
     IdentifierReply,
     IdentifiersReply,
@@ -173,6 +174,8 @@ class CustodianDispatcher:
             case CheckStaffList():
                 await self.staff.require_sound_list()
                 return Done()
+            case FindStaff():
+                return IdentifierReply(await trio.to_thread.run_sync(self.staff.subject_of, question.account))
             case CosignEmergency():
                 return await self.staff.cosign(question)
             case KeepSlip():

@@ -65,7 +65,7 @@ class Enrolled(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Staff:
-    """One organisation's staff enrolment."""
+    """Keeps the chain in step with one organisation's staff list: registers, renews and suspends its people."""
 
     ledger: Callable[[], LedgerClient]
     """Returns a client of the organisation's own node that acts as the organisation."""
@@ -181,6 +181,13 @@ class Staff:
             raise Rejected(Code.E_FORMAT, str(error)) from error
         if staff.problems:
             raise Rejected(Code.E_FORMAT, describe_problems(staff))
+
+    def subject_of(self, account: AccountKey) -> str | None:
+        """Return the subject of the registered person who has this key, if any. Reads the whole table."""
+        rows = self.tables.all(TABLE)
+        return next(
+            (name.decode() for name, row in rows if decode(Enrolled, row, ROW_BYTES_MAX).account == account), None
+        )
 
     async def _known(self, subject: str) -> Enrolled | None:
         data = await trio.to_thread.run_sync(self.tables.get, TABLE, subject.encode())

@@ -143,7 +143,9 @@ class _Settlement:
         is_report = shown_in_outage_ms(operation.access_id) is not None
         if is_allowed is None and not self._is_lost(transaction, outcome):
             return
-        if is_allowed is None and self.reports is not None:
+        # The chain never confirmed an answer that expired, so the privacy officer reviews it like a denied one.
+        is_unconfirmed = is_shown and not is_report and self._has_expired(transaction)
+        if is_allowed is None and self.reports is not None and not is_unconfirmed:
             if is_shown or is_report:
                 await self.reports.report(transaction, operation, is_shown=is_shown)
             else:
@@ -151,7 +153,7 @@ class _Settlement:
             self.journal.drop(transaction)
             return
         if not is_allowed and is_shown and not is_report and self.reports is not None:
-            # The log says only "denied". The report is kept as not shown, so that the contradiction counts once.
+            # The log says "denied" or nothing. The report is kept as not shown, so that the contradiction counts once.
             await self.reports.report(transaction, operation, is_shown=False)
         if not self.journal.settle(transaction, is_allowed=bool(is_allowed)):
             _log.error("journalled_access_denied", contradicted=self.journal.contradicted)
@@ -169,7 +171,10 @@ class _Settlement:
         """Return whether a transaction that is not in the log should now be replaced."""
         now_ms = self.ledger.time.now_ms()
         has_failed = outcome.code is Code.E_NONCE if isinstance(outcome, Rejected) else _has_failed(outcome)
-        return now_ms > transaction.body.expires_ms or (has_failed and now_ms > signed_ms(transaction) + _RETRY_MS)
+        return self._has_expired(transaction) or (has_failed and now_ms > signed_ms(transaction) + _RETRY_MS)
+
+    def _has_expired(self, transaction: Transaction) -> bool:
+        return self.ledger.time.now_ms() > transaction.body.expires_ms
 
 
 def _has_failed(outcome: Outcome) -> bool:

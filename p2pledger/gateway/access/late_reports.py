@@ -8,6 +8,8 @@ that expires is signed again in the same way, so no outage is too long.
 
 from dataclasses import dataclass, replace
 
+import trio
+
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.chain.transaction import Transaction
 from p2pledger.client.access_marks import outage_access_id, stem_of
@@ -39,6 +41,8 @@ class LateReports:
     staff_keys: StaffKeys
     decisions: Decisions
     journal: Journal
+    issuer: str
+    """The identity provider under which the staff's keys are derived."""
 
     async def report(self, transaction: Transaction, operation: AccessRequest, *, is_shown: bool) -> None:
         """Journal a late report of an access whose records were shown. `is_shown` is passed to `Journal.keep`."""
@@ -64,7 +68,7 @@ class LateReports:
 
     async def _reader(self, account: AccountKey, operation: AccessRequest) -> Requester | None:
         """Return the original reader, registering them if the outage prevented it, or None if that is impossible."""
-        named = self.journal.reader(account)
+        named = self.journal.reader(account) or await self._registered_reader(account)
         if named is None:
             return None
         reader, persona = await self._roles(named), self.staff_keys.persona(named.issuer, named.subject)
@@ -74,6 +78,15 @@ class LateReports:
         return replace(
             _requester(persona, operation), colleague=self.directory.colleague(named.subject) if may_cosign else None
         )
+
+    async def _registered_reader(self, account: AccountKey) -> JournalledReader | None:
+        """Ask the vault service who has a key. The journals of release 0.2.0 do not say."""
+        subject = await self.directory.office.staff_subject(account)
+        if subject is None or self.staff_keys.persona(self.issuer, subject).account != account:
+            return None
+        named = JournalledReader(self.issuer, subject, is_service=False)
+        await trio.to_thread.run_sync(self.journal.keep_reader, account, named)
+        return named
 
     async def _roles(self, named: JournalledReader) -> Reader | None:
         """Return what the staff list says about a reader now, or None if it no longer has them."""

@@ -23,7 +23,8 @@ SEARCH = "Observation?patient=ann"
 async def send_journal(place: Place, rounds: int = 3) -> None:
     assert place.setup is not None
     running = place.running
-    reports = LateReports(running.directory, place.setup.staff_keys(), running.decisions, running.journal)
+    issuer = place.setup.config.tokens.issuer
+    reports = LateReports(running.directory, place.setup.staff_keys(), running.decisions, running.journal, issuer)
     for _ in range(rounds):
         await send_once(running.directory.office, running.ledger, running.journal, set(), running.decisions, reports)
 
@@ -59,14 +60,19 @@ async def test_an_access_that_the_chain_denies_afterwards_is_logged_as_shown(pla
     assert ["outcomeDesc" in one for one in searches] == [False, True, True]
     own = place.running.ledger.as_account(place.people["ann"].signing)
     exported = await own.export_log(place.people["ann"].did)
-    assert exported.count(b"before the ledger could decide") == 3 and verify_export(exported, place.chain.chain)
+    assert b'"p2pledger/access-log/1"' in exported, "earlier releases must be able to verify it"
+    log = verify_export(exported, place.chain.chain)
+    assert sum("before the ledger could decide" in log.released.told(line) for line in log.lines) == 3
 
 
-@pytest.mark.parametrize("has_left", [False, True])
-async def test_no_outage_is_too_long(place: Place, has_left: bool) -> None:
-    """The transactions expire twice, and the reader may have left the hospital meanwhile."""
+@pytest.mark.parametrize(("has_left", "is_old_journal"), [(False, False), (True, False), (False, True)])
+async def test_no_outage_is_too_long(place: Place, has_left: bool, is_old_journal: bool) -> None:
+    """The transactions expire twice. The reader may have left meanwhile, or release 0.2.0 wrote the journal."""
     await outage(place)
     assert (await place.get("Observation/virus")).status_code == 404
+    if is_old_journal:
+        (reader_file,) = place.setup.folder.glob("journal/readers/*")
+        reader_file.unlink()
     shown_ms, reader = place.chain.now_ms, place.log("ann")[0].actor
     place.staff("audit,auditor,", *([] if has_left else ["dr-weber,physician,"]))
     nonces = [one.body.nonce for one in place.running.journal.waiting()]
@@ -80,6 +86,7 @@ async def test_no_outage_is_too_long(place: Place, has_left: bool) -> None:
     await send_journal(place)
     late = place.log("ann")[1:]
     assert (len(place.running.journal), [line.actor for line in late]) == (0, [reader] * 3)
+    assert place.running.journal.contradicted == 2
     assert sorted(shown_in_outage_ms(line.access_id) or 0 for line in late) == [0, shown_ms, shown_ms]
     assert sorted(one[:9] for one in await sentences(place)) == ["Asked, an", "Was shown", "Was shown"]
 
