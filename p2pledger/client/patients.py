@@ -1,5 +1,6 @@
 """Read a patient's enrolment status, history and consents, including those of merged identities."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from p2pledger import rules
@@ -13,6 +14,10 @@ from p2pledger.health.identity.directory import Identity
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected
+from p2pledger.primitives.ids import Height
+
+_AFTER_EVERY_BLOCK = Height(2**63 - 1)
+"""The height of a merge that the chain has yet to confirm. No existing consent is newer, so none overrides it."""
 
 
 async def patient_status(ledger: LedgerClient, pid: bytes) -> PatientStatus:
@@ -20,22 +25,27 @@ async def patient_status(ledger: LedgerClient, pid: bytes) -> PatientStatus:
     return decode_status(await ledger.current(state_keys.patient_status(pid)))
 
 
-async def patient_consents(ledger: LedgerClient, pid: bytes) -> PatientConsents:
-    """Return the input of `decisions.decide` for a patient, without a proof. Members only; any protocol version."""
+async def patient_consents(ledger: LedgerClient, pid: bytes, unconfirmed: Sequence[bytes] = ()) -> PatientConsents:
+    """Return the input of `decisions.decide` for a patient, without a proof. Members only; any protocol version.
+
+    `unconfirmed` lists identities that the custodian has merged with this one, even if the chain has not yet.
+    """
     status = await patient_status(ledger, pid)
-    if not (status.paper or status.merged):
-        return PatientConsents(pid, await ledger.consents(pid))
-    opens = decode_policy(await ledger.current(state_keys.PAPER_POLICY)).opens
-    only_for = None if opens else await _custodian(ledger, pid)
-    merged = []
-    for merge in status.merged:
-        consents = await ledger.consents(merge.pid)
-        paper = frozenset((await patient_status(ledger, merge.pid)).paper)
-        merged.append((merge.height, PatientConsents(merge.pid, consents, paper, only_for)))
+    heights = dict.fromkeys(unconfirmed, _AFTER_EVERY_BLOCK) | {merge.pid: merge.height for merge in status.merged}
+    paper = {pid: status.paper} | {other: (await patient_status(ledger, other)).paper for other in heights}
+    with_forms = next((member for member, forms in paper.items() if forms), None)
+    only_for = None if with_forms is None else await _paper_only_for(ledger, with_forms)
+    merged = [
+        (height, PatientConsents(other, await ledger.consents(other), frozenset(paper[other]), only_for))
+        for other, height in heights.items()
+    ]
     return PatientConsents(pid, await ledger.consents(pid), frozenset(status.paper), only_for, merged)
 
 
-async def _custodian(ledger: LedgerClient, pid: bytes) -> bytes:
+async def _paper_only_for(ledger: LedgerClient, pid: bytes) -> bytes | None:
+    """Return the patient's custodian if paper consents open records only to its staff, or else None."""
+    if decode_policy(await ledger.current(state_keys.PAPER_POLICY)).opens:
+        return None
     data = await ledger.current(state_keys.identity(pid))
     if data is None:
         raise Rejected(Code.E_NOT_FOUND, f"there is no patient {pid.hex()}")

@@ -22,6 +22,10 @@ _REFUSALS = {
         "this wallet already has a record at this hospital. If both records are yours, ask the hospital to merge them "
         "first. To claim somebody else's record, use a separate wallet"
     ),
+    Code.E_NOT_OWNER: (
+        "this record is merged with one that another wallet controls. Claim it with that wallet. If the other record "
+        "is not yours, ask the hospital to separate the two"
+    ),
     Code.E_STATE: "this record has just been claimed. If that was not you, tell the hospital's privacy officer at once",
     Code.E_COSIGNERS: "the hospital has just replaced this code; use the newer one",
     Code.E_EXPIRED: "this code has expired; ask the hospital for a new one",

@@ -214,7 +214,8 @@ class CustodianDispatcher:
         """Describe a patient. An unknown pid takes the same steps, so that timing does not reveal who is a patient."""
         # This order matters: an enrolment stops waiting only after the chain has it.
         is_waiting, is_ours = bool(await self.patients.waiting([pid])), await self._is_ours(pid)
-        held, cards = await patient_consents(self._ledger(), pid), await self._cards_of(pid)
+        unconfirmed = await self.patients.unconfirmed_group(pid)  # The same holds for a merge.
+        held, cards = await patient_consents(self._ledger(), pid, unconfirmed), await self._cards_of(pid)
         if not is_ours and not is_waiting:
             return PatientReply(None)
         merged = tuple((height, _encoded(other)) for height, other in held.merged)

@@ -139,8 +139,7 @@ class PatientRegistry:
             return patient.merged
 
         def names(patients: EnrolmentRows) -> tuple[str, ...]:
-            merges = MergeRows(patients.rows)
-            if any(merges.unsent(one) for one in (pid, *merges.group(pid))):
+            if MergeRows(patients.rows).unconfirmed_group(pid):
                 return patient.merged
             confirmed = {patients.index.name(system, one) for one in on_chain}
             return tuple(name for name in patient.merged if name in confirmed)
@@ -154,6 +153,13 @@ class PatientRegistry:
     async def group(self, pid: bytes) -> list[bytes]:
         """Return the other identities that the organisation has merged with this one."""
         return await self._read(lambda patients: MergeRows(patients.rows).group(pid))
+
+    async def unconfirmed_group(self, pid: bytes) -> list[bytes]:
+        """Return `group` while the chain has yet to confirm a change to it, and otherwise an empty list.
+
+        Searches follow such a merge at once, so its objections must hold at once too.
+        """
+        return await self._read(lambda patients: MergeRows(patients.rows).unconfirmed_group(pid))
 
     # Telling the chain
 

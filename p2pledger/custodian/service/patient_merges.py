@@ -57,6 +57,11 @@ class MergeRows:
             found += [other for other in self.neighbours(member) if other not in found]
         return found[1:]
 
+    def unconfirmed_group(self, pid: bytes) -> list[bytes]:
+        """Return `group` while the chain has yet to confirm a change to it, and otherwise an empty list."""
+        group = self.group(pid)
+        return group if any(self.unsent(member) for member in group) or self.unsent(pid) else []
+
     def neighbours(self, pid: bytes) -> list[bytes]:
         """Return the identities that are merged with this one directly."""
         return [one.other(pid) for one in self._pairs(pid) if one.is_merged]

@@ -145,6 +145,8 @@ class Chart:
         else:
             meant = [consent for consent in self._candidates(asker) if consent.terms.consent_id == card.consent_id]
         if not meant:
+            if self.held is not None:  # A merged identity's excluded period denies any request that declares no months.
+                request, _ = self._operation(asker, ordinary, _Basis(card, declared=True))
             return self._allows(asker, request)
         return any(evaluator.judge(consent, request, actor, time_ms) in _PARTLY for consent in meant)
 

@@ -125,7 +125,9 @@ def deciding_consents(chart: Chart, asker: Requester) -> Sequence[Consent]:
 
 def decidable(chart: Chart, asker: Requester, items: Sequence[ExtractedResource]) -> list[int]:
     """Return the places of all records, except those with an unreadable date if a consent depends on dates."""
-    terms = [one.terms for one in deciding_consents(chart, asker) if one.revoked is None]
+    merged = () if chart.held is None or asker.purpose == "BTG" else chart.held.merged
+    consents = [*deciding_consents(chart, asker), *(one for _, other in merged for one in other.consents)]
+    terms = [one.terms for one in consents if one.revoked is None]
     needs_dates = any(one.months or any(part.months for part in one.exceptions) for one in terms)
     return [place for place, item in enumerate(items) if not needs_dates or has_readable_date(item)]
 

@@ -16,6 +16,8 @@ from p2pledger.health.consent import proxies, record_versions
 from p2pledger.health.consent.contracts import ConsentGrant
 from p2pledger.health.consent.proxies import Proxy, ProxyGrant, ProxyRevoke
 from p2pledger.health.enrolment.status import (
+    NO_KEY,
+    PatientStatus,
     is_duplicate_of,
     new_entry,
     require_clerk,
@@ -69,6 +71,7 @@ class PatientClaim(Record, frozen=True, tag=66):
     - E_COSIGNERS: the key of the newest code has not signed.
     - E_EXPIRED: the code has expired.
     - E_DUP: the sender's key is or was in use, and not by a patient who is merged with this one.
+    - E_NOT_OWNER: the record is merged with one that has a key other than the sender's.
     - E_FROZEN, E_DECEASED: guardians have frozen the sender's key, or the patient has died.
     """
 
@@ -153,6 +156,8 @@ def claim(operation: PatientClaim, call: Call, state: StateView) -> Outcome:
     if proxies.is_deceased(pid, state):
         raise Refused(Code.E_DECEASED)
     owner = _existing_identity(pid, call, state)
+    if _is_merged_with_another_key(status, call.author, state):
+        raise Refused(Code.E_NOT_OWNER)
     first_box = (patient.box, operation.wrapped_box)
     patient = replace(patient, box=operation.box)
     writes = _key_writes(patient, call, state) if owner is None else _proxy_writes(patient, owner, call)
@@ -171,6 +176,15 @@ def _existing_identity(pid: bytes, call: Call, state: StateView) -> Bytes16 | No
         raise Refused(Code.E_DUP)
     guardian_state.require_not_frozen(owner.id, call.time_ms, state)
     return owner.id
+
+
+def _is_merged_with_another_key(status: PatientStatus, author: AccountKey, state: StateView) -> bool:
+    """Return whether a merged identity has a key other than the sender's.
+
+    A claim appears only in the duplicate's history, and hides that history from every other key. Without this check,
+    the hospital could take over the duplicate of a patient who has a key, and override her objections unnoticed.
+    """
+    return any(require_patient(merge.pid, state).key not in (NO_KEY, author) for merge in status.merged)
 
 
 def _key_writes(patient: Identity, call: Call, state: StateView) -> dict[bytes, bytes | None]:

@@ -1,6 +1,7 @@
 """A hospital whose patients have no wallets, with its desk's commands and the story that two tests tell about it."""
 
 import json
+import math
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
@@ -19,6 +20,7 @@ from p2pledger.cli.common import clock
 from p2pledger.client.ledger import open_ledger
 from p2pledger.custodian.service.enrolment import PatientRegistry
 from p2pledger.custodian.service.patient_index import PeopleTable
+from p2pledger.gateway.access import cached_directory
 from p2pledger.gateway.access.journal_sender import send_once
 from p2pledger.health.access import log
 from p2pledger.health.enrolment.status import PatientStatus, status_of
@@ -112,6 +114,7 @@ async def hospital_in(
     """Start a hospital in a consortium whose default policy allows treatment."""
     async with place_in(folder, upstream, rules=rules, parameters={"default_policy": "basic-normal"}) as place:
         assert place.setup is not None
+        monkeypatch.setattr(cached_directory, "ANSWER_S", math.inf)  # Under load, an earlier reply would be used.
         monkeypatch.setattr(clock, "machine_ms", lambda: place.chain.now_ms)
         rows = ["subject,role,until,emergency", "gateway,clerk,,", "dr-weber,physician,,er", "clerk,clerk,,"]
         (place.folder / "staff.csv").write_text("\n".join(rows) + "\n")

@@ -7,19 +7,23 @@ from typing import Any
 
 import pytest
 import trio
+from msgspec.structs import replace
 from starlette.requests import Request
 
 from p2pledger.custodian.service.enrolment_rows import WAITING
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway import upstream
+from p2pledger.gateway.access import journal_sender
 from p2pledger.gateway.bulk_enrolment import POSITION
 from p2pledger.health import state_keys
+from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.consent.proxies import is_deceased
 from p2pledger.health.identity.directory import identity_of
 from p2pledger.primitives.errors import Code
 from p2pledger.rules import KNOWN
+from p2pledger.wallet.enrolment import objection
 from tests.unit.gateway.enrolling import MRN, Hospital, first_day, hospital_in, link, peer_activity, person
-from tests.unit.gateway.place import ids
+from tests.unit.gateway.place import PATIENT, ids
 
 pytestmark = pytest.mark.slow
 FIRST = {"meta": {"versionId": "1"}}
@@ -92,13 +96,13 @@ async def test_the_gateway_follows_links_on_the_upstream_server(hospital: Hospit
     """The server has moved the duplicate's record to the survivor, so only the link can bring the objection along."""
     place = hospital.place
     hospital.has("ann", "twin")
-    objection = json.loads((await hospital.directory("object", "Patient/twin", *hospital.form())).stdout)["objection"]
+    form = json.loads((await hospital.directory("object", "Patient/twin", *hospital.form())).stdout)["objection"]
     assert ids(await hospital.pulses("ann")) == ["pulse-ann"]
     place.behind.put(person("ann", link=[link("replaces", "twin")]))
     assert (await place.get("Observation/pulse-ann")).status_code == 404
     assert (await hospital.pulses("ann")).status_code == 403
 
-    await hospital.directory("withdraw", "Patient/twin", objection, *hospital.form())
+    await hospital.directory("withdraw", "Patient/twin", form, *hospital.form())
     first = await place.get("Observation?patient=twin&_sort=_id&_count=1")
     following = next(one["url"] for one in first.json()["link"] if one["relation"] == "next")
     second = await place.http.get(following, headers=place.token())
@@ -112,6 +116,57 @@ async def test_the_gateway_follows_links_on_the_upstream_server(hospital: Hospit
     assert len(ids(await hospital.pulses("twin"))) == 2
     await hospital.directory("separate", "Patient/ann", "Patient/twin")
     assert (ids(await hospital.pulses("twin")), hospital.status("ann").merged) == (["pulse-twin"], ())
+
+
+@pytest.mark.parametrize("is_enrolled", [True, False])
+async def test_an_objection_crosses_a_merge_without_a_quorum(
+    hospital: Hospital, monkeypatch: pytest.MonkeyPatch, is_enrolled: bool
+) -> None:
+    async def still_waiting(*_: object) -> bool:
+        return False
+
+    monkeypatch.setattr(journal_sender, "send_once", still_waiting)  # In the background, it could end the outage.
+    place = hospital.place
+    hospital.has("ann", "twin", "ben")
+    await hospital.directory("object", "Patient/twin", *hospital.form())
+    assert (await hospital.pulses("ann" if is_enrolled else "ben")).status_code == 200
+    object.__setattr__(place.running.directory.enrolment, "wait_s", 0)
+    place.node.is_stuck = place.running.decisions.is_degraded = True
+    for timeouts in place.node.timeouts:  # No request waits for a decision, so none needs a short timeout.
+        object.__setattr__(timeouts, "total_s", PATIENT.total_s)
+    place.behind.put(person("ann", link=[link("replaces", "twin")]))
+    assert (await place.get("Observation/pulse-ann")).status_code == 404
+    assert (await hospital.pulses("ann")).status_code == 403
+    assert {*ids(await hospital.in_emergency("Observation?patient=ann"))} == {"pulse-ann", "pulse-twin"}
+
+
+def object_with_wallet(hospital: Hospital, name: str, **changes: Any) -> None:
+    """Register a patient with her own wallet, who objects to everything unless `changes` say otherwise."""
+    persona = hospital.place.patient(name)
+    hospital.place.submit(persona, replace(objection(persona.did, bytes([1]) * 32, 0), **changes))
+
+
+async def test_the_gateway_applies_a_duplicates_objection_on_version_2(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with hospital_in(tmp_path, monkeypatch, rules=2) as hospital:
+        hospital.has("twin")
+        object_with_wallet(hospital, "ann")
+        assert ids(await hospital.pulses("twin")) == ["pulse-twin"]
+        await hospital.directory("merge", "Patient/ann", "Patient/twin")
+        assert (await hospital.pulses("twin")).status_code == 403
+        assert (await hospital.place.get("Observation/pulse-twin")).status_code == 404
+        await hospital.directory("separate", "Patient/ann", "Patient/twin")
+        assert ids(await hospital.pulses("twin")) == ["pulse-twin"]
+
+
+async def test_a_duplicates_excluded_period_hides_records_with_an_unreadable_date(hospital: Hospital) -> None:
+    hospital.has("twin")
+    hospital.place.behind.put(peer_activity("twin", effectiveDateTime="1899-12-30") | {"id": "odd"})
+    excluded = (PolicyException(months=(199001, 199012)),)
+    object_with_wallet(hospital, "ann", base="permit", purposes=("TREAT",), exceptions=excluded)
+    await hospital.directory("merge", "Patient/ann", "Patient/twin")
+    assert ids(await hospital.pulses("twin")) == ["pulse-twin"]
 
 
 async def test_no_write_of_a_link_or_an_identifier_changes_whose_consents_apply(hospital: Hospital) -> None:

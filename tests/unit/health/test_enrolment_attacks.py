@@ -11,6 +11,7 @@ from p2pledger.health.enrolment.contracts import CUSTODIAL, PatientConvert
 from p2pledger.health.enrolment.merges import PatientMerge, PatientSeparate
 from p2pledger.health.enrolment.status import NO_KEY
 from p2pledger.health.identity import directory, guardian_state
+from p2pledger.health.identity.stolen_keys import KeyRevoke
 from p2pledger.health.key_release.policy import ReleaseClock, foresee, judge_access
 from p2pledger.primitives import limits, signatures
 from p2pledger.primitives.errors import Code
@@ -191,6 +192,48 @@ def test_a_hospital_that_claims_a_record_itself_cannot_hide_it(without: Without)
     assert decode_code(world.state.get(state_keys.claim_code(account("her letter")))).replaced_ms is not None
     told = [(entry.kind, entry.author) for entry in world.history()]
     assert told == [("code-issued", BERG.public), ("code-issued", BERG.public), ("claimed", SHAM.public)]
+
+
+@pytest.mark.attack("T124")
+@pytest.mark.parametrize("has_sham_identity", [False, True])
+def test_a_hospital_cannot_claim_the_duplicate_of_a_patient_who_has_a_key(
+    without: Without, has_sham_identity: bool
+) -> None:
+    """Its consent would override her objection, and the claim would not be in any history that she can see."""
+
+    def attack() -> tuple[Code, Code]:
+        world = Enrolled().claimed().merged()
+        assert world.submit(ANN_KEY, world.terms("her objection", base="deny", purposes=())) == Code.OK
+        if has_sham_identity:
+            assert world.submit(BERG, enrol_patients(CUSTODIAN, [id16("sham")])) == Code.OK
+            world.claimed(id16("sham"), SHAM).merged(TWIN, id16("sham"))
+        world.offer("own code", TWIN)
+        claimed = world.claim("own code", TWIN, SHAM)
+        if claimed == Code.OK:
+            world.submit(SHAM, world.terms("forged", TWIN, capacity="proxy" if has_sham_identity else "patient"))
+        return claimed, world.code(pid=TWIN, basis=id16("forged"))
+
+    with without(claims.claim, "raise Refused(Code.E_NOT_OWNER)"):
+        assert attack() == (Code.OK, Code.OK)
+    assert attack() == (Code.E_NOT_OWNER, Code.E_NO_CONSENT)
+
+
+def test_separating_a_duplicate_in_order_to_claim_it_shows_in_the_patients_history() -> None:
+    world = Enrolled().claimed().merged()
+    assert world.submit(BERG, PatientSeparate(ANN, TWIN)) == Code.OK
+    world.claimed(TWIN, SHAM).merged()
+    told = [(entry.kind, entry.other, entry.is_by_patient) for entry in world.history()[-2:]]
+    assert told == [("separated", TWIN, False), ("merged", TWIN, False)]
+
+
+@pytest.mark.attack("T123")
+def test_a_hospital_cannot_replace_a_patients_key_as_it_can_an_employees(without: Without) -> None:
+    def attack() -> Code:
+        return Enrolled().claimed().submit(BERG, KeyRevoke(ANN, ANN_KEY.public))
+
+    with without(directory.require_employer, "raise Refused(Code.E_ROLE)"):
+        assert attack() == Code.OK
+    assert attack() == Code.E_ROLE
 
 
 @pytest.mark.attack("T125")
