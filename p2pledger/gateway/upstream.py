@@ -86,6 +86,8 @@ class ResultPage:
     """The URLs of the pages so far, to notice links that go in a circle."""
     total: int | None = None
     """The number of results on all pages, if the server says."""
+    searched_at: str | None = None
+    """When the search ran by the server's own clock, if the server says."""
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -186,7 +188,10 @@ class Upstream:
             raise Ended(NO_UPSTREAM)
         following, stated = self._next_url(url, page.end), page.end.head.get("total")
         total = stated if isinstance(stated, int) else None
-        return ResultPage(resource_type, page.items, len(data), page.is_incomplete, following, earlier | {url}, total)
+        meta, urls = page.end.head.get("meta"), earlier | {url}
+        time = meta.get("lastUpdated") if isinstance(meta, dict) else None
+        searched_at = time if isinstance(time, str) else None
+        return ResultPage(resource_type, page.items, len(data), page.is_incomplete, following, urls, total, searched_at)
 
     async def records_of(
         self, resource_types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]] = ()

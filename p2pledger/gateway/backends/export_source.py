@@ -69,6 +69,8 @@ class ExportTask:
     write: Callable[[str, Sequence[ExportLine]], Awaitable[None]]
     """Adds one patient's lines to the export."""
     retried_statuses: Sequence[int]
+    note_search_time: Callable[[int], None]
+    """Is told when a search ran, in milliseconds by the clock that stamps the records."""
 
     async def record(self, items: Sequence[ExtractedResource]) -> None:
         """Add the records that are about to be written to their patient's access details."""
@@ -98,8 +100,11 @@ class ExportSource(Protocol):
     async def includes(self, task: ExportTask, cohort: Cohort, patient: str) -> bool:
         """Return whether a member of the cohort has allowed the reader to see anything, without asking the chain."""
 
-    async def write_chart(self, task: ExportTask, patient: str) -> None:
-        """Write what the reader may see of one chart, each part after the chain has allowed it."""
+    async def write_chart(self, task: ExportTask, patient: str) -> Sequence[str]:
+        """Write what the reader may see of one chart, each part after the chain has allowed it.
+
+        Return the ids that the patient is merged with, whose charts belong in the export too.
+        """
 
     async def write_directory(self, task: ExportTask) -> None:
         """Write the records of those of the task's types that belong to no patient."""

@@ -33,7 +33,7 @@ from p2pledger.gateway.r4 import OVERLAY, finds
 from p2pledger.gateway.requests import NOBODY
 from p2pledger.gateway.upstream import FORBIDDEN_UPSTREAM, Upstream, UpstreamResult
 
-_MERGED = "This patient is merged with another Patient, whose records this token does not cover."
+MERGED_NOT_COVERED = "This patient is merged with another Patient, whose records this token does not cover."
 _PATIENTS_AT_ONCE = 16
 _ACCESS_MS = 60_000
 """An access lasts only as long as its answer needs."""
@@ -180,10 +180,21 @@ class OverlayReading:
         self, enquiry: RecordQuery, member: Practitioner, patient: str, items: Sequence[ExtractedResource]
     ) -> Visible:
         """Return the records that the chain would allow, without asking it. They must not be shown on this basis."""
+        return await self._foreseen(enquiry, member, patient, items[0].resource_type if items else None, items)
+
+    async def _foreseen(
+        self,
+        enquiry: RecordQuery,
+        member: Practitioner,
+        patient: str,
+        resource_type: str | None,
+        items: Sequence[ExtractedResource],
+    ) -> Visible:
+        """Preview the results of a search for this type. Finding nothing costs as much as finding hidden records."""
         pid, asker = await self.directory.pid(patient), requester(enquiry, member, self.directory, _ACCESS_MS)
-        if pid is None or not items or not enquiry.is_about(patient):
+        if pid is None or resource_type is None or not enquiry.is_about(patient):
             return Visible((), 0)
-        chart = await PatientChart.of(self.directory, pid, items[0].resource_type)
+        chart = await PatientChart.of(self.directory, pid, resource_type)
         if not chart.is_open_to(asker):
             return Visible((), 0)
         selection = await self._select(chart, asker, patient, items, WHOLE)
@@ -241,7 +252,7 @@ class OverlayReading:
             return await self._search_chart(enquiry, resource_types, patient, parameters, part, fetched)
         if enquiry.caller.patient is not None:  # A merge must not widen a token that names one patient.
             shown = await self._search_chart(enquiry, resource_types, patient, parameters, part)
-            return replace(shown, remarks=(*shown.remarks, *remarks_of([_MERGED])))
+            return replace(shown, remarks=(*shown.remarks, *remarks_of([MERGED_NOT_COVERED])))
         if not await self.is_open(enquiry, patient, resource_types[0]):
             return await self._search_chart(enquiry, resource_types, patient, parameters, part)
         charts = [patient, *[one for one in others if await self.is_open(enquiry, one, resource_types[0])]]
@@ -256,12 +267,15 @@ class OverlayReading:
         part: Slice,
     ) -> Visible:
         """Return one page of several charts. Each record is decided, and logged, under its own patient's identity."""
-        fetched, visible = dict[str, UpstreamResult](), list[ChartRecord]()
+        member = await self.directory.member(enquiry.caller)
+        fetched, visible, withheld = dict[str, UpstreamResult](), list[ChartRecord](), list[ExtractedResource]()
         for patient in patients:
             records, warnings = await patient_records(self.upstream, resource_types, patient, parameters)
             fetched[patient] = UpstreamResult([one.item for one in records], warnings)
-            foreseen = await self.allowed_now(enquiry, patient, fetched[patient].items)
+            eligible = await self._eligible(enquiry, member, records)
+            foreseen = await self._foreseen(enquiry, member, patient, resource_types[0], eligible.items)
             visible += [ChartRecord(item, patient) for item in foreseen.items]
+            withheld += (*eligible.remarks, *foreseen.remarks)  # The decisions below may not meet the same failure.
         visible, remarks = in_search_order(visible, resource_types, parameters)
         if (ranking := part.ranking) is not None:
             visible = ranking.sorted(
@@ -277,7 +291,7 @@ class OverlayReading:
             tuple(decided[name_of(one.item)] for one in shown),
             len(visible) - len(page) + len(shown),
             any(one.is_journalled for one in decisions),
-            remarks=(*remarks_of(remarks), *(remark for one in decisions for remark in one.remarks)),
+            remarks=(*remarks_of(remarks), *withheld, *(remark for one in decisions for remark in one.remarks)),
             order=tuple(name_of(one.item) for one in visible),
             patients=tuple(one.patient for one in shown),
         )

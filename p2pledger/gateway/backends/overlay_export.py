@@ -16,7 +16,7 @@ from p2pledger.custodian.client import CustodianClient
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.query import WHOLE, RecordQuery, name_of
 from p2pledger.gateway.backends.export_source import NO_PATIENT, OUTCOMES, Cohort, ExportLine, ExportTask
-from p2pledger.gateway.backends.overlay import OverlayReading
+from p2pledger.gateway.backends.overlay import MERGED_NOT_COVERED, OverlayReading
 from p2pledger.gateway.bundles import remarks_of
 from p2pledger.gateway.http.errors import NO_UPSTREAM, NOT_FOUND, STRANGERS, Ended, Fault
 from p2pledger.gateway.r4 import OVERLAY
@@ -105,10 +105,15 @@ class OverlayExport:
 
         async def check() -> bool:
             enquiry = task.query()
+            await self._follow_links(enquiry, patient)
             is_open = await self._records.is_open(enquiry, patient, task.types[0])
             return is_open and await self._shows_membership(enquiry, patient, cohort.sensitive_groups)
 
         return await task.attempt(check)
+
+    async def _follow_links(self, enquiry: RecordQuery, patient: str) -> Sequence[str]:
+        """Return the ids that the patient is merged with by now. Their objections apply from here on."""
+        return await self._records.directory.merged(patient) if enquiry.is_about(patient) else ()
 
     async def _shows_membership(self, enquiry: RecordQuery, patient: str, groups: Sequence[str]) -> bool:
         """Treat being in a sensitive group, such as an HIV register, as a record of the member."""
@@ -121,16 +126,21 @@ class OverlayExport:
         )
         return len(shown.items) == len(items)
 
-    async def write_chart(self, task: ExportTask, patient: str) -> None:
-        """Write one chart. For a chart that is closed to the reader, log the denial and raise."""
+    async def write_chart(self, task: ExportTask, patient: str) -> Sequence[str]:
+        """Write one chart, and return the ids that it is merged with. If it is closed, log the denial and raise."""
         types = await self._types(task, "chart")
         if not types:
-            return
+            return ()
+        others = await task.attempt(lambda: self._follow_links(task.query(), patient))
         batch = _Batch(partial(self._disclose, task, patient, types))
         if await task.attempt(lambda: self._records.is_open(task.query(), patient, types[0])):
             for resource_type in types:
                 await self._fetch(task, resource_type, [patient_filter(resource_type, patient)], batch)
+        if others and task.query().caller.patient is not None:  # A merge must not widen a token that names one patient.
+            batch.warnings.append(MERGED_NOT_COVERED)
+            others = ()
         await batch.finish()
+        return others
 
     async def _disclose(self, task: ExportTask, patient: str, types: Sequence[str], found: UpstreamResult) -> None:
         shown = await task.attempt(lambda: self._records.search(task.query(), types, patient, (), WHOLE, fetched=found))
@@ -182,6 +192,9 @@ class OverlayExport:
             if ended.fault is not NOT_FOUND:
                 raise
             return  # The server does not have this type.
+        if page is not None and page.searched_at is not None:
+            with suppress(Ended):  # The time is malformed, so the gateway's own clock has to do.
+                task.note_search_time(int(search_range(page.searched_at)[0]))
         while page is not None:
             if any(item.resource_type != resource_type for item in page.items):
                 raise Ended(STRANGERS)
@@ -195,6 +208,7 @@ class OverlayExport:
         await self._records.require_reader(enquiry)
         if patient == NO_PATIENT:
             return [True] * len(lines)
+        await self._follow_links(enquiry, patient)
         if not await self._shows_membership(enquiry, patient, sensitive_groups):
             return [False] * len(lines)
         items = [ExtractedResource(0, line.data, json.loads(line.data)) for line in lines]

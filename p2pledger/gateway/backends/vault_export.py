@@ -28,13 +28,14 @@ class VaultExport:
         """Refuse, as `cohort` does."""
         raise Ended(NEEDS_PATIENT)
 
-    async def write_chart(self, task: ExportTask, patient: str) -> None:
+    async def write_chart(self, task: ExportTask, patient: str) -> Sequence[str]:
         """Write one patient's records from all custodians."""
         async for part in self.records.committed(task.query(), task.types, patient):
             await task.write(NO_PATIENT, [ExportLine(OUTCOMES, item.data) for item, opened in part if opened is None])
             wanted = [(item, opened) for item, opened in part if opened is not None and _matches(task, item)]
             await task.record([item for item, _ in wanted])
             await task.write(patient, [line for item, opened in wanted for line in _lines(item, opened)])
+        return ()
 
     async def write_directory(self, task: ExportTask) -> None:
         """Write nothing, because every record in a vault belongs to a chart."""

@@ -135,6 +135,9 @@ class MergedReading:
         page = [entries[name] for name in part.names if name in entries]
         items, order = tuple(item for item, _ in page), tuple(part.order or ())
         self._remember(search, items, [item for one in answers if one.shown for item in one.shown.referenced])
+        # Our own records may belong to a merged duplicate, and `_include` must then start from that Patient.
+        ours = [one.shown for one in answers if one.shown and one.shown.patients and one.source is self.own]
+        owners = {name_of(item): whose for one in ours for item, whose in zip(one.items, one.patients, strict=True)}
         return Visible(
             items,
             len(order),
@@ -142,6 +145,7 @@ class MergedReading:
             provenance=tuple(described for _, described in page),
             remarks=remarks_of([*dict.fromkeys(warnings)]),
             order=order,
+            patients=tuple(owners.get(name_of(item), search.patient) for item in items),
             is_merged=True,
         )
 

@@ -107,27 +107,34 @@ class _Job:
     charts_written: int = 0
     _failures: dict[str, Fault] = field(default_factory=dict)
     _outages: int = 0
+    _patients: dict[str, None] = field(default_factory=dict)
+    """The patients whose charts are written or waiting, in the order of the request."""
+    _transaction_ms: int = 0
 
     async def run(self) -> None:
         """Write the export. Raises Ended if no chart could be read."""
-        order, started_ms = self.order, int(self.now_s() * 1000)
+        order, self._transaction_ms = self.order, int(self.now_s() * 1000)
         # A few named patients are quickly ordered again, but a cohort takes long, so it waits for an outage to end.
         retried = (429, 502, 503) if order.is_for_cohort else (429,)
-        task = ExportTask(self._query, order.types, order.criteria, self.output.add, retried)
+        task = ExportTask(self._query, order.types, order.criteria, self.output.add, retried, self._note_search_time)
         cohort = await self.source.cohort(task) if order.is_for_cohort else Cohort(order.patients)
         patients = [one for one in cohort.patients if not order.patients or one in order.patients]
-        waiting = iter(patients)
+        self._patients, waiting = dict.fromkeys(patients), iter(patients)
         async with trio.open_nursery() as nursery:
             for _ in range(_CHARTS_AT_ONCE):
                 nursery.start_soon(self._write_charts, task, cohort, waiting)
-        failures = [(one, self._failures[one]) for one in patients if one in self._failures]
+        failures = [(one, self._failures[one]) for one in self._patients if one in self._failures]
         if not self.charts_written:
             raise Ended(failures[0][1] if failures else _NOBODY)
         await self.source.write_directory(task)
         await self.output.add(NO_PATIENT, [ExportLine(OUTCOMES, _outcome(*one)) for one in failures])
         await self.output.add(NO_PATIENT, [_IGNORED] if order.criteria.has_ignored else [])
         purpose, groups = order.enquiry.named_purpose, cohort.sensitive_groups
-        await self.output.finish(ExportManifest(order.request, started_ms, (), purpose, groups))
+        await self.output.finish(ExportManifest(order.request, self._transaction_ms, (), purpose, groups))
+
+    def _note_search_time(self, time_ms: int) -> None:
+        """Move `transactionTime` back if the upstream server's clock is behind ours, so that `_since` loses nothing."""
+        self._transaction_ms = min(self._transaction_ms, time_ms)
 
     def _query(self, trail: Trail | None = None) -> RecordQuery:
         """Return the reader's request as of now. Unlike care, an export never goes on without the chain."""
@@ -141,15 +148,25 @@ class _Job:
             # reader's quota, and an error that named them would reveal that they are members.
             if self.order.is_for_cohort and not await self.source.includes(task, cohort, patient):
                 continue
-            try:
-                query = partial(self._query, self.order.enquiry.trail.fork())  # Several charts are written at once.
-                await self.source.write_chart(replace(task, query=query), patient)
-                self.charts_written, self._outages = self.charts_written + 1, 0
-            except Exception as error:
-                self._failures[patient] = fault = fault_of(error)
-                self._outages += fault.status >= 500
-                if fault in (OURS, FULL, NOT_ENROLLED) or self._outages >= _OUTAGES_MAX:
-                    raise
+            duplicates = [one for one in await self._write_chart(task, patient) if one not in self._patients]
+            self._patients |= dict.fromkeys(duplicates)
+            for duplicate in duplicates:
+                if await self.source.includes(task, cohort, duplicate):  # As in a search, a closed one is not named.
+                    await self._write_chart(task, duplicate)
+
+    async def _write_chart(self, task: ExportTask, patient: str) -> Sequence[str]:
+        """Write a chart and return the ids that it is merged with, or note why it has failed."""
+        query = partial(self._query, self.order.enquiry.trail.fork())  # Several charts are written at once.
+        try:
+            merged = await self.source.write_chart(replace(task, query=query), patient)
+        except Exception as error:
+            self._failures[patient] = fault = fault_of(error)
+            self._outages += fault.status >= 500
+            if fault in (OURS, FULL, NOT_ENROLLED) or self._outages >= _OUTAGES_MAX:
+                raise
+            return ()
+        self.charts_written, self._outages = self.charts_written + 1, 0
+        return merged
 
 
 class Exports:

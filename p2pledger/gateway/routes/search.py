@@ -164,6 +164,8 @@ class SearchPages:
         if cursor.patient is not None:
             on_page = {name.partition("/")[0] for name in part.names}  # Other types need not be fetched again.
             types = [one for one in cursor.types if one in on_page or one == resource_type] if on_page else cursor.types
+            if list(types) == ["Patient"]:  # That would be a search for one Patient, which leaves out merged ones.
+                types = cursor.types[:2]
             return await self.records.search(self.enquiry, types, cursor.patient, cursor.parameters, part)
         if served is not None and served.source == "directory":
             return await self.records.shared(self.enquiry, resource_type, cursor.parameters, part)

@@ -1,5 +1,6 @@
 """Bulk Data: groups, filters, jobs that outlive tokens and restarts, and downloads that follow today's consents."""
 
+import json
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -8,6 +9,7 @@ import pytest
 from starlette.requests import Request
 from starlette.responses import Response
 
+from p2pledger.demo import r4_server
 from p2pledger.gateway.backends import overlay_export
 from p2pledger.gateway.routes import export_files
 from p2pledger.gateway.routes.export_jobs import Exports
@@ -99,6 +101,21 @@ async def test_since_and_type_filters_select_the_records(place: Place) -> None:
     assert await exported(place, f"{path},Organization&_since=2022-01-01T00:00:00+01:00") == ["city", "new", "weight"]
     assert await exported(place, f"{path}&_since=2025-01-01T00:00:00Z") == []
     assert await exported(place, f"{path}&_typeFilter=Observation?code=8867-4,Observation?_id=new") == ["new", "old"]
+
+
+async def test_the_transaction_time_follows_an_upstream_clock_that_is_behind(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    meta, bundle = {"meta": {"lastUpdated": "2001-01-01T01:00:00.000+01:00"}}, r4_server._bundle
+    head = json.dumps({"resourceType": "Bundle", **meta}).encode()[:-1]
+    monkeypatch.setattr(r4_server, "_bundle", lambda *given: bundle(*given).replace(b'{"resourceType": "Bundle"', head))
+    consenting(place, "ann")
+    path = "Patient/ann/$export?_type=Observation"
+    since = (await manifest_of(place, path))["transactionTime"]
+    place.behind.put(
+        observation("later", subject={"reference": "Patient/ann"}, meta={"lastUpdated": "2001-01-01T00:00:01Z"})
+    )
+    assert await exported(place, f"{path}&_since={since}") == ["later"]
 
 
 async def test_a_lenient_export_says_that_it_has_ignored_something(place: Place) -> None:

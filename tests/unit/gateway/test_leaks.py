@@ -12,7 +12,7 @@ import json
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +37,8 @@ class Step:
     body: Any = None
     who: str = "dr-weber"
     headers: Mapping[str, str] = field(default_factory=dict)
+    may_look_up: bool = False
+    """Whether the decision needs further records. Then the reads differ, which the manual names as a limit."""
 
 
 @dataclass(frozen=True)
@@ -78,6 +80,25 @@ def steps(kinds: Mapping[str, set[str]]) -> Iterator[Step]:
     }
     yield from (Step("POST", "Patient", one) for one in (photo, relative))
     yield Step("PUT", "Patient/ann", relative | {"id": "ann", **VERSION})
+    yield Step("POST", "Observation", record("Observation", "new", derivedFrom=[{"reference": "urn:uuid:hidden"}]))
+    yield Step("POST", "Observation", record("Observation", "new"), headers={"If-None-Exist": "_id=hidden"})
+    extension = [{"url": "urn:related", "valueReference": {"reference": "Observation/hidden"}}]
+    yield Step("POST", "Patient", {"resourceType": "Patient", "extension": extension})
+    for path in ("Observation?patient=survivor", "Patient/survivor/$everything", "Patient/ann/$summary"):
+        yield Step("GET", path)
+    yield Step("GET", "Observation/hidden-twin")
+    yield Step("GET", "Observation?patient=survivor&_id=hidden-twin")
+    yield Step("GET", "Patient/survivor/$export?_type=Observation")
+    yield Step("GET", "DocumentReference/$docref?patient=ann")
+    yield Step("GET", "Observation?_id=hidden", may_look_up=True)
+
+
+def steps_with_lookups(interactions: set[str]) -> Iterator[Step]:
+    """Yield the requests that meet a Provenance or an order which only a hidden record makes sensitive."""
+    paths: tuple[str, ...] = ("Provenance?target=Observation/hidden", "Provenance/heir", "ServiceRequest/heir")
+    paths += ("Observation?patient=ann&_revinclude=Provenance:target", "Patient/ann/$everything", "Patient/ann/$export")
+    for step in (*steps_of_type("Provenance", interactions), *(Step("GET", path) for path in paths)):
+        yield replace(step, may_look_up=True)
 
 
 def steps_of_type(kind: str, interactions: set[str]) -> list[Step]:
@@ -118,12 +139,27 @@ async def world(folder: Path, time: FrozenTime, *, has_hidden_records: bool) -> 
         place.behind.put({"resourceType": "Patient", "id": "twin", "link": replaced})
         members = [{"entity": {"reference": f"Patient/{name}"}} for name in ("ann", "unknown")]
         place.behind.put({"resourceType": "Group", "id": "ward", "member": members})
+        place.patient("survivor")
+        place.consent("survivor")
+        link = [{"type": "replaces", "other": {"reference": "Patient/duplicate"}}]
+        place.behind.put({"resourceType": "Patient", "id": "survivor", "link": link})
+        place.patient("duplicate", *([observation("hidden-twin", **HIV)] if has_hidden_records else []))
+        place.consent("duplicate")
+        link = [{"type": "replaced-by", "other": {"reference": "Patient/survivor"}}]
+        place.behind.put({"resourceType": "Patient", "id": "duplicate", "link": link})
         kinds = await chart_types(place)
+        of_provenance = kinds.pop("Provenance")
         for kind in kinds if has_hidden_records else ():
             place.behind.put(record(kind, "hidden", meta={**VERSION["meta"], **HIV["meta"]}))
         ops_app(place.running)  # Registers the gauges.
         await place.get("Patient/ann")  # The first access also asks the chain for the reader's nonce.
-        return [(step, await trace(place, time, step)) for step in steps(kinds)]
+        traces = [(step, await trace(place, time, step)) for step in steps(kinds)]
+        if has_hidden_records:  # Only now, or every `$everything` above would look up their targets.
+            hidden = [{"reference": "Observation/hidden"}]
+            place.behind.put(record("Provenance", "hidden", meta={**VERSION["meta"], **HIV["meta"]}))
+            place.behind.put({"resourceType": "Provenance", "id": "heir", "target": hidden})
+            place.behind.put(record("ServiceRequest", "heir", reasonReference=hidden))
+        return traces + [(step, await trace(place, time, step)) for step in steps_with_lookups(of_provenance)]
 
 
 async def chart_types(place: Place) -> dict[str, set[str]]:
@@ -132,7 +168,6 @@ async def chart_types(place: Place) -> dict[str, set[str]]:
     chart = [one for one in stated if "patient" in {each["name"] for each in one.get("searchParam", ())}]
     kinds = {one["type"]: {each["code"] for each in one["interaction"]} for one in chart}
     del kinds["AuditEvent"], kinds["Consent"]
-    del kinds["Provenance"]  # Its targets must be looked up to decide on it; `test_search.py` compares its answers.
     return kinds
 
 
@@ -149,7 +184,10 @@ async def trace(place: Place, time: FrozenTime, step: Step) -> Trace:
     log = sorted(map(str, lines))
     assert not re.search("ann|hidden|Patient/[^{]", " ".join(log))
     texts = [re.sub(r"127\.0\.0\.1:\d+|[0-9a-f]{32}", "…", str((one.status_code, shown(one)))) for one in answers]
-    return Trace(texts, counters(place, time) - before, log)
+    cost = counters(place, time) - before
+    for name in [name for name in cost if step.may_look_up and name.startswith(("behind:", "office:", "chain: Get"))]:
+        del cost[name]
+    return Trace(texts, cost, log)
 
 
 async def exported(place: Place, status_url: str, headers: Mapping[str, str]) -> list[httpx2.Response]:

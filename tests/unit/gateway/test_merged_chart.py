@@ -105,6 +105,16 @@ async def test_filters_keep_their_meaning_at_both_hospitals(place: Place, lake: 
     assert {one["id"] for one in included if one["resourceType"] == "Encounter"} == {"5", "at-city.5"}
 
 
+async def test_a_duplicates_patient_is_included_and_no_page_of_patients_is_lost(lake: Place) -> None:
+    lake.patient("twin", observation("twins"))
+    lake.consent("twin")
+    lake.behind.put(person("ann", "756.1") | {"link": [{"type": "replaces", "other": {"reference": "Patient/twin"}}]})
+    included = entries(await lake.get(f"{SEARCH}&_include=Observation:patient"), "include")
+    assert {one["id"] for one in included if one["resourceType"] == "Patient"} == {"ann", "twin"}
+    pages = await all_pages(lake, await lake.get("Patient/ann/$everything?_type=Patient,Encounter&_count=1"))
+    assert sorted(pages) == ["5", "ann", "twin"]
+
+
 async def test_pages_neither_lose_nor_repeat_while_records_come_and_go(place: Place, lake: Place) -> None:
     place.consent("17", to=lake.home)
     first = await lake.get(f"{SEARCH}&_count=2")
