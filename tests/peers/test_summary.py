@@ -1,6 +1,7 @@
 """HAPI's validator accepts `$summary` against HL7's IPS 2.0 profiles, and a merged searchset against R4."""
 
 import json
+import shutil
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,34 @@ from tests.unit.gateway.vaults import vault_place
 
 pytestmark = [pytest.mark.system, pytest.mark.extended("peers")]
 IPS = BUILT / "ips"
+
+
+def profiles_in(folder: Path) -> Path:
+    """Copy HL7's profiles, and add stand-ins for two extensions that they refer to and that are in another package.
+
+    Without these, the validator cannot slice `Patient.extension`, and refuses every Patient with any extension. The
+    stand-ins fix only the URL, and no test patient has either extension.
+    """
+    shutil.copytree(IPS, folder)
+    for name in ("individual-genderIdentity", "individual-pronouns"):
+        url = f"http://hl7.org/fhir/StructureDefinition/{name}"
+        root = {"id": "Extension", "path": "Extension"}
+        fixed = {"id": "Extension.url", "path": "Extension.url", "fixedUri": url}
+        definition = {
+            "resourceType": "StructureDefinition",
+            "url": url,
+            "version": "5.3.0-ballot-tc1",
+            "name": "StandIn",
+            "status": "draft",
+            "kind": "complex-type",
+            "abstract": False,
+            "type": "Extension",
+            "baseDefinition": "http://hl7.org/fhir/StructureDefinition/Extension",
+            "derivation": "constraint",
+            "differential": {"element": [root, fixed]},
+        }
+        (folder / f"StructureDefinition-{name}.json").write_text(json.dumps(definition))
+    return folder
 
 
 async def of_two_hospitals(folder: Path) -> dict[str, bytes]:
@@ -50,7 +79,8 @@ async def test_the_validator_accepts_summaries_and_refuses_one_without_allergies
     found["broken"] = json.dumps(broken).encode()  # Only the IPS profile forbids this, so it shows that it is applied.
     for name, data in found.items():
         (tmp_path / f"{name}.json").write_bytes(data)
-    command = [*java("Validator"), str(IPS), *(str(tmp_path / f"{name}.json") for name in found)]
+    profiles = profiles_in(tmp_path / "profiles")
+    command = [*java("Validator"), str(profiles), *(str(tmp_path / f"{name}.json") for name in found)]
     errors = (await trio.run_process(command, capture_stdout=True)).stdout.decode().splitlines()
     assert [one for one in errors if not one.startswith("broken")] == []
     assert any("sectionAllergies" in one for one in errors)
