@@ -9,6 +9,7 @@ import trio
 
 from p2pledger.gateway.access import handles, member_directory
 from p2pledger.gateway.access.timing import DecisionTiming
+from p2pledger.gateway.routes import export_jobs
 from p2pledger.gateway.routes.export_jobs import Exports
 from p2pledger.network.budget import TokenBucket
 
@@ -42,6 +43,8 @@ class FrozenTime(trio.abc.Clock):
 
         monkeypatch.setattr(DecisionTiming, "wait", count_wait)
         monkeypatch.setattr(Exports, "_run", run_and_signal)
+        # The requests for merged charts would otherwise depend on which of them is exported first.
+        monkeypatch.setattr(export_jobs, "_CHARTS_AT_ONCE", 1)
         monkeypatch.setattr(TokenBucket, "spend", lambda *_: 0.0)  # A rate limit would never refill.
         for module in (handles, member_directory):  # They cache by the current month.
             monkeypatch.setattr(module, "datetime", Calendar)
