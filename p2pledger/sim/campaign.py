@@ -20,7 +20,7 @@ from p2pledger.sim.plan import Plan, draw
 from p2pledger.sim.references import build_workload, fingerprint, name_workload
 from p2pledger.sim.script import AtTime, timed
 from p2pledger.sim.script_runner import ScriptError
-from p2pledger.sim.steps import Choices, Step
+from p2pledger.sim.steps import LARGEST, Choices, Step
 from p2pledger.sim.workload import Workload, first_rules_of
 from p2pledger.sim.world import SHIFT_MS, World
 
@@ -133,10 +133,17 @@ def _spelt_out(plan: Plan, world: World) -> list[Plan]:
     end = AtTime(world.now + SHIFT_MS if recording.healed_ms is None else recording.healed_ms)
     if plan.steps is None:
         plan = replace(plan, steps=tuple(recording.steps), probes=tuple(recording.probes), script=(*plan.script, end))
+    else:
+        plan = replace(plan, steps=(*map(_resolved, plan.steps, recording.steps), *plan.steps[len(recording.steps) :]))
     calm = replace(plan.faults, crash=0.0, crash_aimed=0.0, disk=0.0, disk_full=0.0, partition=0.0, isolate=0.0)
     if calm == plan.faults or plan.mishaps:
         return [plan]
     return [plan, replace(plan, faults=calm, script=(*timed(recording.actions), end))]
+
+
+def _resolved(given: Step, drawn: Step) -> Step:
+    """Return a step in which each LARGEST is replaced by the number that the workload drew for it."""
+    return replace(given, choices=drawn.choices) if LARGEST in given.choices else given
 
 
 def go_through_faults(world: World, rounds: int = 400, heights: int = 20, changes: Sequence[Members] = ()) -> None:
@@ -169,7 +176,8 @@ def _replay_steps(world: World, steps: Sequence[Step], changes: Sequence[Members
     for step in steps:
         world.run_until(step.at_ms)
         _propose_change(world, wanted, step.round)
-        world.random.replay(partial(world.workload.submit, world, step.round), step)
+        submit = partial(world.random.replay, partial(world.workload.submit, world, step.round), step)
+        world.random.record(submit, partial(_keep_step, world.recording.steps, step.at_ms, step.round))
         if step.round % 20 == 0:
             world.bound_memory()
     world.runner.finish()

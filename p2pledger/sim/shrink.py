@@ -2,6 +2,8 @@
 
 Hypothesis can shrink only the examples that it generated itself (`strategies.py`). This module starts from any plan,
 such as that of a seed or a saved scenario, and reduces it by delta debugging (Zeller and Hildebrandt, 2002).
+Removing alone can get stuck: several small operations may add up to what one large one would do, and a fault may be
+needed only to delay an operation. Two passes therefore change an operation in order to remove something else.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -20,7 +22,7 @@ from p2pledger.sim.faults import Faults
 from p2pledger.sim.plan import Plan
 from p2pledger.sim.script import AtTime, Instruction, Trigger
 from p2pledger.sim.script_runner import ScriptError
-from p2pledger.sim.steps import RANGE_MAX, Choices, Step
+from p2pledger.sim.steps import LARGEST, RANGE_MAX, Choices, Step
 from p2pledger.sim.workload import Workload
 
 T = TypeVar("T")
@@ -29,6 +31,8 @@ ATTEMPTS = 150
 """The default limit on the number of runs."""
 PAUSE_MS = 200
 """The length to which idle periods are cut. It is enough to commit a block on a good network."""
+ENLARGED_MAX = 16
+"""How many of the last random numbers are raised, one per run, in the hope that earlier rounds become unnecessary."""
 
 
 def shrink(
@@ -122,6 +126,8 @@ class _Shrinker:
                 self._remove_faults()
                 self._remove_rounds()
                 self._remove_instructions()
+                self._postpone_last_round()
+                self._enlarge_operations()
                 self._close_gaps()
                 self._simplify_operations()
                 self._shorten_faults()
@@ -167,6 +173,29 @@ class _Shrinker:
 
     def _remove_instructions(self) -> None:
         self._reduce(_clauses(self._plan.script), lambda kept: self._try(script=sum(kept, ())))
+
+    def _postpone_last_round(self) -> None:
+        """Remove a fault that only delays the last round, and submit that round after the other faults instead."""
+        clauses, steps = _clauses(self._plan.script), self._plan.steps
+        if not steps or len(clauses) < 2:
+            return
+        for position in range(len(clauses)):
+            script = sum((*clauses[:position], *clauses[position + 1 :]), ())
+            last = replace(steps[-1], at_ms=_end_ms(script) + PAUSE_MS)
+            if last.at_ms > steps[-1].at_ms and self._try(script=script, steps=(*steps[:-1], last)):
+                return
+
+    def _enlarge_operations(self) -> None:
+        """Remove all rounds before one of the last two, and raise one of its numbers to the maximum instead."""
+        steps = self._plan.steps or ()
+        places = [
+            (position, at) for position in range(1, len(steps))[-2:] for at in range(len(steps[position].choices))
+        ]
+        for position, at in reversed(places[-ENLARGED_MAX:]):
+            step = replace(steps[position], choices=_with(steps[position].choices, at, LARGEST))
+            if self._try(steps=(step, *steps[position + 1 :])):
+                self._spell_out()  # This replaces LARGEST by the number that was drawn, which can be lowered again.
+                return
 
     def _close_gaps(self) -> None:
         """Move everything after an idle period forward."""
@@ -271,6 +300,15 @@ def _clauses(script: Sequence[Instruction]) -> list[tuple[Instruction, ...]]:
 
 def _times(script: Sequence[Instruction]) -> Iterator[int]:
     return (instruction.ms for instruction in script if isinstance(instruction, AtTime))
+
+
+def _end_ms(script: Sequence[Instruction]) -> int:
+    """Return the time at which the last fault of a timed script ends."""
+    now_ms = end_ms = 0
+    for instruction in script:
+        now_ms = instruction.ms if isinstance(instruction, AtTime) else now_ms
+        end_ms = max(end_ms, now_ms + (getattr(instruction, "for_ms", None) or 0))
+    return end_ms
 
 
 def _moved(plan: Plan, since_ms: int, by_ms: int) -> Plan:

@@ -19,6 +19,8 @@ Choices = tuple[int | float, ...]
 
 RANGE_MAX = 2**24
 """The largest range whose numbers are shrunk. A wider one probably yields ids, which a workload expects to differ."""
+LARGEST = -1
+"""The choice that gives the largest number of a range, because choices are taken modulo the range."""
 ZEROS_MAX = 64
 """How many zeros follow a step's choices. Random numbers come next, so that a loop that rejects zero still ends."""
 _RECORDED_MAX = 2**256

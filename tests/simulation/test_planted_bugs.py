@@ -1,4 +1,4 @@
-"""Three of the bugs in examples/pharmacy.py are found from a seed, shrunk to their essentials, and explained."""
+"""Each bug in examples/pharmacy.py is found from a seed, shrunk to its essentials, and explained."""
 
 from dataclasses import replace
 
@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from examples import pharmacy
 from p2pledger.sim import Failure, Faults, Plan, draw, run_plan
-from p2pledger.sim.script import Split, Submit, Trigger
+from p2pledger.sim.script import Crash, Split, Submit, Trigger
 from p2pledger.sim.shrink import shrink
 from p2pledger.sim.strategies import fault_plans
 from tests.simulation.counters import Count, Counter, Counting
@@ -45,6 +45,23 @@ def test_a_division_by_zero_shrinks_to_the_moves_that_empty_a_ward():
     assert len(failure.plan.steps) <= 6
     assert failure.finding.headline.startswith("A contract raised ZeroDivisionError")
     assert "percent = 100 * operation.packs //" in failure.finding.traceback
+
+
+@pytest.mark.long
+def test_a_hidden_cache_shrinks_to_a_refused_transaction_and_a_later_one():
+    failure = smallest(pharmacy.hidden_cache, draw(0, 4, "calm"), 60)
+    assert len(failure.plan.steps) <= 3
+    assert "packs instead of 90" in failure.finding.headline
+    assert any("→ E_STATE" in line for line in failure.timeline.lines())
+
+
+@pytest.mark.long
+def test_a_counter_in_memory_needs_one_crash():
+    failure = smallest(pharmacy.labels_in_memory, draw(4, 4), 60)
+    (crash,) = actions(failure.plan)
+    assert isinstance(crash, Crash)
+    assert f"node {crash.node}, which had restarted, emitted the events (b'label 1',)" in str(failure)
+    run_plan(replace(failure.plan, script=()))
 
 
 @pytest.mark.long
