@@ -81,6 +81,9 @@ class Plan:
 
     def check(self) -> None:
         """Raise InvalidInput if any part of the plan could not happen as it is written."""
+        for name, kind in (("faults", Faults), ("parameters", Parameters)):
+            if not isinstance(given := getattr(self, name), kind):
+                raise InvalidInput(f"a plan's {name} must be given as {kind.__name__}(...), not as {given!r}")
         problem = next(_problems(self), None)
         if problem is not None:
             raise InvalidInput(problem)

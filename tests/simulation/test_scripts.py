@@ -121,6 +121,12 @@ def test_a_misspelt_or_impossible_scenario_is_refused(text, said):
         Plan.from_json(f'{{"seed": 1, {text}}}')
 
 
+@pytest.mark.parametrize("name", ["faults", "parameters"])
+def test_a_dictionary_of_faults_or_parameters_is_refused(name):
+    with pytest.raises(InvalidInput, match=rf"{name} must be given as {name.title()}\(...\), not as {{'los': 1}}"):
+        run_plan(Plan(1, **{name: {"los": 1}}))
+
+
 def test_the_same_mistakes_are_refused_in_python():
     for mistake in (
         lambda: Faults(crash_at="prepare"),
