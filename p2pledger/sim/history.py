@@ -14,7 +14,7 @@ that order is therefore linearizable.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from p2pledger.chain.receipt import Executed
@@ -80,23 +80,29 @@ class Request:
 
 
 class History:
-    """All requests of one run. Iterating gives them in the order in which they were submitted."""
+    """All requests of one run. Iterating gives them in the order in which they were submitted.
+
+    A transaction that fails without using its nonce, such as a failed registration, can be ordered again. Each further
+    receipt then has a request of its own, with the same `transaction`.
+    """
 
     def __init__(self) -> None:
         self._requests: dict[TransactionId, Request] = {}
+        self._repeats: list[Request] = []
+        self._by_receipt: dict[tuple[TransactionId, int, int], Request] = {}
         self.current: Request | None = None
         """The request that a loop over the history has reached. If the loop raises, the failure names this request."""
 
     def __len__(self) -> int:
-        return len(self._requests)
+        return len(self._requests) + len(self._repeats)
 
     def __iter__(self) -> Iterator[Request]:
-        return self._visit(list(self._requests.values()))
+        requests = [*self._requests.values(), *self._repeats]
+        return self._visit(sorted(requests, key=lambda request: request.submitted_ms))
 
     def executed(self) -> Iterator[Request]:
         """Iterate over the executed requests, including the refused ones, in the order of the chain."""
-        done = [request for request in self._requests.values() if request.height is not None]
-        return self._visit(sorted(done, key=lambda request: (request.height, request.index)))
+        return self._visit(sorted(self._by_receipt.values(), key=lambda request: (request.height, request.index)))
 
     def _visit(self, requests: list[Request]) -> Iterator[Request]:
         for request in requests:
@@ -105,24 +111,30 @@ class History:
         self.current = None
 
     def get(self, transaction: TransactionId) -> Request | None:
-        """Return the request with this transaction id, or None if no client submitted it."""
+        """Return the first request with this transaction id, or None if no client submitted it."""
         return self._requests.get(transaction)
 
     def add(self, request: Request) -> Request:
         """Record a request and return it. If the same transaction was submitted before, return that request."""
         return self._requests.setdefault(request.transaction, request)
 
-    def answered(self, transaction: TransactionId, at_ms: int) -> None:
-        """Record that a client has got its receipt."""
-        request = self._requests[transaction]
-        if request.answered_ms is None:
+    def answered(self, executed: Executed, at_ms: int) -> None:
+        """Record that a client has got this receipt."""
+        request = self.record(executed)
+        if request is not None and request.answered_ms is None:
             request.answered_ms = at_ms
 
     def record(self, executed: Executed) -> Request | None:
         """Record a transaction's receipt. Return its request, or None if no client submitted it."""
         receipt = executed.receipt
+        key = (receipt.transaction, receipt.height, receipt.index)
         request = self._requests.get(receipt.transaction)
-        if request is not None and (request.height is None or request.height < receipt.height):
-            request.height, request.index = receipt.height, receipt.index
-            request.code, request.events = receipt.code, executed.known
+        if request is None or key in self._by_receipt:
+            return self._by_receipt.get(key)
+        if request.height is not None:
+            request = replace(request, answered_ms=None)
+            self._repeats.append(request)
+        request.height, request.index = receipt.height, receipt.index
+        request.code, request.events = receipt.code, executed.known
+        self._by_receipt[key] = request
         return request

@@ -23,6 +23,7 @@ from p2pledger.engine.events import (
     Submitted,
 )
 from p2pledger.engine.retention import Retention
+from p2pledger.execution.keys import account_number
 from p2pledger.messages import Relay, parse_message
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
@@ -433,16 +434,22 @@ class World:
         if not node.is_honest or node.engine is None:
             return
         self._check_alarms(node, effect)
-        self._record_block(node.index, effect.height, effect.receipts)
+        requests = self._record_block(node.index, effect.height, effect.receipts)
+        state = node.engine.executor.state
+        without_account = [
+            index
+            for index, request in enumerate(requests)
+            if request is not None and not request.is_ok and account_number(request.sender, state) is None
+        ]
         receipts = [encode(executed) for executed in effect.receipts]
-        self.observer.executed(node.index, effect.height, effect.root, receipts)
+        self.observer.executed(node.index, effect.height, effect.root, receipts, without_account)
         for executed, data in zip(effect.receipts, receipts, strict=True):
             transaction = executed.receipt.transaction
             if (node.index, transaction) in self._asked:
                 self.observer.answered(node.index, transaction, data)
-                self.history.answered(transaction, self.now)
+                self.history.answered(executed, self.now)
         try:
-            self.workload.check(node.engine.executor.state)
+            self.workload.check(state)
         except Exception as error:
             raise explain.check_failed(self, node, error) from error
         node.checked = node.engine.executor.executed
@@ -454,7 +461,7 @@ class World:
             if not alarm.partition(": ")[2].startswith("InvalidInput"):  # `Instance` has let this one pass: garbage.
                 raise explain.contract_alarm(self, node, effect.height, alarm)
 
-    def _record_block(self, index: int, height: int, receipts: Sequence[Executed]) -> None:
+    def _record_block(self, index: int, height: int, receipts: Sequence[Executed]) -> list[Request | None]:
         requests = [self.history.record(executed) for executed in receipts]
         is_first = height not in self._reported
         self._reported.add(height)
@@ -467,6 +474,7 @@ class World:
             return f"node {index} executes block {height}" + (f": {'; '.join(results)}" if is_first and results else "")
 
         self.timeline.add(self.now, "block", index, words)
+        return requests
 
     def answered(self, node: SimNode, effect: Answer) -> None:
         """Record the submissions that a node has accepted or rejected."""

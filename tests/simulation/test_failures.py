@@ -13,12 +13,13 @@ from click.testing import CliRunner
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.cli.main import root
 from p2pledger.execution.contract import Outcome
-from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
 from p2pledger.rules import one
 from p2pledger.sim import Failure, Faults, Plan, Workload, World, draw, run_plan
 from p2pledger.sim.invariants import MEANINGS, numbers_in
 from p2pledger.sim.script import AfterCommit, Crash, Submit, Wait
-from tests.simulation.counters import Bounded, Count, Counter, Counting
+from tests.simulation.counters import Bounded, Count, Counter, Counting, total
 
 SHORT = Plan(1, heights=2, rounds=6)
 ROOT = Path(__file__).parents[2]
@@ -237,3 +238,32 @@ def test_the_diagram_is_one_file_in_which_text_stays_text():
     assert not [tag for tag, attributes in tags if tag in ("script", "link") or "src" in attributes]
     assert {"proposal", "prepare", "commit"} <= {attributes["class"] for tag, attributes in tags if tag == "path"}
     assert any(text.startswith("FAILURE: ") and "<script>" in text for text in texts)
+
+
+class OpensLater(Counter):
+    """Lets anybody register by counting two units, but only once somebody else has counted."""
+
+    def opens_account(self, operations, call, state):
+        return True
+
+    def execute(self, operation, call, state):
+        if operation.units == 2 and not total(state):
+            raise Refused(Code.E_STATE)
+        return super().execute(operation, call, state)
+
+
+def test_a_failed_registration_may_be_ordered_again_and_the_history_has_both_receipts():
+    world = Plan(1).world(None, Counting(OpensLater()))
+    registration = world.clients.sign(SigningKey(bytes(32)), [Count(2)], world.wall_ms)
+    world.hand_over(0, registration)
+    world.run_until(1_000)
+    world.submit_operations(1, [Count(1)])
+    world.run_until(2_000)
+    world.hand_over(2, registration)
+    world.run_until(3_000)
+    refused, other, accepted = world.history.executed()
+    assert (refused.transaction, refused.code) == (registration.id, Code.E_STATE)
+    assert (accepted.transaction, accepted.code, accepted.events) == (registration.id, Code.OK, (b"3",))
+    assert refused.precedes(other)
+    assert not accepted.precedes(other)
+    assert list(world.history) == [refused, accepted, other]

@@ -404,8 +404,13 @@ class Observer:
         """Record that a client has submitted or resubmitted a transaction."""
         self._outcomes.submit(read_transaction(transaction))
 
-    def executed(self, node: int, height: int, root: bytes, receipts: Sequence[bytes]) -> None:
-        """Check a node's result for a durable block: its effects root, and each receipt with its events."""
+    def executed(
+        self, node: int, height: int, root: bytes, receipts: Sequence[bytes], without_account: Sequence[int] = ()
+    ) -> None:
+        """Check a node's result for a durable block: its effects root, and each receipt with its events.
+
+        `without_account` holds the indexes of the receipts whose senders have no account in the node's state.
+        """
         life = self._nodes.get(node)
         if life is None:
             return
@@ -413,6 +418,7 @@ class Observer:
             raise InvariantBroken(
                 f"9, I5: node {node} reported results of block {height}, but its ledger ends at {life.tip}"
             )
+        self._outcomes.lack_accounts(height, without_account)
         self._outcomes.execute(life, self._chain, height, root, tuple(receipts))
         while self._outcomes.duties:
             self._convict(self._outcomes.duties.pop())

@@ -72,7 +72,9 @@ class Outcomes:
         self._state_roots: dict[int, bytes] = {}
         self._leaves: dict[int, bytes] = {}
         self.executed: dict[bytes, tuple[int, int]] = {}
-        """The position of each transaction that has a receipt: the later one, if it first failed with E_NONCE."""
+        """The position of each transaction that has a receipt: the later one, if the first used no nonce."""
+        self._without_account: set[tuple[int, int]] = set()
+        """The positions of the receipts whose sender had no account in a node's state after the block."""
         self.duties: list[bytes] = []
         """The successful operations of validators' nodes that have not been checked yet."""
         self.told: list[tuple[Header, list[tuple[Transaction, Receipt]]]] = []
@@ -89,6 +91,11 @@ class Outcomes:
     def submit(self, transaction: Transaction) -> None:
         """Record that a client has submitted or resubmitted a transaction."""
         self._submitted.add(transaction.id)
+
+    def lack_accounts(self, height: int, indexes: Iterable[int]) -> None:
+        """Record the receipts of a new height whose senders still have no account after the block."""
+        if height not in self._by_height:
+            self._without_account.update((height, index) for index in indexes)
 
     def store(self, body: bytes) -> None:
         """Record a transaction batch that an honest node has made durable."""
@@ -208,6 +215,9 @@ class Outcomes:
         place = (transaction.sender, transaction.nonce)
         sender = self._senders.setdefault(transaction.sender, _Sender())
         used = self._used.get(place)
+        here = (receipt.height, receipt.index)
+        if receipt.code == OK or sender.is_known:  # The chain itself shows that there is an account.
+            self._without_account.discard(here)
         if receipt.code == E_NONCE:
             far = not sender.highest - NONCES_AHEAD < transaction.nonce <= sender.highest + NONCES_AHEAD
             if sender.is_known and not far:
@@ -217,17 +227,17 @@ class Outcomes:
                 )
         elif used:
             raise InvariantBroken(f"5, I2: transaction {transaction.id.hex()[:8]} was executed twice")
-        else:
+        elif here not in self._without_account:
             sender.is_known = sender.is_known or receipt.code == OK
             self._used[place] = sender.is_known
             sender.highest = max(sender.highest, transaction.nonce)
         if receipt.code == OK and transaction.sender in self._terms.nodes:
             self.duties.append(transaction.operations)
-        here = (receipt.height, receipt.index)
-        if self.executed.setdefault(transaction.id, here) != here:
-            if transaction.id in self.answered:
-                raise InvariantBroken(f"9, I5: answered transaction {transaction.id.hex()[:8]} is present twice")
-            self.executed[transaction.id] = here
+        # A sender without an account has no nonces to use, so its failed transaction may be ordered again.
+        earlier = self.executed.get(transaction.id, here)
+        if earlier != here and earlier not in self._without_account and transaction.id in self.answered:
+            raise InvariantBroken(f"9, I5: answered transaction {transaction.id.hex()[:8]} is present twice")
+        self.executed[transaction.id] = here
 
     def answer(self, life: CheckedNode, transaction: bytes, raw: bytes) -> None:
         """Check a receipt that a node has sent to a client. Raises InvariantBroken (9, I5, I7)."""

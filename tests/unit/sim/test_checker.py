@@ -10,15 +10,17 @@ from msgspec.structs import replace
 
 from p2pledger.chain.receipt import effects_leaves
 from p2pledger.chain.receipt import executed as receipt_of
-from p2pledger.chain.transaction import parse, sign
+from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.consensus.journal import BlockRecord, VoteRecord
 from p2pledger.consensus.messages import Signed, statement_of
 from p2pledger.execution.evidence import ValidatorEvidence
 from p2pledger.messages import Agreement, BatchAnnounce, Certified, Inquiry, InquiryAnswer
 from p2pledger.primitives.codec import encode
+from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Millis, Nonce
 from p2pledger.primitives.merkle import EMPTY_ROOT, root_of_hashes
+from p2pledger.sim.application import Put
 from p2pledger.sim.checker import InvariantBroken, Observer, checker
 from p2pledger.sim.checker.checker import EVIDENCE_GRACE_MS
 from p2pledger.sim.checker.violations import liveness_bound_ms, statements_kept_max, views_bound
@@ -501,6 +503,36 @@ def an_answered_transaction_is_present_twice(is_forged: bool) -> None:
     second = history.block_of(near, far, parent=first)
     history.commits(second)
     history.executes(0, second, [history.receipt(second, near), history.receipt(second, far, 1)])
+
+
+def _fails_and_is_ordered_again(history: History, transaction: Transaction, code: Code, lacks_account: bool) -> None:
+    history.observer.submitted(transaction.data)
+    first = history.block_of(transaction)
+    history.commits(first)
+    told = history.receipt(first, transaction, code=code)
+    history.observer.executed(0, first.height, EMPTY_ROOT, [told], [0] if lacks_account else [])
+    history.observer.answered(0, transaction.id, told)
+    second = history.block_of(transaction, parent=first)
+    history.commits(second)
+    history.executes(0, second, [history.receipt(second, transaction, code=code)])
+
+
+def _signed_by_a_stranger(history: History, nonce: int) -> Transaction:
+    key, until = SigningKey(OTHER), Millis(WALL_START_MS + 3_600_000)
+    return parse(sign(history.founding.chain, key, Nonce(nonce), until, [Put(b"k", b"x")]))
+
+
+@breaks("9, I5: answered transaction .* is present twice")
+def a_failure_is_repeated_by_a_sender_that_may_have_an_account(is_forged: bool) -> None:
+    history = History()
+    _fails_and_is_ordered_again(history, _signed_by_a_stranger(history, 1), Code.E_STATE, not is_forged)
+
+
+@breaks("9, I5: answered transaction .* is present twice")
+def a_member_is_said_to_have_no_account(is_forged: bool) -> None:
+    history = History()
+    far = history.transaction(nonce=1025) if is_forged else _signed_by_a_stranger(history, 1025)
+    _fails_and_is_ordered_again(history, far, Code.E_NONCE, True)
 
 
 @breaks("5, I2: transaction .* was never submitted")
