@@ -14,7 +14,7 @@ from p2pledger.chaos.checks import check_stores
 from p2pledger.chaos.machines import LATER, Machines
 from p2pledger.chaos.membership import MembershipChanges, Voter
 from p2pledger.chaos.namespaces import Namespaces
-from p2pledger.chaos.node import shorten_notice
+from p2pledger.chaos.node import shorten_health_notice, shorten_notice
 from p2pledger.chaos.plan import moments
 from p2pledger.chaos.waiting import READY_S, ChaosFailure, until
 from p2pledger.chaos.witness import Witness
@@ -50,6 +50,7 @@ def run_chaos(chaos: Chaos, folder: Path) -> None:
     Raise ChaosFailure or another P2PLedgerError if the run fails. The folder then holds every node's log and stores.
     """
     shorten_notice()  # This process executes the nodes' blocks again at the end.
+    shorten_health_notice()
     workload = load_workload(chaos.workload) if chaos.workload else None
     application = "" if workload is None else application_of(workload, chaos.workload)
     with (
