@@ -56,8 +56,12 @@ class SshSession:
         except asyncssh.PermissionDenied:
             self.failure = "the login was refused; check `user` and `identity` in the hosts file, and your SSH agent"
         except TimeoutError:
-            self.failure = self.failure or f"there was no SSH login within {CONNECT_S_MAX:g} s"
-        except (asyncssh.Error, OSError, ValueError) as error:
+            self.failure = self.failure or f"it cannot be reached: there was no SSH login within {CONNECT_S_MAX:g} s"
+        except OSError as error:
+            self.failure = (
+                f"it cannot be reached: {error}. Check `ssh` in the hosts file, and that the host's SSH server runs"
+            )
+        except (asyncssh.Error, ValueError) as error:
             self.failure = f"the SSH connection failed: {error}"
         finally:
             self._local.close()

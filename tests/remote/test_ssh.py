@@ -156,6 +156,17 @@ def explains_a_refused_login_and_a_missing_python(lab: Lab) -> None:
     assert "python9" in lab.output and "not found" in lab.output
 
 
+def names_an_unreachable_host_and_cleans_up_the_others(lab: Lab) -> None:
+    """The laboratory has no server on the first port, and no machine at the second address."""
+    lab.start_ssh_servers()
+    for unreachable in ("10.74.20.3:2222", "10.74.20.9"):
+        hosts = lab.hosts_file()
+        hosts.write_text(hosts.read_text().replace("10.74.20.3", unreachable))
+        assert lab.run(LONG, hosts).wait() == 1
+        assert f"root@{unreachable}: it cannot be reached" in lab.output and "Traceback" not in lab.output
+        assert lab.leftovers() == [] and not lab.out.exists()
+
+
 def _installing(lab: Lab, wheels: Path) -> Path:
     """Return a hosts file whose hosts have a bare Python, and install from a folder of wheels."""
     hosts = lab.hosts_file(python=str(Path(sys.executable).resolve()), install=True)
@@ -187,6 +198,7 @@ def installs_on_bare_hosts(lab: Lab) -> None:
         reports_a_node_that_does_not_start,
         refuses_unknown_changed_and_revoked_host_keys,
         explains_a_refused_login_and_a_missing_python,
+        names_an_unreachable_host_and_cleans_up_the_others,
     ],
 )
 def test_a_run_over_ssh(case: Callable[[Lab], None], tmp_path: Path) -> None:
