@@ -87,7 +87,8 @@ class SshSession:
             source = Path(__file__).with_name("bootstrap.py").read_bytes()
             loader = f"import sys; exec(sys.stdin.buffer.read({len(source)}))"
             process = await connection.create_process(shlex.join([self._host.python, "-c", loader]), encoding=None)
-            process.stdin.write(source + self._settings() + self._archive)
+            with suppress(BrokenPipeError):  # The command has already exited; its status and stderr say why.
+                process.stdin.write(source + self._settings() + self._archive)
             await self._carry(process)
 
     def _settings(self) -> bytes:

@@ -131,7 +131,7 @@ def reports_a_node_that_does_not_start(lab: Lab) -> None:
     lab.start_ssh_servers()
     scenario = LONG.replace("patients = 5", 'patients = 5\nsettings = { "node.log_level" = "loud" }')
     assert lab.run(scenario, lab.hosts_file()).wait() == 1
-    assert "node.log_level" in load_results(lab.out).failed[0]
+    assert "LOG_LEVEL" in load_results(lab.out).failed[0]
     assert lab.leftovers() == []
 
 
