@@ -8,20 +8,25 @@ import os
 import subprocess
 import sys
 from collections import Counter
+from pathlib import Path
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from p2pledger.chain.transaction import parse
 from p2pledger.engine.events import EngineEffect, Write
 from p2pledger.engine.ports import LedgerWrite, PutJournal
 from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.driver import Driver
-from p2pledger.primitives.errors import Divergence
+from p2pledger.primitives.errors import Code, Divergence
 from p2pledger.sim.checker import InvariantBroken
+from p2pledger.sim.consortium import seeded_key
 from p2pledger.sim.faults import AIMS
+from p2pledger.sim.whole import determinism
 from p2pledger.sim.whole.machine import Hazards
-from p2pledger.sim.whole.nodes import Trouble, draw, run_seed, run_trouble
+from p2pledger.sim.whole.member_clients import MemberClients
+from p2pledger.sim.whole.nodes import CLIENT_PORT, Nodes, Trouble, draw, run_seed, run_trouble
 from p2pledger.storage.ledger import LmdbLedgerStore
 from tests.simulation.sampling import one_in
 
@@ -68,6 +73,33 @@ def test_the_same_seed_is_the_same_run_in_another_process() -> None:
     ]
     assert logs[0] == logs[1]
     assert logs[0].count(b"\n") > 500
+
+
+class RegistersTwice(MemberClients):
+    """Sends one registration of a DID that is taken to two nodes, one after the other."""
+
+    async def be_served(self, member: int) -> None:
+        await super().be_served(member)
+        if member:
+            return
+        key, taken = seeded_key("latecomer"), self._enrolment(0, seeded_key("fresh practitioner", 0))
+        async with self._ledger(key, self._nodes, "latecomer") as ledger:
+            data = await self._signed(ledger, replace(taken, key=key.public), self._consortium.accounts[0])
+        self._testimony.submitted(parse(data))
+        self.receipts = []
+        for node in self._nodes[:2]:
+            async with self._ledger(key, [node], "latecomer") as ledger:
+                self.receipts.append((await ledger.send(data)).executed.receipt)
+
+
+def test_a_failed_registration_may_be_ordered_again(tmp_path: Path) -> None:
+    """Its sender has no account, so it uses no nonce, and the second receipt does not violate I5."""
+    nodes = Nodes(0, 4, Trouble(lasts_s=0.1), draw(0, 4)[1], tmp_path)
+    clients = nodes.clients = RegistersTwice(nodes.consortium, nodes.network, nodes.testimony, CLIENT_PORT)
+    determinism.run(0, nodes.run)
+    first, second = clients.receipts
+    assert first.transaction == second.transaction and first.code == second.code == Code.E_DUP
+    assert first.height < second.height
 
 
 # What it can see: nodes broken on purpose

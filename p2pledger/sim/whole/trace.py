@@ -14,6 +14,7 @@ from p2pledger.consensus.journal import VoteRecord
 from p2pledger.engine.events import BlockExecuted
 from p2pledger.engine.executor import genesis_flush
 from p2pledger.engine.ports import AppendBlock, LedgerStore, LedgerWrite, PutBody, PutJournal, StateFlush
+from p2pledger.execution.execute import NOT_INDEXED
 from p2pledger.network.api import ReceiptReply, Reply
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
@@ -79,7 +80,11 @@ class RunRecorder:
 
     def executed(self, node: int, block: BlockExecuted) -> None:
         """Report that a node has executed a block."""
-        self.observer.executed(node, block.height, block.root, [encode(executed) for executed in block.receipts])
+        receipts = [encode(executed) for executed in block.receipts]
+        # The node's state may be several blocks ahead by now, so it cannot tell who had an account. A receipt that
+        # used no nonce can, and the checker disregards the claim for any sender that the chain shows to have one.
+        without_account = [index for index, key in enumerate(block.keys) if key == NOT_INDEXED]
+        self.observer.executed(node, block.height, block.root, receipts, without_account)
 
     # Clients
 
