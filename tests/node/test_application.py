@@ -56,13 +56,24 @@ async def test_a_node_runs_its_own_application_and_loads_nothing_of_the_health_l
             assert [(await one.whoami()).role for one in (member, user)] == ["organisation", "user"]
             with pytest.raises(Rejected, match="does not let key"):
                 await user.current(key(1))
-            options = ["--home", str(cluster.homes[name]), "--workload", workload, "--rate", "50", "--seconds", "1"]
-            out = tmp_path / "results"
-            await trio.run_process([sys.executable, "-m", "bench", "load", *options, "--yes", "--out", out], cwd=ROOT)
-            (point,) = load_results(out).points
-            assert (point.n, point.fail) == (1, 0) and point.succ > 0
-            assert sum([int(await member.current(key(one))) for one in range(COUNTERS)]) == COUNTERS * TOKENS
         await cluster.stop(timeout_s=120)
         modules = (cluster.homes[name] / "modules").read_text().split()
     assert "p2pledger.node.node" in modules
     assert [module for module in modules if re.match(rf"p2pledger\.({HEALTH_LAYER})\b", module)] == []
+
+
+@pytest.mark.extended("remote")
+async def test_bench_load_drives_a_running_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    workload, out = f"{ROOT}/examples/application/counters.py:Moves", tmp_path / "results"
+    with Cluster.create(tmp_path / "net", 1, application=workload) as cluster:
+        (name,) = cluster.names
+        await cluster.start()
+        await cluster.wait_ready(timeout_s=180)
+        options = ["--home", str(cluster.homes[name]), "--workload", workload, "--rate", "50", "--seconds", "2"]
+        await trio.run_process([sys.executable, "-m", "bench", "load", *options, "--yes", "--out", out], cwd=ROOT)
+        (point,) = load_results(out).points
+        assert (point.n, point.fail) == (1, 0) and point.succ > 0
+        async with open_ledger(cluster.founding, cluster.addresses(), cluster.wallet(name).account) as member:
+            assert sum([int(await member.current(key(one))) for one in range(COUNTERS)]) == COUNTERS * TOKENS
+        await cluster.stop(timeout_s=120)
