@@ -217,7 +217,9 @@ def _show_tally(session: CommandContext, kind: "Kind", tally: "Tally", report: P
     if report:
         everything = summary | {"situations": dict(sorted(tally.reached.items())), "failures": tally.failed}
         report.write_text(json.dumps(everything, indent=2) + "\n", encoding="utf-8")
-    if session.form == "table":
+    if session.form == "table" and len(tally.failed) == tally.seeds:
+        session.show({key: summary[key] for key in ("kind", "seeds", "failed")})  # The rest counts only passing seeds.
+    elif session.form == "table":
         session.show(summary)
         click.echo()
         session.show_all(situations, ["kind", "situation", "times"])

@@ -82,11 +82,21 @@ def _last_to_break(world: "World", node: "SimNode", error: Exception) -> tuple[S
         try:
             world.workload.check(state)
         except Exception as earlier:
-            earliest = earlier
+            earliest = _unchained(earlier, error)
         else:
             return executions[::-1], earliest
     # The check depends on more than the state, or fails from the start.
     return unchecked[-1:], error
+
+
+def _unchained(error: Exception, handled: Exception) -> Exception:
+    """Remove `handled` from the context of an error that was raised meanwhile, so that its traceback stands alone."""
+    link: BaseException | None = error
+    while link is not None:
+        if link.__context__ is handled:
+            link.__context__ = None
+        link = link.__context__
+    return error
 
 
 def history_failed(world: "World", error: Exception) -> Failure:

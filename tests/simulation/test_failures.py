@@ -141,6 +141,7 @@ def test_a_failed_check_names_the_transaction_that_broke_the_state():
     assert failure.finding.operation == "Count(units=7), submitted to node 0 at 0 ms"
     assert failure.finding.details == ("it changed b'count' from b'1' to b'8'",)
     assert "assert total(state) < self.limit" in failure.finding.headline
+    assert failure.finding.traceback.count("Traceback") == 1, "the check of the later state is left out"
     assert str(pickle.loads(pickle.dumps(failure))) == str(failure)
 
 
