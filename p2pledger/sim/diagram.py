@@ -64,6 +64,7 @@ def render_diagram(
     if failed is not None:
         events.append(Event(failed[0], "fault", failed[1], f"FAILURE: {headline}"))
     layout = _Layout(nodes, events, drawn)
+    departures = list(layout.departures(timeline))[-MESSAGES_MAX:]
     parts = [
         '<!doctype html>\n<html lang="en"><meta charset="utf-8">',
         f"<title>{html.escape(shortened(headline))}</title><style>{_STYLE}{_layer_styles()}</style>",
@@ -80,7 +81,11 @@ def render_diagram(
         f'<svg width="{layout.width}" height="{layout.height}" role="img" aria-label="Space-time diagram">',
         *_rows(layout, events, failed is not None),
         *_lifelines(layout, events),
-        *(_arrow(layout, message, delay) for message in drawn for delay in message.delays or (None,)),
+        *(
+            _arrow(layout, message, y, delay)
+            for message, y in zip(drawn, departures, strict=True)
+            for delay in message.delays or (None,)
+        ),
         *(_event(layout, event, y) for event, y in zip(events, layout.rows, strict=True)),
         '</svg><div id="failure"></div></html>',
     ]
@@ -101,24 +106,30 @@ class _Layout:
         shown = _moments([one for one in messages if _layer_of(one) != "other"]) | {event.at_ms for event in events}
         self.rows: list[int] = []
         """The vertical position of each event."""
-        self._spans: dict[int, tuple[int, int]] = {}
+        self._tops: dict[int, int] = {}
         y, before = TOP_PX, 0
         for at_ms in sorted(moment for moment in moments if moment <= self.end_ms):
-            top = y = y + (min(GAP_PX_MAX, 3 * (at_ms - before)) if at_ms in shown else 1)
+            y += min(GAP_PX_MAX, 3 * (at_ms - before)) if at_ms in shown else 1
+            self._tops[at_ms], before = y, at_ms
             while len(self.rows) < len(events) and events[len(self.rows)].at_ms <= at_ms:
                 y = max(y, self.rows[-1] + ROW_PX) if self.rows else y
                 self.rows.append(y)
-            self._spans[at_ms], before = (top, y), at_ms
         self.height = y + 2 * ROW_PX
 
     def x(self, node: int) -> int:
         return LEFT_PX + node * self.column
 
     def arrival_y(self, at_ms: int) -> int:
-        return self._spans[at_ms][0] if at_ms <= self.end_ms else self.height
+        return self._tops[at_ms] if at_ms <= self.end_ms else self.height
 
-    def departure_y(self, at_ms: int) -> int:
-        return self._spans[at_ms][1]
+    def departures(self, timeline: Timeline) -> Iterator[int]:
+        """Yield where each message starts: below the events before it, and above those later in its millisecond."""
+        rows, latest = iter(self.rows), 0
+        for entry in timeline.entries:
+            if isinstance(entry, Event):
+                latest = next(rows)
+            else:
+                yield max(latest, self._tops.get(entry.at_ms, 0))
 
 
 def _moments(messages: Sequence[Message]) -> set[int]:
@@ -185,10 +196,10 @@ def _lifelines(layout: _Layout, events: Sequence[Event]) -> Iterator[str]:
                 yield line("down", node, top, bottom) + line("gone", node, top, bottom)
 
 
-def _arrow(layout: _Layout, message: Message, delay: int | None) -> str:
-    """Return the arrow for one copy of a message, which is lost if `delay` is None."""
+def _arrow(layout: _Layout, message: Message, y: int, delay: int | None) -> str:
+    """Return the arrow for one copy of a message, starting at `y`. It is lost if `delay` is None."""
     layer = _layer_of(message)
-    x, y, target_x = layout.x(message.source), layout.departure_y(message.at_ms), layout.x(message.target)
+    x, target_x = layout.x(message.source), layout.x(message.target)
     if delay is None:
         layer, end = f"{layer} lost", f"{target_x + (layout.column if x > target_x else -layout.column) // 3} {y + 10}"
     else:

@@ -77,6 +77,9 @@ BOUNDARIES: dict[type, str] = {
 ACCUSATIONS = ("sync_refused", "state_refused", "message_rejected")
 """The names of the events in which the engine blames a peer and gives a reason."""
 
+_NOTE_WORDS = {"view_left": "leaves view {view} and asks for view {target}", "view_entered": "enters view {view}"}
+"""How the trace words the most common log events. The others appear with their names and values."""
+
 
 class _Crash(Exception):
     pass
@@ -499,6 +502,8 @@ class SimNode:
         """Add an event that a real node would log to the timeline."""
         values = ", ".join(f"{key} {value!s:.60}" for key, value in note.values)
         words = f"node {self.index}: {note.name.replace('_', ' ')}{f' ({values})' if values else ''}"
+        if note.name in _NOTE_WORDS:
+            words = f"node {self.index} {_NOTE_WORDS[note.name].format_map(dict(note.values))}"
         self._world.timeline.add(self._world.now, "note", self.index, words)
 
     def _archive(self, asked: Archive) -> None:

@@ -1,6 +1,7 @@
 """The simulator fails when it should, says where, and saves a failure so that it replays as that failure."""
 
 import pickle
+import re
 import threading
 from dataclasses import replace
 from html.parser import HTMLParser
@@ -17,8 +18,10 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
 from p2pledger.rules import one
 from p2pledger.sim import Failure, Faults, Plan, Workload, World, draw, run_plan
+from p2pledger.sim.diagram import render_diagram
 from p2pledger.sim.invariants import MEANINGS, numbers_in
 from p2pledger.sim.script import AfterCommit, Crash, Submit, Wait
+from p2pledger.sim.timeline import Message, Timeline
 from tests.simulation.counters import Bounded, Count, Counter, Counting, total
 
 SHORT = Plan(1, heights=2, rounds=6)
@@ -239,6 +242,17 @@ def test_the_diagram_is_one_file_in_which_text_stays_text():
     assert not [tag for tag, attributes in tags if tag in ("script", "link") or "src" in attributes]
     assert {"proposal", "prepare", "commit"} <= {attributes["class"] for tag, attributes in tags if tag == "path"}
     assert any(text.startswith("FAILURE: ") and "<script>" in text for text in texts)
+
+
+def test_the_diagram_shows_a_message_before_the_crash_that_follows_it_in_the_same_millisecond():
+    timeline = Timeline()
+    timeline.add(5, "client", 0, "a client submits")
+    timeline.add_message(Message(5, 0, 1, b"", [3]))
+    timeline.add(5, "crash", 0, "node 0 crashes")
+    page = render_diagram(timeline, 2, "The run passed")
+    submitted, crashed = map(int, re.findall(r'<circle cx="\d+" cy="(\d+)"', page))
+    (sent,) = map(int, re.findall(r' d="M\d+ (\d+)L', page))
+    assert submitted <= sent < crashed
 
 
 class OpensLater(Counter):
