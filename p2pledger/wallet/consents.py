@@ -360,9 +360,7 @@ def decision_of(executed: Executed) -> AccessDecided:
     """
     decided = next((event for event in events_of(executed) if isinstance(event, AccessDecided)), None)
     if decided is None:
-        raise InvalidInput(
-            f"transaction {executed.receipt.transaction.hex()} does not have exactly one access decision"
-        )
+        raise InvalidInput(f"transaction {executed.receipt.transaction.hex()} contains no access decision")
     return decided
 
 

@@ -83,7 +83,8 @@ class Dispensers(Cheats):
 
     def cheat(self, world: World, round_: int) -> None:
         chance, number = world.random, world.random.randrange(3)
-        case, units = short(f"case {number}"), tuple(sorted(id16(f"{number} {serial}") for serial in range(6)))
+        # Only six units are scanned. The rest keep a broken contract's stock above zero, so that `judge` finds the bug.
+        case, units = short(f"case {number}"), tuple(sorted(id16(f"{number} {serial}") for serial in range(100)))
         if executor_of(world).state.get(state_keys.pack(case)) is None:
             self.send(
                 world, 0, medicines_contracts.UnitsCommission(PRODUCT, short("lot"), 2 * WALL_START_MS, case, units)
@@ -94,7 +95,7 @@ class Dispensers(Cheats):
             self.send(world, 1, medicines_contracts.PackReceive(case, left, ()))
             self.send(world, 0, medicines_contracts.PackShipVoid(case))
         else:
-            scan = medicines_contracts.UnitsDispense((chance.choice(units),), hash32(f"round {round_}"))
+            scan = medicines_contracts.UnitsDispense((chance.choice(units[:6]),), hash32(f"round {round_}"))
             for sender in chance.sample([0, 0, 1, 1, 2], 4):
                 self.send(world, sender, scan)
 

@@ -95,7 +95,7 @@ def test_rules_that_nobody_here_knows_are_left_to_the_engine() -> None:
 @pytest.mark.parametrize("seed", range(3))
 def test_a_member_that_seals_odd_signatures_while_rules_change_holds_up_nobody(seed: int) -> None:
     """P23: those who are behind call it a liar, and only it; once they have the new rules, they take the same bytes."""
-    world = World(seed, parameters=Parameters(window=2, timeout_ms=300, timeout_cap_ms=2_400))
+    world = World(seed, parameters=Parameters(window=2, timeout_ms=300, timeout_cap_ms=2_400), rules=1)
     liar, blamed = 1, set()
     world.accused = lambda node, other, reason: blamed.add(other)  # type: ignore[method-assign]
     carry, behind = world.carry, 3  # it hears the liar sooner than the others

@@ -277,7 +277,7 @@ def test_only_an_access_has_a_decision(ward):
     )
     assert isinstance(events_of(done)[0], ConsentRevoked)
     for other in (done, executed(Height(1), 0, TransactionId(bytes(32)), Code.E_DUP, [])):
-        with pytest.raises(InvalidInput, match="does not have exactly one access decision"):
+        with pytest.raises(InvalidInput, match="contains no access decision"):
             decision_of(other)
 
 
