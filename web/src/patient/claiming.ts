@@ -44,6 +44,7 @@ export async function claimRecord(ledger: Ledger, { code, issued }: UsableCode, 
     } catch (error) {
       if (error instanceof Refused && error.code === Code.duplicate) return told.taken
       if (error instanceof Refused && error.code === Code.expired) return told.expired
+      if (error instanceof Refused && error.code === Code.notOwner) return told.merged
       throw error
     }
   }
