@@ -1,4 +1,4 @@
-"""Enrol all patients of the upstream server, page by page, and continue after an interruption.
+"""Enrol all patients of the upstream server, in batches of pages, and continue after an interruption.
 
 The position is the link to the next page. Servers let such links expire; a run then starts from the first page again,
 which is harmless because enrolment is idempotent.
@@ -6,7 +6,7 @@ which is harmless because enrolment is idempotent.
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import msgspec
@@ -24,16 +24,19 @@ from p2pledger.vault.enrolment_wire import ENTRIES_MAX, EnrolledPatient, Patient
 
 POSITION = "enrolment.json"
 _POSITION_BYTES_MAX = 1024 * 1024
-_PAGES_AT_ONCE = 4
-"""Pages that wait for the chain together, so that the run is not paced by the time of a block."""
+_BATCH = 2_000
+"""Pages are joined until they have this many records, because a commit of the custodian's database is expensive."""
+_BATCH_BYTES = 16 * 1024 * 1024
+_BATCHES_AT_ONCE = 3
+"""Batches that wait for the chain together, so that the run is not paced by the time of a block."""
 _IGNORED_LINK = "a link is not followed, because it is not a reference to a Patient of this server"
-_WAIT_S = 4.0
+_WAIT_S = 8.0
 _CONFIRM_TRIES = 30
 _CONFIRM_EVERY_S = 2.0
 
 
 class Position(msgspec.Struct, kw_only=True):
-    """How far a run has got. It is stored in the gateway's folder after each page."""
+    """How far a run has got. It is stored in the gateway's folder after each batch."""
 
     format: str = "p2pledger/enrolment-position/1"
     upstream: str
@@ -42,7 +45,7 @@ class Position(msgspec.Struct, kw_only=True):
     """The number of results so far."""
     new: int = 0
     failed: int = 0
-    """The results that could not be enrolled, and the pages that the server says are incomplete."""
+    """The results that could not be enrolled, and the batches that the server says are incomplete."""
     noted: int = 0
     """The patients who are enrolled, but have a problem that somebody should look into."""
 
@@ -58,7 +61,7 @@ class Finding:
 
 
 @dataclass(slots=True)
-class _PageResult:
+class _BatchResult:
     page: ResultPage
     done: trio.Event = field(default_factory=trio.Event)
     patients: dict[str, EnrolledPatient] = field(default_factory=dict)
@@ -67,7 +70,7 @@ class _PageResult:
 
 @dataclass(frozen=True, slots=True)
 class BulkEnrolment:
-    """One run. It holds only a few pages at a time, however many patients there are."""
+    """One run. It holds only a few batches at a time, however many patients there are."""
 
     patients: UpstreamPatients
     folder: Path
@@ -105,21 +108,28 @@ class BulkEnrolment:
         return None
 
     async def _enrol_from(self, first: ResultPage, position: Position, total: int | None) -> None:
-        """Enrol several pages concurrently, but move the position strictly in their order."""
-        started, results = trio.open_memory_channel[_PageResult](_PAGES_AT_ONCE - 2)
+        """Enrol several batches concurrently, but move the position strictly in their order."""
+        started, results = trio.open_memory_channel[_BatchResult](_BATCHES_AT_ONCE - 2)
         failures = list[Exception]()
 
+        async def start(batch: ResultPage) -> None:
+            result = _BatchResult(batch)
+            nursery.start_soon(self._enrol_batch, result)
+            await started.send(result)
+
         async def fetch() -> None:
-            page: ResultPage | None = first
+            batch = first
             with started:
                 try:
-                    while page is not None:
-                        result = _PageResult(page)
-                        nursery.start_soon(self._enrol_page, result)
-                        await started.send(result)
-                        page = await self.patients.upstream.next_page(page)
+                    while (page := await self.patients.upstream.next_page(batch)) is not None:
+                        if len(batch.items) + len(page.items) <= _BATCH and batch.size + page.size <= _BATCH_BYTES:
+                            batch = _joined(batch, page)
+                        else:
+                            await start(batch)
+                            batch = page
                 except Ended as ended:
                     failures.append(ended)
+                await start(batch)
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(fetch)
@@ -138,7 +148,7 @@ class BulkEnrolment:
             position.failed += 1
             self.report(Finding("Patient", False, f"the server counts {total} patients but listed {position.seen}"))
 
-    async def _enrol_page(self, result: _PageResult) -> None:
+    async def _enrol_batch(self, result: _BatchResult) -> None:
         try:
             entries = self._entries(result.page.items)
             linked = await self._linked(entries)
@@ -156,7 +166,7 @@ class BulkEnrolment:
         return [*{one.resource["id"]: entry_of(one, base) for one in items if _is_enrollable(one)}.values()]
 
     async def _linked(self, entries: Sequence[PatientEntry]) -> list[PatientEntry]:
-        """Fetch the patients on other pages whom these entries link to."""
+        """Fetch the patients in other batches whom these entries link to."""
         wanted = {other for one in entries for other in (*one.replaces, *one.replaced_by)} - {one.id for one in entries}
         found = list[PatientEntry]()
         for ids in comma_lists(wanted):
@@ -178,8 +188,8 @@ class BulkEnrolment:
             waiting = await office.waiting_patients([*waiting])
         raise Unavailable(f"the chain has not confirmed {len(waiting)} enrolments; run 'p2pledger doctor'")
 
-    async def _advance(self, position: Position, result: _PageResult) -> None:
-        """Report a finished page's findings, and store the position after it."""
+    async def _advance(self, position: Position, result: _BatchResult) -> None:
+        """Report a finished batch's findings, and store the position after it."""
         if result.failure is not None:
             raise result.failure
         findings = [Finding("Patient", False, warning) for warning in result.page.warnings]
@@ -197,6 +207,16 @@ class BulkEnrolment:
         position.failed += sum(not one.is_enrolled for one in findings)
         position.noted += sum(one.is_enrolled for one in findings)
         await trio.to_thread.run_sync(replace_file, self.folder / POSITION, msgspec.json.encode(position))
+
+
+def _joined(first: ResultPage, second: ResultPage) -> ResultPage:
+    """Return two consecutive pages as one."""
+    return replace(
+        second,
+        items=first.items + second.items,
+        size=first.size + second.size,
+        is_incomplete=first.is_incomplete or second.is_incomplete,
+    )
 
 
 def _is_enrollable(item: ExtractedResource) -> bool:

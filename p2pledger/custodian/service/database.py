@@ -23,6 +23,11 @@ _WAIT_S = 30.0
 _NONCE_BYTES = 24
 _PAGE_BYTES = 512 * 1024
 ROW_BYTES_MAX = 128 * 1024 * 1024
+_BUFFER_BYTES = 16 * 1024 * 1024
+_ROW_OVERHEAD_BYTES = 250
+"""Roughly what Python needs for a buffered row, besides its name and value."""
+_DIRTY_KIB_MAX = 32 * 1024
+"""SQLite syncs its journal whenever a transaction's changed pages outgrow this."""
 _creating = Lock()
 
 
@@ -66,8 +71,11 @@ class Tables:
         The changes are durable when the block ends, and are all discarded if it raises.
         """
         with self._opened() as store:
+            store.execute(f"PRAGMA cache_size = -{_DIRTY_KIB_MAX}")
             store.execute("BEGIN IMMEDIATE")
-            yield Rows(self, store)
+            rows = _LockedRows(self, store)
+            yield rows
+            rows.flush()
 
     def all(self, table: str) -> Iterator[tuple[bytes, bytes]]:
         """Yield every (name, value) of a table. Raises StoreError.
@@ -140,17 +148,61 @@ class Rows:
 
     def put(self, table: str, rows: Mapping[bytes, bytes]) -> None:
         """Insert or replace rows."""
-        for name, value in rows.items():
-            place = self._tables._place(table, name)
-            sealed = b"".join(encrypt(self._tables._key, encode((name, value)), place))
-            self._store.execute(
-                "INSERT OR REPLACE INTO entries (name, kind, value) VALUES (?, ?, ?)", (place, table, sealed)
-            )
+        self._write({(table, name): value for name, value in rows.items()})
 
     def delete(self, table: str, names: Iterable[bytes]) -> None:
         """Remove the rows with these names, if they exist."""
-        places = [(self._tables._place(table, name),) for name in names]
-        self._store.executemany("DELETE FROM entries WHERE name = ?", places)
+        self._write({(table, name): None for name in names})
+
+    def _write(self, changes: Mapping[tuple[str, bytes], bytes | None]) -> None:
+        """Store values, and delete the rows whose value is None. In key order, SQLite visits each page only once."""
+        stored, deleted = list[tuple[bytes, str, bytes]](), list[tuple[bytes]]()
+        for (table, name), value in changes.items():
+            place = self._tables._place(table, name)
+            if value is None:
+                deleted.append((place,))
+            else:
+                stored.append((place, table, b"".join(encrypt(self._tables._key, encode((name, value)), place))))
+        self._store.executemany("INSERT OR REPLACE INTO entries (name, kind, value) VALUES (?, ?, ?)", sorted(stored))
+        self._store.executemany("DELETE FROM entries WHERE name = ?", sorted(deleted))
+
+
+class _LockedRows(Rows):
+    """The tables under the write lock. Nobody else can change a row, so rows are read once and written together."""
+
+    def __init__(self, tables: Tables, store: sqlite3.Connection) -> None:
+        super().__init__(tables, store)
+        self._known: dict[tuple[str, bytes], bytes | None] = {}
+        self._unwritten: dict[tuple[str, bytes], bytes | None] = {}
+        self._bytes = 0
+
+    def get(self, table: str, name: bytes) -> bytes | None:
+        if (table, name) in self._known:
+            return self._known[table, name]
+        value = super().get(table, name)
+        self._remember(table, name, value)
+        return value
+
+    def put(self, table: str, rows: Mapping[bytes, bytes]) -> None:
+        for name, value in rows.items():
+            self._unwritten[table, name] = value
+            self._remember(table, name, value)
+
+    def delete(self, table: str, names: Iterable[bytes]) -> None:
+        for name in names:
+            self._unwritten[table, name] = None
+            self._remember(table, name, None)
+
+    def _remember(self, table: str, name: bytes, value: bytes | None) -> None:
+        self._known[table, name] = value
+        self._bytes += _ROW_OVERHEAD_BYTES + len(name) + len(value or b"")
+        if self._bytes > _BUFFER_BYTES:
+            self.flush()
+
+    def flush(self) -> None:
+        """Hand the changes to SQLite, and empty the buffer."""
+        self._write(self._unwritten)
+        self._known, self._unwritten, self._bytes = {}, {}, 0
 
 
 def _create(path: Path) -> None:

@@ -50,6 +50,8 @@ class PatientRegistry:
         self.sender = EnrolmentSender(tables, ledger, custodian)
         self._sending: dict[bytes, trio.Event] = {}
         """The patients whom a request is enrolling just now. Other requests about them wait for its result."""
+        self._writer = trio.CapacityLimiter(1)
+        """Changes queue here in order. Waiting for SQLite's lock instead would poll, and let newcomers overtake."""
 
     # By identifier, as in admission messages
 
@@ -215,7 +217,7 @@ class PatientRegistry:
             with self._tables.transaction() as rows:
                 return work(EnrolmentRows(rows, self._custodian))
 
-        return await trio.to_thread.run_sync(change)
+        return await trio.to_thread.run_sync(change, limiter=self._writer)
 
 
 def _require_usable(identifiers: Sequence[Identifier]) -> None:

@@ -1,7 +1,9 @@
 """Threads and processes of a home share the office's file."""
 
+import random
 import subprocess
 import sys
+from contextlib import suppress
 
 import pytest
 
@@ -47,3 +49,25 @@ def test_the_file_is_private_and_no_link(tmp_path):
     link.symlink_to(path)
     with pytest.raises(StoreError, match="symbolic link"):
         Tables(link, CUSTODIAN).count("cards")
+
+
+@pytest.mark.parametrize("buffer_bytes", [0, 1_000, 1_000_000])
+def test_a_transaction_reads_its_own_changes_and_keeps_all_or_none(tmp_path, monkeypatch, buffer_bytes):
+    monkeypatch.setattr(database, "_BUFFER_BYTES", buffer_bytes)
+    tables, chance, stored = Tables(tmp_path / "office.db", CUSTODIAN), random.Random(0), {}
+    for fails in (False, True, False):
+        expected = dict(stored)
+        with suppress(KeyboardInterrupt), tables.transaction() as rows:
+            for _ in range(100):
+                name, value = bytes([chance.randrange(8)]), chance.randbytes(chance.randrange(3))
+                assert (rows.get("cards", name), rows.get("people", name)) == (expected.get(name), None)
+                if chance.random() < 0.3:
+                    rows.delete("cards", iter([name]))
+                    expected.pop(name, None)
+                elif chance.random() < 0.6:
+                    rows.put("cards", {name: value})
+                    expected[name] = value
+            if fails:
+                raise KeyboardInterrupt
+            stored = expected
+        assert dict(tables.all("cards")) == stored

@@ -12,7 +12,7 @@ from starlette.requests import Request
 
 from p2pledger.custodian.service.enrolment_rows import WAITING
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway import upstream
+from p2pledger.gateway import bulk_enrolment, upstream
 from p2pledger.gateway.access import journal_sender
 from p2pledger.gateway.bulk_enrolment import POSITION
 from p2pledger.health import state_keys
@@ -206,8 +206,9 @@ async def test_patients_are_created_in_all_the_ways_that_clients_use(hospital: H
     assert len(ids(await hospital.pulses(patient))) == 1
 
 
+@pytest.mark.parametrize("batch", [3, 2_000])
 async def test_a_bulk_run_continues_after_a_failure_and_reports_what_it_cannot_enrol(
-    hospital: Hospital, monkeypatch: pytest.MonkeyPatch
+    hospital: Hospital, monkeypatch: pytest.MonkeyPatch, batch: int
 ) -> None:
     place, is_meant = hospital.place, hospital.place.behind.is_meant
     hospital.has(*(f"p{number}" for number in range(8)))
@@ -216,6 +217,7 @@ async def test_a_bulk_run_continues_after_a_failure_and_reports_what_it_cannot_e
     place.behind.put(person("p1", id="copy"))
     place.behind.put(person("p6", link=[{"type": "replaces", "other": {"display": "an old record"}}]))
     monkeypatch.setattr(upstream, "_PAGE", 3)
+    monkeypatch.setattr(bulk_enrolment, "_BATCH", batch)
 
     def fails_on_the_third_page(one: ExtractedResource, request: Request) -> bool:
         if request.query_params.get("_start") == "6":
