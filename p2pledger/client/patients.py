@@ -1,20 +1,23 @@
 """Read a patient's enrolment status, history and consents, including those of merged identities."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from p2pledger import rules
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health import state_keys
+from p2pledger.health.consent.contracts import decode_consent
 from p2pledger.health.enrolment.contracts import PatientEnrol
 from p2pledger.health.enrolment.decisions import PatientConsents
 from p2pledger.health.enrolment.policy import decode_policy
 from p2pledger.health.enrolment.status import NO_STATUS, HistoryEntry, PatientStatus, decode_entry, decode_status
 from p2pledger.health.identity.directory import Identity
+from p2pledger.network.api import ConsentsReply, GetConsents
+from p2pledger.network.patient_api import IdentityState, MergedConsentsReply
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected
-from p2pledger.primitives.ids import Height
+from p2pledger.primitives.ids import Bytes16, Height
 
 _AFTER_EVERY_BLOCK = Height(2**63 - 1)
 """The height of a merge that the chain has yet to confirm. No existing consent is newer, so none overrides it."""
@@ -30,26 +33,36 @@ async def patient_consents(ledger: LedgerClient, pid: bytes, unconfirmed: Sequen
 
     `unconfirmed` lists identities that the custodian has merged with this one, even if the chain has not yet.
     """
-    status = await patient_status(ledger, pid)
-    heights = dict.fromkeys(unconfirmed, _AFTER_EVERY_BLOCK) | {merge.pid: merge.height for merge in status.merged}
-    paper = {pid: status.paper} | {other: (await patient_status(ledger, other)).paper for other in heights}
-    with_forms = next((member for member, forms in paper.items() if forms), None)
-    only_for = None if with_forms is None else await _paper_only_for(ledger, with_forms)
-    merged = [
-        (height, PatientConsents(other, await ledger.consents(other), frozenset(paper[other]), only_for))
-        for other, height in heights.items()
-    ]
-    return PatientConsents(pid, await ledger.consents(pid), frozenset(status.paper), only_for, merged)
-
-
-async def _paper_only_for(ledger: LedgerClient, pid: bytes) -> bytes | None:
-    """Return the patient's custodian if paper consents open records only to its staff, or else None."""
-    if decode_policy(await ledger.current(state_keys.PAPER_POLICY)).opens:
-        return None
-    data = await ledger.current(state_keys.identity(pid))
+    own = await _identity_state(ledger, pid)
+    others = dict.fromkeys([*unconfirmed, *(merge.pid for merge in decode_status(own.status).merged)])
+    identities = (own, *[await _identity_state(ledger, other) for other in others])
+    with_forms = next((one.pid for one in identities if decode_status(one.status).paper), None)
+    if with_forms is None:
+        return decode_consents(MergedConsentsReply(0, identities, None, None))
+    policy, data = await ledger.current(state_keys.PAPER_POLICY), await ledger.current(state_keys.identity(with_forms))
     if data is None:
-        raise Rejected(Code.E_NOT_FOUND, f"there is no patient {pid.hex()}")
-    return decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).organisation
+        raise Rejected(Code.E_NOT_FOUND, f"there is no patient {with_forms.hex()}")
+    custodian = decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).organisation
+    return decode_consents(MergedConsentsReply(0, identities, policy, custodian))
+
+
+async def _identity_state(ledger: LedgerClient, pid: bytes) -> IdentityState:
+    status = await ledger.current(state_keys.patient_status(pid))
+    reply = await ledger.ask_unverified(GetConsents(0, Bytes16(pid)), ConsentsReply)
+    return IdentityState(Bytes16(pid), status, reply.consents)
+
+
+def decode_consents(reply: MergedConsentsReply) -> PatientConsents:
+    """Return the input of `decisions.decide` for the first identity of a reply. The others count as merged with it."""
+    statuses = {one.pid: decode_status(one.status) for one in reply.identities}
+    has_forms = any(status.paper for status in statuses.values())
+    only_for = reply.custodian if has_forms and not decode_policy(reply.paper_policy).opens else None
+    own, *others = (
+        PatientConsents(one.pid, [*map(decode_consent, one.consents)], frozenset(statuses[one.pid].paper), only_for)
+        for one in reply.identities
+    )
+    heights = {bytes(merge.pid): merge.height for merge in statuses[reply.identities[0].pid].merged}
+    return replace(own, merged=[(heights.get(other.pid, _AFTER_EVERY_BLOCK), other) for other in others])
 
 
 @dataclass(frozen=True, slots=True)

@@ -44,6 +44,7 @@ from p2pledger.network.ledger_api import Submit as Submit
 from p2pledger.network.ledger_api import SubmitMany as SubmitMany
 from p2pledger.network.ledger_api import Welcome as Welcome
 from p2pledger.network.medicine_api import HoldersReply, MedicineQuery, PackContentsReply
+from p2pledger.network.patient_api import GetMergedConsents, MergedConsentsReply
 from p2pledger.network.settings_api import Compact, CompactReply, Reload, ReloadReply
 from p2pledger.network.status_api import ConditionReply, GetCondition, GetMember, GetStatus, MemberReply, StatusReply
 from p2pledger.primitives import limits
@@ -177,6 +178,7 @@ Query: TypeAlias = (
     | GetLog
     | GetAccount
     | GetConsents
+    | GetMergedConsents
     | GetLine
     | GetOrganisations
     | GetReviews
@@ -324,6 +326,7 @@ Reply: TypeAlias = (
     | LogReply
     | AccountReply
     | ConsentsReply
+    | MergedConsentsReply
     | LineReply
     | FeedReply
     | OrganisationsReply

@@ -7,11 +7,11 @@ from typing import TypeAlias, assert_never
 import trio
 
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.client.patients import patient_consents
 from p2pledger.custodian.ingest.seal import Handles
 from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.chart_lists import ChartLists
 from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.service.consent_lookup import ConsentLookup
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.emergency_summaries import Summaries
@@ -126,7 +126,7 @@ class CustodianDispatcher:
         self._proposals = Proposals(tables, self._cards, ledger, vault, custodian)
         self._lists = ChartLists(ledger, vault, self._cards)
         self._readers = ReaderDirectory(ledger)
-        self._details = AccessDetails(tables)
+        self._details, self._consents = AccessDetails(tables), ConsentLookup()
         self.summaries = Summaries(emergency, ledger, self._wallet, self.staff, self._readers)
 
     async def answer(self, caller: Caller, question: CustodianRequest) -> Answer:
@@ -215,7 +215,7 @@ class CustodianDispatcher:
         # This order matters: an enrolment stops waiting only after the chain has it.
         is_waiting, is_ours = bool(await self.patients.waiting([pid])), await self._is_ours(pid)
         unconfirmed = await self.patients.unconfirmed_group(pid)  # The same holds for a merge.
-        held, cards = await patient_consents(self._ledger(), pid, unconfirmed), await self._cards_of(pid)
+        held, cards = await self._consents.of(self._ledger(), pid, unconfirmed), await self._cards_of(pid)
         if not is_ours and not is_waiting:
             return PatientReply(None)
         merged = tuple((height, _encoded(other)) for height, other in held.merged)

@@ -7,12 +7,13 @@ from p2pledger.health import queries
 from p2pledger.health.access.log import decode_line
 from p2pledger.health.medicines import stock
 from p2pledger.health.records import integrity
-from p2pledger.network import api, bulk_read_api, dry_run_api, medicine_api
+from p2pledger.network import api, bulk_read_api, dry_run_api, medicine_api, patient_api
 from p2pledger.network.clients import Session
 from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.node.client_port.bulk_reads import BulkReadHandler
 from p2pledger.node.client_port.feed import Feed
 from p2pledger.node.client_port.ledger_server import LedgerServer
+from p2pledger.node.client_port.merged_consents import merged_consents
 from p2pledger.node.keys.deposits import DepositHandler
 from p2pledger.node.keys.share_release import ShareReleaseHandler
 from p2pledger.primitives import limits
@@ -75,6 +76,8 @@ class Server(LedgerServer):
                 return self._line(session, request)
             case api.GetConsents():
                 return self._consents(session, request)
+            case patient_api.GetMergedConsents():
+                return merged_consents(session.account, request, self.engine.executor.state)
             case api.GetAlerts():
                 self._demand_right(session, request.pid)
                 return api.AlertsReply(request.id, integrity.alerts_of(request.pid, self.engine.executor.state))

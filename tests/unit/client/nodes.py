@@ -54,7 +54,9 @@ from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer, Decided, Session
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
+from p2pledger.network.patient_api import GetMergedConsents
 from p2pledger.node.client_port.feed import Feed
+from p2pledger.node.client_port.merged_consents import merged_consents
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Nonce
@@ -132,6 +134,8 @@ class HonestNode:
                 return OrganisationsReply(request.id, tuple((one.id, one.name, one.kind) for one in known))
             case GetConsents():
                 return ConsentsReply(request.id, queries.consents_of(request.pid, chain.state))
+            case GetMergedConsents():
+                return merged_consents(session.account, request, chain.state)
             case GetErasures():
                 is_own = request.pid is not None and queries.may_see_patient(session.account, request.pid, chain.state)
                 if not is_own and not queries.may_see_all(session.account, chain.state):

@@ -4,6 +4,7 @@ import pytest
 
 from p2pledger.health import state_keys
 from p2pledger.network import api
+from p2pledger.network.patient_api import GetMergedConsents
 from p2pledger.node.client_port.server import Server
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
@@ -17,6 +18,7 @@ __all__ = ["server"]
 ABSENT = id16("nobody")
 QUESTIONS = {
     "consents": lambda pid: api.GetConsents(1, pid),
+    "merged consents": lambda pid: GetMergedConsents(1, pid),
     "alerts": lambda pid: api.GetAlerts(1, pid),
     "log": lambda pid: api.GetLog(1, pid),
     "line": lambda pid: api.GetLine(1, pid, 1),

@@ -1,0 +1,41 @@
+"""Client protocol: get the consents of a patient and of all merged identities in one request. See `api`."""
+
+from typing import Annotated
+
+from msgspec import Meta
+
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import Record
+from p2pledger.primitives.ids import U64, Bytes16
+
+
+class GetMergedConsents(Record, frozen=True, tag=86):
+    """Get the latest state that decides about a patient, without a proof. Members only. Reply: MergedConsentsReply.
+
+    An unknown patient gets a reply too. Nodes of release 0.2.0 and earlier end the session when they receive it.
+    """
+
+    id: U64
+    pid: Bytes16
+    unconfirmed: Annotated[tuple[Bytes16, ...], Meta(max_length=limits.MERGED_PATIENTS_MAX)] = ()
+    """Identities to include even if the chain has not merged them with this one."""
+
+
+class IdentityState(Record, frozen=True):
+    """The canonical state values of one identity."""
+
+    pid: Bytes16
+    status: bytes | None
+    consents: tuple[bytes, ...]
+
+
+class MergedConsentsReply(Record, frozen=True, tag=87):
+    """The state of a patient's identities, all at the same height."""
+
+    id: U64
+    identities: tuple[IdentityState, ...]
+    """The requested identity first, then the others."""
+    paper_policy: bytes | None
+    """The state value of the consortium's policy on paper consents."""
+    custodian: Bytes16 | None
+    """The organisation that keeps the records of these identities, or None if the chain has none of them."""
