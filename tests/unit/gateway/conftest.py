@@ -23,9 +23,10 @@ def plain_tracebacks() -> Iterator[None]:
 
 
 @pytest.fixture
-def frozen_time(monkeypatch: pytest.MonkeyPatch) -> FrozenTime:
+def frozen_time(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> FrozenTime:
     """Run the test without the passage of time. A test that counts requests takes this as an argument."""
-    return FrozenTime(monkeypatch)
+    marker = request.node.get_closest_marker("timeout")
+    return FrozenTime(monkeypatch, float(request.config.getini("timeout") if marker is None else marker.args[0]))
 
 
 @pytest.fixture

@@ -13,15 +13,15 @@ from p2pledger.gateway.routes import export_jobs
 from p2pledger.gateway.routes.export_jobs import Exports
 from p2pledger.network.budget import TokenBucket
 
-_GIVE_UP_S = 280.0
-"""A test that sleeps would hang, so it is failed shortly before pytest's timeout would end the whole run."""
+_MARGIN_S = 20.0
+"""A test that sleeps would hang, so it is failed this long before pytest's timeout would end the whole run."""
 
 
 class FrozenTime(trio.abc.Clock):
     """A clock that stands still. It also replaces everything in the gateway that waits for time to pass."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self._give_up_at = monotonic() + _GIVE_UP_S
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, timeout_s: float) -> None:
+        self._give_up_at = monotonic() + timeout_s - _MARGIN_S
         self.decision_waits = 0
         """How often the gateway would have waited as long as a decision takes."""
         self._export_ended = trio.Event()

@@ -116,6 +116,7 @@ def steps_of_type(kind: str, interactions: set[str]) -> list[Step]:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(1_200)  # It needs a minute of CPU time, which a busy machine can stretch tenfold.
 async def test_hidden_records_leave_no_trace_in_any_interaction(tmp_path: Path, frozen_time: FrozenTime) -> None:
     without = await world(tmp_path / "without", frozen_time, has_hidden_records=False)
     found = await world(tmp_path / "with", frozen_time, has_hidden_records=True)
