@@ -9,15 +9,16 @@
 which the person may break the glass. Each row is one contract, and a person can have several.
 
 A row that cannot be understood grants nothing and is reported, while the other rows still count. Only a fault that
-makes the whole list doubtful, such as a missing header or one page of a longer export, makes the list unusable.
-`staff_file.py` decides what happens then.
+makes the whole list doubtful, such as a missing header, one page of a longer export or no usable row at all, makes the
+list unusable. `staff_file.py` decides what happens then.
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
+from functools import lru_cache
 from typing import Any, get_args
 from unicodedata import normalize
 
@@ -32,17 +33,37 @@ _DAY_MS = 24 * 3600 * 1000
 _ROLES: Mapping[str, Role] = {role: role for role in get_args(Role)}
 _EMERGENCY = "emergency"
 # Personnel systems export these columns beside ours. Ignoring them would let in people who have left or not begun.
-_ENDS = ("until", "end", "end date", "valid until", "leaving date", "termination date")
-_STARTS = ("from", "start", "start date", "valid from")
-_ACTIVE = ("active", "is active", "enabled", "account enabled")
-_BLOCKED = ("inactive", "disabled", "blocked", "locked", "suspended")
-_STATUS = ("status", "account status", "employee status", "employment status")
-_GONE = re.compile(r"inactive|not active|disabled|locked|suspended|terminated|retired|left|former|deactiv|deprovision")
-_YES = ("yes", "y", "true", "t", "1", "x", "active", "ja", "j", "wahr", "oui", "vrai")
-_NO = re.compile(
-    r"\W*|(no|not|never)( .*)?|n|false|f|0([.,]0+)?|none|null|nil|#?n/?a|off|denied|nein|falsch|non|faux|nee"
+_ENDS = (
+    *("until", "end", "end date", "valid until", "valid to", "contract end", "contract end date"),
+    *("last day", "last day of work", "last working day", "leaving date", "date of leaving", "exit date"),
+    *("termination date", "expires", "expiry date", "expiration date"),
+    *("account expiration date", "employee leave date time"),  # Active Directory and Entra ID
 )
-_DAY_FORMATS = ("%d.%m.%Y", "%Y/%m/%d", "%d/%m/%Y", "%m/%d/%Y", "%d-%m-%Y", "%d-%b-%Y", "%d %b %Y", "%d %B %Y")
+_STARTS = ("from", "start", "start date", "valid from", "contract start", "hire date", "employee hire date")
+_ACTIVE = ("active", "is active", "enabled", "is enabled", "account enabled")
+_BLOCKED = ("inactive", "disabled", "blocked", "locked", "suspended", "terminated", "deleted", "account disabled")
+_STATUS = ("status", "account status", "employee status", "employment status", "user status", "worker status")
+_GONE = re.compile(
+    r"(?:in|de|not |non-?)a[ck]tiv\w*|disabled|locked|suspended|terminated|retired|left|former|deprovision|no longer"
+    r"|\b(?:ended|expired|resigned|dismissed|deceased|deleted|removed|revoked|withdrawn|leaver|separated|archived)\b"
+    r"|offboard|ex-employee|ausgeschieden|ausgetreten|gesperrt|inactif"
+)
+_YES = ("yes", "y", "true", "t", "1", "x", "active", "enabled", "ja", "j", "wahr", "aktiv", "oui", "vrai")
+_NO = re.compile(
+    r"\W*|(no|not|never)([ ,;:].*)?|n|false|f|0([.,]0+)?|none|null|\\n|nil|#?n/?a|off|denied|nein|falsch|non|faux|nee"
+    r"|keine?|nej|nei|nie"
+)
+_EMPTY = ("", "-", "\u2013", "null", "\\n", "none", "n/a", "never", "open", "unlimited", "indefinite", "permanent")
+"""How databases and people write an empty cell. Excel's #N/A is not among them: it means that a lookup has failed."""
+_DAY_FORMATS = (
+    *("%d.%m.%Y", "%Y/%m/%d", "%d/%m/%Y", "%m/%d/%Y", "%d-%m-%Y", "%m-%d-%Y"),
+    *("%d-%b-%Y", "%d %b %Y", "%d %B %Y", "%b %d, %Y", "%B %d, %Y"),
+)
+_TIME_FORMATS = ("%H:%M", "%H:%M:%S", "%I:%M %p", "%I:%M:%S %p")
+"""PowerShell and spreadsheets write a time after a date in the local format."""
+_DATE_AND_TIME = re.compile(r"(.{8,20}?) (\d\d?:[\d:]{2,5}(?: [ap]m)?)")
+_UNKNOWN_ROLES_MIN = 10
+"""If at least this many people have unknown roles and nobody has a known one, the export has the wrong column."""
 _CASELESS = re.compile(r".+[@\\].+|[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 
 
@@ -120,6 +141,11 @@ def read_staff(text: str) -> StaffList:
             without_role += 1
     if not rows:
         raise InvalidInput("the staff list names nobody, which looks like a failed export")
+    if contracts.keys() <= {GATEWAY}:  # Applying such a list would lock everybody out.
+        if len(problems) > 1:
+            raise InvalidInput(f"the staff list has no usable row; the first problem is in {problems[0]}")
+        if without_role >= _UNKNOWN_ROLES_MIN:
+            raise InvalidInput(f"the staff list gives nobody one of the ledger's roles: {', '.join(_ROLES)}")
     return StaffList({name: tuple(own) for name, own in contracts.items()}, tuple(problems), without_role)
 
 
@@ -156,9 +182,8 @@ def _of_csv(row: Mapping[str, str]) -> tuple[str, ListedPerson | None]:
     role = _ROLES.get(_keyword(row["role"]))
     if role is None:
         return row["subject"], None
-    ends = [_instant(row[name], name, _DAY_MS) for name in _ENDS if row.get(name)]
-    starts = [_instant(row[name], name, 0) for name in _STARTS if row.get(name)]
-    group = None if _is_no(row[_EMERGENCY]) else row[_EMERGENCY]
+    ends, starts = _instants(row, _ENDS, _DAY_MS), _instants(row, _STARTS, 0)
+    group = None if _is_no(row[_EMERGENCY]) or _GONE.fullmatch(_keyword(row[_EMERGENCY])) else row[_EMERGENCY]
     return row["subject"], ListedPerson(role, min(ends, default=None), group, max(starts, default=None))
 
 
@@ -168,27 +193,45 @@ def _is_active(row: Mapping[str, str]) -> bool:
             if row[name] and (_is_no(row[name]) or _GONE.search(_keyword(row[name]))):
                 return False
             raise _BadRow(f"the column {name!r} must say yes or no")
-    is_blocked = any(not _is_no(row.get(name, "")) for name in _BLOCKED)
-    return not is_blocked and not any(_GONE.search(_keyword(row.get(name, ""))) for name in _STATUS)
+    if any(not _is_no(row[name]) for name in _BLOCKED if name in row):
+        return False
+    statuses = [_keyword(row[name]) for name in _STATUS if name in row]
+    return not any(_GONE.search(one) or (one not in _EMPTY and _is_no(one)) for one in statuses)
 
 
+def _instants(row: Mapping[str, str], columns: Sequence[str], into_day_ms: int) -> list[int]:
+    """Return the times in those of these columns that the row fills."""
+    return [_instant(row[name], name, into_day_ms) for name in columns if _keyword(row.get(name, "")) not in _EMPTY]
+
+
+@lru_cache(maxsize=4096)  # Many rows have the same date, and trying all formats is slow.
 def _instant(text: str, column: str, into_day_ms: int) -> int:
     """Return a time in milliseconds, in UTC unless it has an offset. A date means `into_day_ms` after its midnight."""
-    days = set[date]()
-    with suppress(ValueError):
-        days.add(date.fromisoformat(text))
-    for form in () if days else _DAY_FORMATS:
-        with suppress(ValueError):
-            days.add(datetime.strptime(text, form).replace(tzinfo=UTC).date())
+    day, time_ms = text, into_day_ms
+    if (parts := _DATE_AND_TIME.fullmatch(_keyword(text))) and (times := _parsed(parts[2], _TIME_FORMATS)):
+        day, time_ms = parts[1], (times.pop() - datetime(1900, 1, 1, tzinfo=UTC)).seconds * 1000
+    try:
+        days = {date.fromisoformat(day)}
+    except ValueError:
+        days = {one.date() for one in _parsed(day, _DAY_FORMATS)}
     if len(days) > 1:
         raise _BadRow(f"day and month could be either way round in the column {column!r}; write it like 2027-01-31")
     if days:
-        return (days.pop() - date(1970, 1, 1)).days * _DAY_MS + into_day_ms
+        return (days.pop() - date(1970, 1, 1)).days * _DAY_MS + time_ms
     try:
         named = datetime.fromisoformat(text)
         return int((named if named.tzinfo else named.replace(tzinfo=UTC)).timestamp()) * 1000
     except (ValueError, OverflowError) as error:
         raise _BadRow(f"the column {column!r} is not a date like 2027-01-31") from error
+
+
+def _parsed(text: str, formats: Sequence[str]) -> set[datetime]:
+    """Return every reading of a text in these formats."""
+    found = set[datetime]()
+    for form in formats:
+        with suppress(ValueError):
+            found.add(datetime.strptime(text, form).replace(tzinfo=UTC))
+    return found
 
 
 # SCIM

@@ -27,7 +27,11 @@ def anna(column: str, value: str) -> ListedPerson | None:
 
 
 @pytest.mark.parametrize(
-    "value", ["", "no", "No.", "FALSE", "0", "N", "none", "-", "n/a", "not allowed", "\uff4e\uff4f"]
+    "value",
+    [
+        *("", "no", "No.", "FALSE", "0", "N", "none", "-", "n/a", "not allowed", "\uff4e\uff4f"),
+        *('"no, ended"', "Revoked", "inactive", "\\N"),
+    ],
 )
 def test_no_is_not_an_emergency_group(value: str) -> None:
     assert anna("emergency", value) == NURSE
@@ -45,6 +49,14 @@ def test_other_text_names_an_emergency_group(value: str) -> None:
         ("accountEnabled", "yes", ""),
         ("Locked", "false", "yes"),
         ("Status", "part time", "Terminated"),
+        ("Status", "", "no"),
+        ("Status", "1", "0"),
+        ("Worker Status", "Extended", "Contract ended"),
+        ("Employment status", "n/a", "Resigned"),
+        ("Disabled", "NULL", "disabled"),
+        ("AccountExpirationDate", "Never", "1/30/2027 11:59:59 PM"),
+        ("employeeLeaveDateTime", "NULL", "2027-01-30T23:59:59Z"),
+        ("Last day", "-", "30.01.2027"),
         ("End_Date", "2027-01-31", "2027-01-30"),
         ("StartDate", "2027-01-31", "2027-02-01"),
     ],
@@ -66,6 +78,9 @@ def test_unknown_columns_and_letter_case_do_not_matter() -> None:
     [
         *((day, NOW_MS + DAY_MS) for day in ("2027-01-31", "31.01.2027", "1/31/2027", "31/01/2027", "31-Jan-2027")),
         *((instant, NOW_MS) for instant in ("2027-01-31T02:00+02:00", "2027-01-31T00:00Z", "2027-01-31 00:00")),
+        *((day, NOW_MS + DAY_MS) for day in ("01-31-2027", '"Jan 31, 2027"')),
+        *((instant, NOW_MS) for instant in ("1/31/2027 12:00:00 AM", "31.01.2027 00:00", "31/01/2027 0:00:00")),
+        ("1/31/2027 5:00 PM", NOW_MS + 17 * 3_600_000),
         ("9999-12-31", 253_402_300_800_000),
     ],
 )
@@ -100,6 +115,7 @@ def test_scim_ignores_letter_case() -> None:
     ("row", "problem"),
     [
         ("anna,nurse,soon", "line 3: the column 'until' is not a date"),
+        ("anna,nurse,#N/A", "line 3: the column 'until' is not a date"),
         ("anna,nurse,01/02/2031", "line 3: day and month could be either way round"),
         ("anna,nurse,,2020-01-31", "line 3: it has more values than the header"),
         (",nurse,", "line 3: the subject is missing"),
@@ -121,6 +137,8 @@ def test_a_doubtful_row_grants_nothing_and_costs_nobody_else(row: Any, problem: 
     [
         ("subject,role\n", "first line must name the columns subject, role, until"),
         ("subject,role,until\n", "names nobody"),
+        ("subject,role,until\ngateway,clerk,\na,nurse,46418\nb,nurse,46419\n", "no usable row.*line 3.*not a date"),
+        ("subject,role,until\n" + "a,Staff Nurse Band 5,\n" * 10, "nobody one of the ledger's roles"),
         ("subject,role,until,Until\nanna,nurse,,\n", "'until' twice"),
         ("subject,role,until,emergancy\nanna,nurse,,ward\n", "looks like 'emergency' misspelt"),
         ('subject,role,until,emergency\na,nurse,,"ward\nb,nurse,,\n', "not a valid CSV table"),
