@@ -42,7 +42,9 @@ async def patient_records(
     """Return a patient's matching records, and warnings. Raises STRANGERS if the server returns somebody else's."""
     if tuple(resource_types) == ("Provenance",) and any(name == "target" for name, _ in parameters):
         # R4's `patient` parameter would find only those that have the Patient itself among their targets.
-        found = await upstream.find(resource_types, parameters)
+        # If the reader has named a patient as well, that stands for each of the patient's merged identities in turn.
+        own = [(name, patient if name == "patient" else value) for name, value in parameters]
+        found = await upstream.find(resource_types, own)
     else:
         found = fetched or await upstream.records_of(resource_types, patient, parameters)
         if any(patient not in upstream.owners(item) for item in found.items):

@@ -49,6 +49,11 @@ _WITHDRAWN = Fault(410, "suppressed", "You may no longer see any record in this 
 _IGNORED = ExportLine(
     OUTCOMES, incomplete(["Unsupported parameters or types were ignored, as you asked."], "not-supported").data
 )
+_CLOSED_DUPLICATE = ExportLine(
+    OUTCOMES,
+    incomplete(["An exported patient is merged with another Patient, whose records you may not see."]).data,
+)
+"""This names neither Patient, and does not depend on whether the duplicate has any records."""
 _log = structlog.get_logger()
 
 
@@ -109,6 +114,7 @@ class _Job:
     _outages: int = 0
     _patients: dict[str, None] = field(default_factory=dict)
     """The patients whose charts are written or waiting, in the order of the request."""
+    _has_closed_duplicate: bool = False
     _transaction_ms: int = 0
 
     async def run(self) -> None:
@@ -129,6 +135,7 @@ class _Job:
         await self.source.write_directory(task)
         await self.output.add(NO_PATIENT, [ExportLine(OUTCOMES, _outcome(*one)) for one in failures])
         await self.output.add(NO_PATIENT, [_IGNORED] if order.criteria.has_ignored else [])
+        await self.output.add(NO_PATIENT, [_CLOSED_DUPLICATE] if self._has_closed_duplicate else [])
         purpose, groups = order.enquiry.named_purpose, cohort.sensitive_groups
         await self.output.finish(ExportManifest(order.request, self._transaction_ms, (), purpose, groups))
 
@@ -148,10 +155,12 @@ class _Job:
             # reader's quota, and an error that named them would reveal that they are members.
             if self.order.is_for_cohort and not await self.source.includes(task, cohort, patient):
                 continue
-            duplicates = [one for one in await self._write_chart(task, patient) if one not in self._patients]
-            self._patients |= dict.fromkeys(duplicates)
-            for duplicate in duplicates:
-                if await self.source.includes(task, cohort, duplicate):  # As in a search, a closed one is not named.
+            for duplicate in await self._write_chart(task, patient):
+                # Check a duplicate that is in the cohort too, or the warning would reveal whether it is a member.
+                if not await self.source.includes(task, cohort, duplicate):
+                    self._has_closed_duplicate = True
+                elif duplicate not in self._patients:
+                    self._patients[duplicate] = None
                     await self._write_chart(task, duplicate)
 
     async def _write_chart(self, task: ExportTask, patient: str) -> Sequence[str]:
