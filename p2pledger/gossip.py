@@ -246,7 +246,10 @@ class BatchPool:
         return self.bytes_of.get(origin, 0) + coming + limits.BATCH_BYTES_MAX > self.share(origin)
 
     def share(self, origin: NodeId) -> int:
-        """Return the pool bytes that an origin may fill: an equal share, halved per penalty, but at least one batch."""
+        """Return how many bytes of the pool an origin may use.
+
+        That is an equal share, halved for each penalty, but never less than one batch of the maximum size.
+        """
         equal = max(self.bytes_max // self.origins, 2 * limits.BATCH_BYTES_MAX)
         return max(equal >> self.halvings.get(origin, 0), limits.BATCH_BYTES_MAX)
 

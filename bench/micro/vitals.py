@@ -1,4 +1,4 @@
-"""Measure the vitals collector: parsing samples from many beds, storing them, and closing each minute.
+"""Measure the vitals gateway: parsing samples from many beds, storing them, and closing each minute.
 
     python -m bench.micro vitals --beds 2000 --minutes 3
 

@@ -1,4 +1,4 @@
-"""Export the chain's data on a study, a medicine package or a vitals collector as a file that verifies offline.
+"""Export the chain's data on a study, a medicine package or a vitals gateway as a file that verifies offline.
 
 The readable lines are generated from the proofs, and generated again during verification, so they cannot differ.
 """
@@ -37,7 +37,7 @@ _Line: TypeAlias = tuple[int, int, str, str]
 
 
 class ExtractProofs(Record, frozen=True):
-    """The raw proofs about a study, medicine package or vitals collector, exactly as nodes returned them."""
+    """The raw proofs about a study, medicine package or vitals gateway, exactly as nodes returned them."""
 
     subject: Subject
     identifier: Bytes16
@@ -59,9 +59,9 @@ class ChainExtract:
 async def ask_extract(
     ledger: LedgerClient, subject: Subject, identifier: bytes, receipts: Sequence[ReceiptEvidence] = ()
 ) -> ExtractProofs:
-    """Fetch the last checkpoint's proofs about a study, a medicine package or a vitals collector.
+    """Fetch the last checkpoint's proofs about a study, a medicine package or a vitals gateway.
 
-    For a vitals collector, pass the `receipts` of its `VitalsAnchor` operations. Raises Rejected or Unavailable.
+    For a vitals gateway, pass the `receipts` of its `VitalsAnchor` operations. Raises Rejected or Unavailable.
     """
     if subject == "study":
         values = (await fetch_study_history(ledger, identifier)).values
@@ -115,7 +115,7 @@ def is_extract(data: bytes) -> bool:
 
 
 def verify_extract(data: bytes, chain: ChainId, known: EpochConfigs | None = None) -> ChainExtract:
-    """Verify a file with the chain's data on a study, a medicine package or a vitals collector.
+    """Verify a file with the chain's data on a study, a medicine package or a vitals gateway.
 
     `known` has the epochs that you already trust. Raises ProofError, naming the step that failed.
     """
@@ -202,7 +202,7 @@ def _vitals(proofs: ExtractProofs, charters: EpochConfigs) -> Iterator[_Line]:
         anchors = [one for one in events if isinstance(one, VitalsAnchored) and one.gateway == proofs.identifier]
         if not anchors:
             raise ProofError(
-                "receipt: it has no anchor of this gateway (no commitment to the vitals collector's samples)"
+                "receipt: it has no anchor of this gateway (no commitment to the vitals gateway's samples)"
             )
         for one in anchors:
             if last is not None and one.number - one.skipped != last + 1:

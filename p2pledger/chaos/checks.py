@@ -45,7 +45,10 @@ def _check_receipts(name: str, stores: StoppedNodeStores, acknowledged: Mapping[
     for done in executed:
         told = acknowledged.get(done.receipt.transaction)
         if told is not None and told.executed != done:
-            raise ChaosFailure(f"{name!r} has another receipt for {done.receipt.transaction.hex()} than its client")
+            raise ChaosFailure(
+                f"the receipt that {name!r} stored for {done.receipt.transaction.hex()} differs from the one that the "
+                "client received"
+            )
 
 
 def _check_states(stores: StoppedNodeStores, workload: Workload) -> None:

@@ -1,6 +1,6 @@
 """The vault service process, and the configuration of a home's vault and its replicas.
 
-The service is a separate process, so that its I/O cannot delay votes. It can also run on another machine than the node,
+The service is a separate process, so that its I/O cannot delay votes. It can also run away from the node,
 with the same keys. It checks with its own node before serving anything to a reader.
 """
 

@@ -17,7 +17,7 @@ class DemoFailed(P2PLedgerError):
 
 
 class Narrator:
-    """The demo's console. It checks each claim before printing it."""
+    """Prints the demo's steps, and stops the demo if a result that it is about to report is false."""
 
     def __init__(self, console: Console) -> None:
         self._console = console

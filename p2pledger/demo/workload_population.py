@@ -39,7 +39,7 @@ class WorkloadPopulation:
         return iter(())
 
     def stock(self, workload: str, count: int, zipf: float) -> list[PlannedTransaction]:
-        """Return nothing, because a workload needs no transactions in advance."""
+        """Return an empty list, because a workload needs no transactions in advance."""
         return []
 
     def plan(

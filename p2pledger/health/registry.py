@@ -218,7 +218,8 @@ def _check_together(operations: tuple[AnyOperation, ...]) -> None:
         )
     if len(operations) > 1 and consent_contracts.AccessRequest in map(type, operations):
         raise Rejected(
-            Code.E_ALONE, f"the transaction has {len(operations)} operations, but an access request must be sent alone"
+            Code.E_ALONE,
+            f"the transaction has {len(operations)} operations, but an access request must be the only one",
         )
 
 

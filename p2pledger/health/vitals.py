@@ -1,6 +1,6 @@
 """The contract that anchors vital signs: a hash of each minute's samples, so that later changes can be detected.
 
-The samples stay in the hospital. A vitals collector (here called a gateway) commits to all of its streams at once, so
+The samples stay in the hospital. A vitals gateway commits to all of its streams at once, so
 the ledger carries one value per minute, whether for one bed or for fifty. Its anchors are numbered and hash-chained. A
 missing anchor is therefore visible, and so is a cloned gateway as soon as both copies send anchors.
 """
@@ -18,7 +18,7 @@ from p2pledger.primitives.ids import U64, Bytes16, Bytes32, Height, Millis
 from p2pledger.state.view import StateView
 
 AHEAD_MS_MAX = 120_000
-"""How far a vitals collector's clock may be ahead of block time."""
+"""How far a vitals gateway's clock may be ahead of block time."""
 SENDER_KINDS = frozenset({"device", "service"})
 """The kinds of identity that may commit to vital signs (send `VitalsAnchor`) for their organisation."""
 
@@ -38,9 +38,9 @@ class VitalsAnchor(Record, frozen=True, tag=110):
     """
 
     gateway: Bytes16
-    """The vitals collector's id, chosen at random by its organisation."""
+    """The vitals gateway's id, chosen at random by its organisation."""
     number: U64
-    """The position of this commitment in the vitals collector's hash chain, counted from 1."""
+    """The position of this commitment in the vitals gateway's hash chain, counted from 1."""
     previous: Bytes32
     """The hash of the collector's previous `VitalsAnchor`; zeros for the first."""
     root: Bytes32
@@ -54,7 +54,7 @@ class VitalsAnchor(Record, frozen=True, tag=110):
 
 
 class VitalsAnchored(Record, frozen=True, tag=110):
-    """A vitals collector committed to its latest samples. With the receipt, each of those samples can be proven."""
+    """A vitals gateway committed to its latest samples. With the receipt, each of those samples can be proven."""
 
     gateway: Bytes16
     organisation: Bytes16
@@ -65,7 +65,7 @@ class VitalsAnchored(Record, frozen=True, tag=110):
 
 
 class VitalsGateway(Record, frozen=True):
-    """The state value of a vitals collector: the head of its hash chain of commitments to samples."""
+    """The state value of a vitals gateway: the head of its hash chain of commitments to samples."""
 
     organisation: Bytes16
     count: U64
@@ -74,13 +74,13 @@ class VitalsGateway(Record, frozen=True):
 
 
 def gateway_of(identifier: bytes, state: StateView) -> VitalsGateway | None:
-    """Return a vitals collector's state value, or None if it has never committed to any samples."""
+    """Return a vitals gateway's state value, or None if it has never committed to any samples."""
     data = state.get(state_keys.vitals_gateway(identifier))
     return None if data is None else decode_gateway(data)
 
 
 def decode_gateway(data: bytes) -> VitalsGateway:
-    """Decode the state value of a vitals collector. Raises InvalidInput."""
+    """Decode the state value of a vitals gateway. Raises InvalidInput."""
     return decode(VitalsGateway, data, 128)
 
 

@@ -151,7 +151,10 @@ def _read(parts: Mapping[str, Any]) -> IndexEntry:
         raise InvalidInput(f"not a chart index: {parts['record']!r} is not BATCH/INDEX")
     month = parts["month"]
     if type(month) is not int or not isinstance(parts["class"], str):
-        raise InvalidInput(f"not a chart index: record {parts['record']} of class {parts['class']!r}, month {month!r}")
+        raise InvalidInput(
+            f"not a chart index: the class of record {parts['record']} must be a string and its month an integer, but "
+            f"they are {parts['class']!r} and {month!r}"
+        )
     return IndexEntry(
         ref=RecordRef(bytes.fromhex(match[1]), int(match[2])),
         resource_class=parts["class"],

@@ -183,7 +183,7 @@ class Founding:
 
     def __init__(self, data: bytes, chain: bytes) -> None:
         genesis, signatures = unpack(data)
-        demand(tagged(b"p2pl/genesis/1", pack(genesis)) == chain, "the genesis is of another chain than CHAIN_ID")
+        demand(tagged(b"p2pl/genesis/1", pack(genesis)) == chain, "the genesis does not match CHAIN_ID")
         self.chain, cards = chain, genesis[4]
         demand(len(signatures) == len(cards) > 0, "the genesis lacks signatures")
         for card, signature in zip(cards, signatures, strict=True):
@@ -350,10 +350,10 @@ def check_log(founding: Founding, pid: bytes, log: Any) -> tuple[list[Any], list
     previous, reports = bytes(32), []
     for number, text in enumerate(log["releases"], start=1):
         report = unpack(bytes.fromhex(text))
-        demand(report[:3] == [pid, number, previous], f"report {number} about released keys does not follow")
+        demand(report[:3] == [pid, number, previous], f"key release report {number} does not follow")
         previous = tagged(b"p2pl/release-line/1", pack(report))
         reports.append(report)
-    demand(end[2:] == [len(reports), previous], "the reports about released keys end elsewhere than the chain says")
+    demand(end[2:] == [len(reports), previous], "the key release reports end elsewhere than the chain says")
     return found, reports
 
 
@@ -376,8 +376,8 @@ def verify(folder: Path, chain: bytes, *, shows_log: bool) -> str:
     """Verify an export and return a summary. Raises Wrong."""
     files = check_files(folder)
     proofs, log = read_json(folder, "proofs.json"), read_json(folder, "access-log.json")
-    demand(proofs["format"] == log["format"] and log["format"] in FORMATS, "another format than this script verifies")
-    demand(proofs["chain"] == chain.hex(), "the export is of another chain than CHAIN_ID")
+    demand(proofs["format"] == log["format"] and log["format"] in FORMATS, "this script cannot verify that format")
+    demand(proofs["chain"] == chain.hex(), "the export does not belong to the chain CHAIN_ID")
     founding = Founding(bytes.fromhex(proofs["genesis"]), chain)
     founding.follow(proofs.get("passages", []))
     pid, lines = bytes.fromhex(proofs["pid"]), Lines(folder)

@@ -263,7 +263,9 @@ class LmdbLedgerStore:
         parent = self._genesis if first == self._base + 1 else None
         for number in range(first, tip + 1):
             header = self._committed(Height(number), tip).header
-            if header.chain != self._chain or (parent is not None and header.parent != parent):
+            if header.chain != self._chain:
+                raise UnusableStore(f"block {number} of {self._environment.path} belongs to another chain")
+            if parent is not None and header.parent != parent:
                 raise UnusableStore(f"block {number} of {self._environment.path} does not follow block {number - 1}")
             parent = header.hash
         return self._genesis if parent is None else parent

@@ -242,7 +242,8 @@ class LmdbStateStore:
     def install(self, pieces: Iterable[StateFlush], gone: Height) -> None:
         """Install the state of a later height, given as pieces that all have that height.
 
-        Raises StoreError, after which the store is incomplete (`is_torn`).
+        `gone` is the height up to which receipts have been dropped. Raises StoreError if a write fails, after which the
+        store is incomplete (`is_torn`).
         """
         self.settle()
         table, done = self._environment.tables, self.height()

@@ -116,7 +116,7 @@ class OneTime:
         """Decode the capsule and its commitments. Raises InvalidInput if it was not made for these holders."""
         parts = read_capsule(capsule)
         if parts.table != self.table:
-            raise InvalidInput(f"the capsule is for table {parts.table} of holders, not table {self.table}")
+            raise InvalidInput(f"the capsule was made for deposit table {parts.table}, not deposit table {self.table}")
         if len(parts.boxes) != len(self.boxes):
             raise InvalidInput(f"the capsule is for {len(parts.boxes)} holders, but the table has {len(self.boxes)}")
         return parts, check_commitments(parts.commitments, self._threshold)

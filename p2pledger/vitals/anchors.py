@@ -37,9 +37,9 @@ class SampleProof(Record, frozen=True):
 
 
 async def anchor_all(ledger: LedgerClient, folder: GatewayFolder) -> int:
-    """Commit to all completed batches of samples on the chain, in order, and return how many there were.
+    """Anchor each completed batch of samples that is not yet on the chain, oldest first, and return their number.
 
-    Raises Refused(E_DUP or E_STATE) if a copy of this vitals collector has sent commitments too, and Rejected or
+    Raises Refused(E_DUP or E_STATE) if a copy of this vitals gateway has sent commitments too, and Rejected or
     Unavailable as `LedgerClient.send` does.
     """
     waiting = folder.unproven()
@@ -65,7 +65,7 @@ async def _signed(ledger: LedgerClient, folder: GatewayFolder, minute: GatewayMi
 
 
 def receipts_since(folder: GatewayFolder, since_ms: int) -> list[ReceiptEvidence]:
-    """Return the receipts of a vitals collector's commitments since a given block time, oldest first."""
+    """Return the receipts of a vitals gateway's commitments since a given block time, oldest first."""
     newest = (decode(ReceiptEvidence, folder.proof(number), PROOF_BYTES_MAX) for number in reversed(folder.proven()))
     return list(takewhile(lambda one: one.anchor.headers[0].time_ms >= since_ms, newest))[::-1]
 

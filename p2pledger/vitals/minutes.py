@@ -46,7 +46,7 @@ _read_samples = msgspec.msgpack.Decoder(list[Sample])
 
 
 class GatewayMinute(Record, frozen=True):
-    """One batch of a vitals collector, about a minute of all streams, which one `VitalsAnchor` commits to."""
+    """One batch of a vitals gateway, about a minute of all streams, which one `VitalsAnchor` commits to."""
 
     anchor: VitalsAnchor
     salt: Bytes32
@@ -117,7 +117,7 @@ def decode_any_release(kind: type[T], data: bytes, bytes_max: int = MINUTE_BYTES
 
 
 class GatewayFolder:
-    """The files of one vitals collector, which hold its batches of samples ("minutes") and their receipts.
+    """The files of one vitals gateway, which hold its batches of samples ("minutes") and their receipts.
 
     Any process may read completed batches and turn them into records, but only one may collect samples.
     """

@@ -83,7 +83,7 @@ def broker_at(url: str, password: str | None = None, authority: Path | None = No
 
 
 class BrokerFeed:
-    """A vitals collector's subscription to an MQTT topic."""
+    """A vitals gateway's subscription to an MQTT topic."""
 
     def __init__(
         self, broker: Broker, gateway: bytes, tell: Callable[[str], None], earlier: Sequence[str] = ()

@@ -50,7 +50,7 @@ class _Sender:
 
 @dataclass(slots=True)
 class VitalsService:
-    """The server that receives samples from monitors and stores them in a vitals collector's folder."""
+    """The server that receives samples from monitors and stores them in a vitals gateway's folder."""
 
     folder: GatewayFolder
     now_ms: Callable[[], int]

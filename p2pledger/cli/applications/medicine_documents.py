@@ -89,7 +89,7 @@ def validate(session: CommandContext, files: tuple[Path, ...]) -> None:
             rows.append({"file": file, "place": None, "id": None, "refused": str(error)})
     session.show_all(rows, ["file", "place", "id", "refused"])
     if refused := sum(row["refused"] is not None for row in rows):
-        raise InvalidInput(f"{refused} of {counted(len(files), 'document is', 'documents are')} refused")
+        raise InvalidInput(f"refused {refused} of {counted(len(files), 'document', 'documents')}")
 
 
 def _read(file: Path) -> "Sequence[Event]":

@@ -168,7 +168,10 @@ def approve(connection: Connection, request: Path, card: Path, yes: bool, target
         f"to you: {asked.word}"
     )
     if not yes and not click.confirm("Have you spoken with the person, and did they read this word?", err=True):
-        raise InvalidInput("nothing was approved. Call the person on a number that you already know")
+        raise InvalidInput(
+            "nothing was approved. Call the person on a number that you already know, ask them to read the word to "
+            "you, and then run this command again"
+        )
     write_file(target, approval.dump())
     connection.session.show({"approval": target, "word": asked.word, "places": len(approval.places)})
     say("give it to the person, who runs: p2pledger wallet recovery start REQUEST APPROVAL...")

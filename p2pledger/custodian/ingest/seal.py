@@ -320,7 +320,7 @@ def _check_one_patient(items: Sequence[ExtractedResource]) -> None:
             if who and not owner <= who:
                 raise Rejected(
                     Code.E_FHIR_INVALID,
-                    f"entry {item.index}: it is about another patient than the bundle, by {one.element}",
+                    f"entry {item.index}: its {one.element} names a patient other than the bundle's",
                 )
 
 

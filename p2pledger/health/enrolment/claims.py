@@ -60,18 +60,18 @@ class ClaimOffer(Record, frozen=True, tag=65):
 
 
 class PatientClaim(Record, frozen=True, tag=66):
-    """Claim a record that a hospital enrolled. From this block on, only the sender's key decides about it.
+    """Take over a patient identity that a hospital enrolled. From this block on, only the sender's key controls it.
 
-    Sent alone by the patient's new key, and cosigned by the key of the code. If the sender is already a patient, the
-    record must be merged with theirs.
+    The patient's new key sends this as the only operation of its transaction, and the claim code's key cosigns. If the
+    sender is already a patient, the two identities must have been merged first.
 
     Refused with:
     - E_NOT_FOUND: there is no such patient.
     - E_STATE: the patient already has a key.
     - E_COSIGNERS: the key of the newest code has not signed.
     - E_EXPIRED: the code has expired.
-    - E_DUP: the sender's key is or was in use, and not by a patient who is merged with this one.
-    - E_NOT_OWNER: the record is merged with one that has a key other than the sender's.
+    - E_DUP: the sender's key belongs or belonged to an identity that is not merged with this one.
+    - E_NOT_OWNER: the identity is merged with one that has a key other than the sender's.
     - E_FROZEN, E_DECEASED: guardians have frozen the sender's key, or the patient has died.
     """
 

@@ -76,13 +76,13 @@ def check_lines(pid: bytes, data: Sequence[bytes], proven: LogHead, after: LogHe
         try:
             line = decode_line(item)
         except InvalidInput as error:
-            raise ProofError(f"report {count + 1} about released keys: {error}") from error
+            raise ProofError(f"key release report {count + 1}: {error}") from error
         if line.pid != pid:
-            raise ProofError(f"report {count + 1} about released keys belongs to {line.pid.hex()}, not {pid.hex()}")
+            raise ProofError(f"key release report {count + 1} belongs to {line.pid.hex()}, not {pid.hex()}")
         if (line.sequence, line.previous) != (count + 1, previous):
-            raise ProofError(f"report {line.sequence} about released keys does not follow report {count}")
+            raise ProofError(f"key release report {line.sequence} does not follow report {count}")
         checked.append(line)
         count, previous = line.sequence, line_hash(line)
     if (count, previous) != (proven.releases, proven.releases_hash):
-        raise ProofError(f"the reports about released keys end at {count}, but the proven head is at {proven.releases}")
+        raise ProofError(f"the key release reports end at {count}, but the proven head is at {proven.releases}")
     return checked

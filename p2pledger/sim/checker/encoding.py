@@ -49,7 +49,7 @@ def unframed(stream: bytes) -> list[tuple[int, bytes]]:
         length = int.from_bytes(stream[at : at + 4], "big")
         frame = stream[at + 4 : at + 4 + length]
         if length < 1 or len(frame) != length:
-            raise Unreadable(f"frame of length {length} with {len(frame)} bytes")
+            raise Unreadable(f"empty or truncated frame: its prefix announces {length} bytes, and {len(frame)} follow")
         frames.append((frame[0], frame[1:]))
         at += 4 + length
     return frames

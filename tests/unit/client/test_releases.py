@@ -123,7 +123,7 @@ def test_a_page_that_goes_beyond_the_head_is_refused(chain: Chain) -> None:
     last = decode_line(genuine.releases[-1])
     more = encode(replace(last, sequence=5, previous=line_hash(last)))
     forged = replace(genuine, lines=genuine.lines[:1], releases=(*genuine.releases, more))
-    with pytest.raises(ProofError, match="at report 5 about released keys, the head at report 4"):
+    with pytest.raises(ProofError, match="at key release report 5, the head at report 4"):
         check_log_page(forged, chain.founding, PID)
 
 

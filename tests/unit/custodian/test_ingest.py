@@ -110,7 +110,7 @@ def test_a_bundle_is_about_one_patient() -> None:
     other = {"reference": "urn:uuid:somebody-else"}
     for changed in ({"subject": other}, {"contained": [{"resourceType": "Observation", "subject": other}]}):
         document["entry"][5]["resource"] = record | changed
-        with pytest.raises(Rejected, match=r"entry 5: it is about another patient than the bundle, by \w+\.subject"):
+        with pytest.raises(Rejected, match=r"entry 5: its \w+\.subject names a patient other than the bundle's"):
             prepare_bundle(json.dumps(document).encode(), ORIGIN, PATIENT)
     with pytest.raises(Rejected, match="0 Patient resources"):
         prepare_bundle(bundle("hospitalInformation"), ORIGIN, PATIENT)

@@ -85,7 +85,7 @@ def test_transactions_batches_and_receipts() -> None:
 def test_frames() -> None:
     """The framing of docs/reference/formats.md, and what stands in the frames."""
     assert unframed(bytes.fromhex(NETWORK["frame"] + NETWORK["ping"])) == [(1, b"body"), (2, b"")]
-    with pytest.raises(Unreadable, match="frame of length 5"):
+    with pytest.raises(Unreadable, match="announces 5 bytes"):
         unframed(bytes.fromhex(NETWORK["frame"])[:-1])
     [(tag, body)] = unframed(bytes.fromhex(NETWORK["peer_messages"]["status"]))
     heard = Reader(KnownEpochs(FOUNDING)).read_message(body)
