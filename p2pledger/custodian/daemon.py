@@ -1,7 +1,7 @@
 """The vault service process, and the configuration of a home's vault and its replicas.
 
-The service is a separate process, so that its I/O cannot delay votes. It can also run away from the node,
-with the same keys. It checks with its own node before serving anything to a reader.
+The service is a separate process, so that its I/O cannot delay votes. It can also run on another machine,
+with the node's keys. It checks with its own node before serving anything to a reader.
 """
 
 import json
