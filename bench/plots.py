@@ -109,7 +109,7 @@ def _sweep(figure: Any, title: str, curves: Sequence[Curve], x: Callable[[PointR
     panels = [y for y in ("throughput_tps", "latency_p50_ms", "cpu_us_per_tx") if any(_has(one, y) for one in curves)]
     has_peaks = any(curve.points[0].first.loop == "closed" for curve in curves)
     ticks = sorted({x(series.first) for curve in curves for series in curve.points})
-    for axes, y in zip(figure.subplots(1, len(panels), squeeze=False)[0], panels, strict=True):
+    for axes, y in zip(figure.subplots(1, len(panels), sharex=True, squeeze=False)[0], panels, strict=True):
         for number, curve in enumerate(curves):
             if y == "throughput_tps" and has_peaks and curve.points[0].first.loop == "open":
                 continue  # It would only repeat the offered rate.
@@ -200,7 +200,7 @@ def cpu_phases(figure: Any, points: Points) -> bool:
     phases = [mean_phases([one for point in series.rounds for one in point.validators]) for series in closed]
     figure.set_size_inches(7, 1.6 + 0.25 * len(closed))
     axes, names, left = figure.subplots(), [series.first.name for series in closed], [0.0] * len(closed)
-    for number, phase in enumerate(dict.fromkeys(phase for found in phases for phase in found)):
+    for number, phase in enumerate(dict.fromkeys(phase for found in phases for phase in found if found[phase])):
         values = [found.get(phase, 0.0) for found in phases]
         axes.barh(names, values, left=left, label=phase, color=COLOURS[number % len(COLOURS)])
         left = [one + value for one, value in zip(left, values, strict=True)]

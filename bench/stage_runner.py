@@ -21,7 +21,16 @@ from bench.population import PlannedTransaction, population_of
 from bench.progress import ProgressDisplay
 from bench.scenario import Point, Stage, offered_rate
 from bench.stats import arrivals, median
-from bench.summary import CatchUp, PointResult, Window, client_figures, setup_fields, validator_figures, window_of
+from bench.summary import (
+    CatchUp,
+    PointResult,
+    Window,
+    client_figures,
+    doubt_about,
+    setup_fields,
+    validator_figures,
+    window_of,
+)
 from bench.validators import SETTLE_S, Counters, Sample, Validators
 from p2pledger.client.links import Node as NodeAddress
 from p2pledger.primitives.errors import Unavailable
@@ -184,6 +193,8 @@ class StageRunner:
         self._done[result.point] = result.throughput
         self._executed += sum(row.is_done for row in loaded.rows)
         self._show.step(f"  {result.name}: {result.throughput:,.0f} tx/s, {result.succ} done, {result.fail} failed")
+        if doubt := doubt_about(result):
+            self._show.step(f"    note: {doubt}")
         return result
 
     def _sign(self, point: Point, workload: str, count: int) -> list[PlannedTransaction]:

@@ -19,6 +19,8 @@ REST = "rest"
 """The phase for CPU time that no counter covers: TLS, framing, the client port, signing and the event loop."""
 WARM_SHARE_LEAST = 0.25
 """If a closed loop runs out of transactions, the warm-up is excluded only if at least this share was sent after it."""
+KEPT_UP_SHARE = 0.8
+"""An open loop that completes a smaller share of what it sends has not reached a steady state."""
 
 
 class Latency(msgspec.Struct, frozen=True):
@@ -150,6 +152,20 @@ class PointResult(msgspec.Struct, frozen=True, kw_only=True):
         size = self.n or self.servers
         name = f"{self.stage} n={size} {self.point}" if size else f"{self.stage} {self.point}"
         return f"{name} (simulated)" if self.is_simulated else name
+
+
+def doubt_about(point: PointResult) -> str:
+    """Return why a point's figures may not describe a steady state, or an empty string."""
+    if point.faults:
+        return ""
+    if not point.throughput:
+        return "no transaction completed in the window; lengthen `warm_up_s` and `duration_s`, or lower the load"
+    if point.loop == "open" and point.throughput < KEPT_UP_SHARE * point.send_rate:
+        return (
+            f"sent {point.send_rate:,.0f} tx/s, but completed only {point.throughput:,.0f} tx/s; either the load is "
+            "above the peak, or `warm_up_s` is shorter than the latency"
+        )
+    return ""
 
 
 def latency_of(values: Sequence[float]) -> Latency | None:

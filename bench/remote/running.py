@@ -160,7 +160,8 @@ class LoadRunner(StageRunner):
     async def run(self, keep: list[PointResult]) -> None:
         """Register the stage's people, and append each point's result to `keep` as soon as it is measured."""
         consortium = self._consortium
-        self._show.step(f"{self.stage.name}: {self.n} running validators, {len(consortium.members)} sending")
+        running = f"{self.n} running validator{'s' if self.n > 1 else ''}"
+        self._show.step(f"{self.stage.name}: {running}, {len(consortium.members)} sending")
         nonces = [await consortium.next_nonce(member) for member in consortium.members]
         # The chain remembers the ids of earlier runs, so each run needs others. The nonces grow with every run.
         seed = self._seed + (sum(nonces) << 32) + (int.from_bytes(consortium.members[0].organisation, "big") << 96)

@@ -5,10 +5,10 @@ import pytest
 from bench.load_plan import NEVER, OPEN_CODE, ClientReport
 from bench.procfs import Usage
 from bench.scenario import Point
-from bench.summary import Window, client_figures, mean_phases, validator_figures, window_of
+from bench.summary import FaultNote, Window, client_figures, doubt_about, mean_phases, validator_figures, window_of
 from bench.validators import Counters, Sample, parse_counters
 from p2pledger.primitives.errors import Code
-from tests.unit.bench.points import row, validator
+from tests.unit.bench.points import point, row, validator
 
 WINDOW = Window(0.0, 10.0)
 
@@ -121,3 +121,10 @@ other_total 3
     assert (found.phases_s, found.signatures) == ({"engine": 1.5}, {"transaction": 12})
     assert (found.executed, found.sent_bytes, found.height, found.is_primary) == (7, 900, 4, True)
     assert (found.cpu_s, found.rss_bytes, found.written_bytes) == (2.0, 100, None)
+
+
+def test_a_window_that_shows_no_steady_state_is_pointed_out() -> None:
+    assert "no transaction completed" in doubt_about(point(throughput=0.0))
+    assert "completed only 68 tx/s" in doubt_about(point(loop="open", send_rate=105.0, throughput=68.0))
+    assert doubt_about(point(loop="open", send_rate=105.0, throughput=98.0)) == ""
+    assert doubt_about(point(throughput=0.0, faults=[FaultNote(1.0, "crash 0")])) == ""
