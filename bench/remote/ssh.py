@@ -86,7 +86,8 @@ class SshSession:
             self.hostname = connection.get_extra_info("host") or name
             source = Path(__file__).with_name("bootstrap.py").read_bytes()
             loader = f"import sys; exec(sys.stdin.buffer.read({len(source)}))"
-            process = await connection.create_process(shlex.join([self._host.python, "-c", loader]), encoding=None)
+            command = shlex.join([self._host.python, "-c", loader])
+            process: asyncssh.SSHClientProcess[bytes] = await connection.create_process(command, encoding=None)
             with suppress(BrokenPipeError):  # The command has already exited; its status and stderr say why.
                 process.stdin.write(source + self._settings() + self._archive)
             await self._carry(process)
