@@ -200,9 +200,10 @@ def cpu_phases(figure: Any, points: Points) -> bool:
     phases = [mean_phases([one for point in series.rounds for one in point.validators]) for series in closed]
     figure.set_size_inches(7, 1.6 + 0.25 * len(closed))
     axes, names, left = figure.subplots(), [series.first.name for series in closed], [0.0] * len(closed)
-    for number, phase in enumerate(dict.fromkeys(phase for found in phases for phase in found if found[phase])):
+    for number, phase in enumerate(dict.fromkeys(phase for found in phases for phase in found)):
         values = [found.get(phase, 0.0) for found in phases]
-        axes.barh(names, values, left=left, label=phase, color=COLOURS[number % len(COLOURS)])
+        if any(values):
+            axes.barh(names, values, left=left, label=phase, color=COLOURS[number % len(COLOURS)])
         left = [one + value for one, value in zip(left, values, strict=True)]
     totals = [series.estimate("cpu_us_per_tx") for series in closed]
     axes.errorbar(left, names, xerr=_bars(totals), fmt="none", color="black")
