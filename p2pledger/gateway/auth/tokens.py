@@ -141,6 +141,8 @@ class Provider:
         clients = (claims.get(claim) for claim in _CLIENT_CLAIMS)
         program = next((one for one in clients if isinstance(one, str) and one in self._services), None)
         subject = claims.get(name, None if "fhirUser" in claims else program)
+        if type(subject) is int:  # A personnel number. The staff list has it as text.
+            return str(subject)
         if not isinstance(subject, str) or not subject:
             raise Ended(BAD_TOKEN, f"the token has no text in the claim {name!r}; check tokens.subject_claim")
         return subject

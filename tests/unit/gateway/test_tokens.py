@@ -43,6 +43,13 @@ class Login:
         return await Provider(config, self.fetch, lambda: NOW_S, ["payer"], [BASE]).caller(f"Bearer {token}")
 
 
+async def test_the_subject_can_be_a_personnel_number() -> None:
+    login = Login("employee_id")
+    assert (await login.caller(employee_id=4711)).subject == "4711"
+    with pytest.raises(Ended):
+        await login.caller(employee_id=True)
+
+
 async def test_entra_id_names_people_by_oid_and_gives_programs_roles() -> None:
     login = Login("oid")
     person = await login.caller(oid="4711", scp="user.Patient.read", roles=["user.all.all"])
