@@ -201,7 +201,7 @@ class Fhir:
                 self.role_limits.remit(caller.subject, () if reader is None else reader.roles, now_ms)
             )
             _require_scope(caller, kind, deed)
-        purpose, reason = (request.headers.get(name) for name in ("purpose-of-use", "break-glass-reason"))
+        purpose, reason = request.headers.get("purpose-of-use"), _header_text(request, "break-glass-reason")
         return RecordQuery(caller, purpose, now_ms, reason, trail=self._trail(request, caller, reader))
 
     def _trail(self, request: Request, caller: Bearer, reader: Reader | None) -> Trail:
@@ -227,6 +227,15 @@ class Fhir:
             if ended.fault is not NOT_ENROLLED:
                 raise
             return None
+
+
+def _header_text(request: Request, name: str) -> str | None:
+    """Return a header that a person has typed. Most clients send it in UTF-8, but browsers send it in Latin-1."""
+    text = request.headers.get(name)
+    try:
+        return None if text is None else text.encode("latin-1").decode()
+    except UnicodeDecodeError:
+        return text
 
 
 def _require_scope(caller: Bearer, kind: str | None, deed: Deed) -> None:

@@ -19,7 +19,7 @@ def ward(place: Place) -> Place:
     return place
 
 
-async def broken(place: Place, who: str = "dr-weber", ago_s: int = 10, **more: str) -> httpx2.Response:
+async def broken(place: Place, who: str = "dr-weber", ago_s: int = 10, **more: str | bytes) -> httpx2.Response:
     """Asked for in an emergency, so long after the second factor was shown."""
     shown_s = place.chain.now_ms // 1000 - ago_s
     headers = place.token(who, amr=["pwd", "otp"], auth_time=shown_s) | {"Purpose-Of-Use": "BTG", **more}
@@ -36,6 +36,15 @@ async def test_broken_glass_shows_the_chart_and_stands_in_the_log(ward: Place) -
     ward.chain.tick()
     own = ward.token("ann@example", "patient/*.rs", fhirUser="Patient/ann")
     assert "unconscious" in (await ward.http.get(f"{ward.url}/AuditEvent?patient=ann", headers=own)).text
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "latin-1"])
+async def test_the_patient_reads_the_reason_as_it_was_typed(ward: Place, encoding: str) -> None:
+    reason = "bewußtlos, Notärztin"
+    assert ids(await broken(ward, **{"Break-Glass-Reason": reason.encode(encoding)})) == ["pulse"]
+    ward.chain.tick()
+    own = ward.token("ann@example", "patient/*.rs", fhirUser="Patient/ann")
+    assert reason in str((await ward.http.get(f"{ward.url}/AuditEvent?patient=ann", headers=own)).json())
 
 
 async def test_the_glass_holds_without_a_reason_a_second_factor_or_the_right(ward: Place) -> None:
