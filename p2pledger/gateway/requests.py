@@ -16,8 +16,8 @@ from p2pledger.gateway.search.subsets import subset_in
 
 _NAME = re.compile(r"[A-Za-z0-9.-]{1,64}")
 _THROUGH_OTHERS = frozenset({"_has", "_filter", "_text", "_content", "_query", "_list"})
-_HARMLESS = frozenset({"_format", "_pretty", "_total"})
-"""Parameters that do not affect the results. The total is always accurate."""
+_HARMLESS = frozenset({"_format", "_pretty", "_total", "_totalMethod"})
+"""Parameters that do not affect the results. The total is always accurate; fhirpy asks for that with `_totalMethod`."""
 _MODIFIERS = {
     "token": ("not", "text", "in", "not-in", "above", "below", "of-type"),
     "string": ("exact", "contains"),

@@ -3,12 +3,14 @@
 from pathlib import Path
 
 import pytest
+import trio
 
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.gateway.routes.export_files import FILE_PATIENTS
 from tests.peers.jpa_server import Server
 from tests.unit.gateway.place import observation, place_in
-from tests.unit.gateway.test_bulk_data import group, ids_in, manifest_of
+from tests.unit.gateway.test_bulk_data import group, ids_in
+from tests.unit.gateway.test_export import fetch
 
 pytestmark = [pytest.mark.system, pytest.mark.extended("peers"), pytest.mark.timeout(900)]
 
@@ -35,6 +37,10 @@ async def test_a_large_group_export_has_every_record_once(hapi: Server, tmp_path
         for patient in sizes:
             place.enrol(patient)
             place.consent(patient)
-        manifest = await manifest_of(place, "Group/members/$export?_type=Observation")
+        status_url = (await place.get("Group/members/$export?_type=Observation")).headers["content-location"]
+        while (status := await fetch(place, status_url)).status_code == 202:
+            await trio.sleep(1)  # The gateway runs in this process, so polling without a pause would starve the export.
+        assert status.status_code == 200, status.text
+        manifest = status.json()
         assert manifest["error"] == []
         assert await ids_in(place, manifest["output"]) == sorted(one["id"] for one in records)

@@ -82,7 +82,9 @@ async def of_the_ledger(place: Place) -> Found:
         "unenforceable": body(await asked(place, "POST", "Consent", KINDS["own-purpose"]), 422),
         "ended": body(await asked(place, "DELETE", f"Consent/{withdrawn.consent_id.hex()}"), 404),
     }
-    assert len(json.loads(found["events"])["entry"]) == len(get_args(Purpose))
+    events = [one["resource"]["id"] for one in json.loads(found["events"])["entry"]]
+    decisions = [one for one in events if not one.endswith("-detail")]
+    assert len(get_args(Purpose)) == len(decisions) < len(events), "one decision for each purpose, and access details"
     return found
 
 
