@@ -247,7 +247,7 @@ class VaultProcess:
         service = self.service
         registry.register(VaultMetrics(service.counters, lambda: len(service.sessions), self.home.layout.vault_audit))
         listen = self._instance.listen
-        with OpsServer(self._instance.ops_listen, self.board, registry) as ops:
+        with OpsServer(self._instance.ops_listen, self.board, registry, self.home.config.ops.allow_remote) as ops:
             async with trio.open_nursery() as nursery:
                 try:
                     port: int = await nursery.start(self.service.serve, listen.host, listen.port)

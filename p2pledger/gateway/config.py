@@ -222,7 +222,9 @@ class GatewayConfig(_Section, frozen=True):
     listen: str = "127.0.0.1:8443"
     """The address of the FHIR interface. It must be loopback unless `certificate` is set."""
     ops_listen: str = "127.0.0.1:7425"
-    """The address for health checks and metrics. It has no authentication, so it must be loopback."""
+    """The address for health checks and metrics. It has no authentication, so it must normally be loopback."""
+    ops_allow_remote: bool = False
+    """Whether `ops_listen` may be another address. Set it only if a firewall or a network policy protects the port."""
     certificate: str = ""
     """A PEM file with the TLS certificate and key. Without one, run the gateway behind a TLS proxy."""
     limits: LimitsSection = LimitsSection()
@@ -281,7 +283,7 @@ def checked(settings: dict[str, Any], source: str) -> GatewayConfig:
     listen = Address.parse(config.listen)
     if not listen.is_loopback and not config.certificate:
         raise ConfigError(f"listen = {config.listen!r}: without a certificate the gateway listens on loopback only")
-    if not Address.parse(config.ops_listen).is_loopback:
+    if not (Address.parse(config.ops_listen).is_loopback or config.ops_allow_remote):
         raise ConfigError(f"ops_listen = {config.ops_listen!r}: the ops port has no authentication; use loopback")
     return config
 

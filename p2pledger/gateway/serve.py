@@ -20,6 +20,7 @@ from p2pledger.gateway.http.server import serve_at
 from p2pledger.gateway.http.websocket import BrowserRelay
 from p2pledger.gateway.patient_gateway import OwnGateway, opened_own
 from p2pledger.gateway.wiring import GatewaySetup, Running, opened
+from p2pledger.node.systemd import run_watchdog
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError
 
 _log = structlog.get_logger()
@@ -45,6 +46,7 @@ async def run(setup: GatewaySetup, task_status: trio.TaskStatus[list[str]] = tri
         async with trio.open_nursery() as open_port:
             where = await open_port.start(serve_at, app, _server(config.listen, config, is_open=True), stopping)
             _log.info("gateway_started", listen=config.listen, mode=config.mode)
+            nursery.start_soon(run_watchdog)
             task_status.started(where)
             with trio.open_signal_receiver(signal.SIGTERM) as signals:
                 async for _ in signals:

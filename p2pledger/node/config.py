@@ -173,8 +173,12 @@ class OpsSection(_Section, frozen=True):
     """The ops port: /livez, /readyz, /version and /metrics over plain HTTP."""
 
     listen: str = "127.0.0.1:7422"
-    """The host:port of the ops port. It has no authentication, so it must be a loopback address. Change the port if
-    several nodes share a machine.
+    """The host:port of the ops port. It has no authentication, so it must be a loopback address unless
+    `allow_remote` is set. Change the port if several nodes share a machine.
+    """
+    allow_remote: bool = False
+    """Whether `listen` and `vault.ops_listen` may be other addresses than loopback. Set it only if a firewall or a
+    network policy limits who can reach these ports.
     """
 
 
@@ -264,7 +268,9 @@ class VaultSection(_Section, frozen=True):
     replicas with you.
     """
     ops_listen: str = "127.0.0.1:7424"
-    """The host:port of the vault service's health checks and metrics. It must be a loopback address."""
+    """The host:port of the vault service's health checks and metrics. It must be a loopback address unless
+    `ops.allow_remote` is set.
+    """
     replicas: dict[str, str] = msgspec.field(default_factory=dict)
     """The members that keep replicas of this organisation's encrypted records. Each key is a member name, or an
     organisation or node id in hexadecimal; each value is the host:port of that member's vault service.
@@ -576,7 +582,8 @@ def _check_addresses(config: Config) -> None:
         if path.startswith(_DIALED) and address.port == 0 and not address.host.startswith("unix:"):
             raise ConfigError(f"{path} = {text!r}: port 0 cannot be dialled; give the real port")
     for path, listen in (("ops.listen", config.ops.listen), ("vault.ops_listen", config.vault.ops_listen)):
-        _check_loopback(path, listen)
+        if not config.ops.allow_remote:
+            _check_loopback(path, listen)
     if config.vault.copies > 1 + len(config.vault.replicas):
         raise ConfigError(
             f"vault.copies = {config.vault.copies}: with {len(config.vault.replicas)} replicas there are at most "
@@ -588,5 +595,5 @@ def _check_loopback(path: str, text: str) -> None:
     if not Address.parse(text).is_loopback:
         raise ConfigError(
             f"{path} = {text!r}: the ops port has no authentication, so it must be a loopback address; let a local "
-            "agent fetch the metrics"
+            "agent fetch the metrics, or protect the port with a firewall and set ops.allow_remote"
         )

@@ -3,6 +3,7 @@
 import gc
 import os
 import sys
+from contextlib import ExitStack
 
 import click
 
@@ -44,6 +45,7 @@ def start(session: CommandContext, accept_resign_risk: bool) -> None:
     from p2pledger.node.home.home import Home
     from p2pledger.node.maintenance.compaction import compact_between_runs
     from p2pledger.node.monitoring.logs import configure_logs
+    from p2pledger.node.monitoring.ops_server import while_restarting
     from p2pledger.node.node import opened, serve
     from p2pledger.node.process import become_daemon
 
@@ -53,12 +55,16 @@ def start(session: CommandContext, accept_resign_risk: bool) -> None:
     gc.set_threshold(GC_YOUNG, 20, 100)
     sys.setswitchinterval(SWITCH_S)
     should_restart = True
-    while should_restart:
-        with opened(home, accept_resign_risk) as node:
-            gc.collect()
-            gc.freeze()
-            should_restart = trio.run(serve, node)
-        home, accept_resign_risk = node.home.spared or node.home, False
-        if node.compaction_due.is_set():
-            compact_between_runs(home)
-        gc.unfreeze()
+    with ExitStack() as between_runs:
+        while should_restart:
+            with opened(home, accept_resign_risk) as node:
+                gc.collect()
+                gc.freeze()
+                between_runs.close()
+                should_restart = trio.run(serve, node)
+                if should_restart:
+                    between_runs.enter_context(while_restarting(node.home.config))
+            home, accept_resign_risk = node.home.spared or node.home, False
+            if node.compaction_due.is_set():
+                compact_between_runs(home)
+            gc.unfreeze()

@@ -1,4 +1,4 @@
-"""Serve liveness, readiness, version and metrics over plain HTTP on loopback (the ops port).
+"""Serve liveness, readiness, version and metrics over plain HTTP (the ops port), by default on loopback only.
 
 The server runs in its own threads and reads only the facts that the node last posted. It therefore still answers when
 the node's event loop is stuck, and reports the node as not alive once those facts are too old.
@@ -17,7 +17,8 @@ from typing import Any, cast
 
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, generate_latest
 
-from p2pledger.node.config import Address
+from p2pledger import __version__
+from p2pledger.node.config import Address, Config
 from p2pledger.primitives.errors import ConfigError
 
 STALE_S = 30.0
@@ -103,8 +104,10 @@ def _line(status: int, text: str) -> HttpAnswer:
 class OpsServer:
     """The ops port's HTTP server, which serves while its context is open. Raises ConfigError if it cannot listen."""
 
-    def __init__(self, address: Address, board: HealthBoard, registry: CollectorRegistry) -> None:
-        if not address.is_loopback:
+    def __init__(
+        self, address: Address, board: HealthBoard, registry: CollectorRegistry, allow_remote: bool = False
+    ) -> None:
+        if not (address.is_loopback or allow_remote):
             raise ConfigError(f"ops address {address} is not a loopback address")
         try:
             self._server = _Server(address, board, registry)
@@ -126,6 +129,16 @@ class OpsServer:
         self._server.shutdown()
         self._server.server_close()
         self._thread.join()
+
+
+def while_restarting(config: Config) -> OpsServer:
+    """Return a server for the time in which a node compacts or reopens its stores: alive, but not ready.
+
+    Without it, a liveness probe would find the port closed and kill the process in the middle of that work.
+    """
+    board = HealthBoard(now=lambda: 0.0)  # Nobody posts meanwhile, so the facts must not age.
+    board.post(HealthFacts({"running": False}, {"version": __version__}, ["the node is reopening its stores"]))
+    return OpsServer(config.ops_listen, board, CollectorRegistry(), config.ops.allow_remote)
 
 
 class _Server(ThreadingHTTPServer):

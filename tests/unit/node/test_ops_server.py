@@ -7,9 +7,17 @@ from contextlib import ExitStack
 
 import pytest
 
-from p2pledger.node.config import Address
+from p2pledger.node.config import Address, Config, OpsSection
 from p2pledger.node.monitoring.metrics import make_metrics
-from p2pledger.node.monitoring.ops_server import STALE_S, THREADS_MAX, HealthBoard, HealthFacts, OpsServer, answer
+from p2pledger.node.monitoring.ops_server import (
+    STALE_S,
+    THREADS_MAX,
+    HealthBoard,
+    HealthFacts,
+    OpsServer,
+    answer,
+    while_restarting,
+)
 from p2pledger.primitives.errors import ConfigError
 
 LOOPBACK = Address("127.0.0.1", 0)
@@ -96,6 +104,13 @@ def test_it_answers_over_http_on_the_port_it_says(board):
         assert headers["Content-Type"].startswith("text/plain; version=")  # Prometheus 3 refuses what it does not know
         assert get(ops.port, "/livez", "HEAD")[:2] == (200, "")
         assert get(ops.port, "/livez", "POST")[0] == 501
+
+
+def test_a_node_that_compacts_is_alive_but_not_ready():
+    with while_restarting(Config(ops=OpsSection(str(LOOPBACK)))) as ops:
+        assert get(ops.port, "/livez")[0] == 200
+        status, reason, _ = get(ops.port, "/readyz?verbose")
+        assert status == 503 and "reopening its stores" in reason
 
 
 def test_silent_visitors_do_not_keep_others_out_for_ever(board):
