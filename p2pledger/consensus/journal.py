@@ -78,10 +78,14 @@ class ForkRecord(Record, frozen=True, tag=7):
     """Proof that more than f validators are Byzantine. Anybody can verify it with the validators' public keys."""
 
     first: Certificate | None
-    """Our block's commit certificate, or one of two certificates of equal rank (P12). None for the genesis."""
+    """The commit certificate of our block or of a descendant, or one of two certificates of equal rank (P12). None for
+    the genesis, or if a crash during block sync has left our block without a certificate.
+    """
     second: Certificate
     headers: tuple[Header, ...]
-    """The hash-linked headers from above `first` up to the block of `second`. They do not extend `first`."""
+    """The hash-linked headers from above `first` up to the block of `second`. They do not extend `first`. There are
+    none if `second` is not above `first`.
+    """
     new_view: NewView | None
     """The NEW-VIEW that chose the block of `second` to build on. If `second` has a lower view than `first`, so has
     every claim in this NEW-VIEW.

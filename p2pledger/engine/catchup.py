@@ -13,6 +13,7 @@ from p2pledger.engine.certificates import CertificateBackfill
 from p2pledger.engine.dissemination import FETCH_RETRY_MS, Bodies, transmit
 from p2pledger.engine.events import EngineEffect, Note
 from p2pledger.engine.executor import Executor, parse_bodies
+from p2pledger.engine.forks import check_range_for_fork
 from p2pledger.engine.observer_feed import ObserverFeed
 from p2pledger.engine.ports import LedgerStore
 from p2pledger.engine.rate_limit import ASK_MS
@@ -239,7 +240,7 @@ class Catchup:
     def check(self, node: NodeId, reply: RangeReply) -> Sequence[Synced] | Note:
         """Return the certified blocks in a reply that extend our tip, or a log note if the reply is unusable.
 
-        A peer that sends an unusable reply is asked later than the others.
+        A peer that sends an unusable reply is asked later than the others. Raise ForkError if it proves a fork.
         """
         tip = self._executor.last
         if not self.syncer.is_answered_by(node) or not self.syncer.wants_blocks:
@@ -251,6 +252,7 @@ class Catchup:
             return ()
         continued = RangeReply(fresh, reply.tail, reply.certificate)
         try:
+            check_range_for_fork(continued, tip, self._charters, self._ledger)
             blocks = check_range(continued, tip, self._charters, self._descent.hashes)
             parsed = [parse_bodies(block.bodies) for block in blocks]
         except Unproven as error:

@@ -14,6 +14,7 @@ from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as replica_event
+from p2pledger.consensus.forks import ForkError
 from p2pledger.consensus.journal import BlockRecord, CommittedRecord, EvidenceRecord, HaltRecord
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine import events as on
@@ -186,12 +187,20 @@ class Engine:
         except RootMismatch as error:
             # Persist the earlier writes, so that the ledger ends just below the disputed header, but send nothing.
             return [*(effect for effect in done if isinstance(effect, Write)), *self._halt(error)]
+        except ForkError as error:
+            return [*(effect for effect in done if isinstance(effect, Write)), *self._halt_on_fork(error)]
         return done
 
     def _halt(self, error: RootMismatch) -> list[EngineEffect]:
         """Stop the node, and record the divergence so that it stays stopped across restarts (P22)."""
         self._stopped = True
         return [Write(PutJournal(HaltRecord(str(error), error.header))), Stop(str(error), is_divergence=True)]
+
+    def _halt_on_fork(self, error: ForkError) -> list[EngineEffect]:
+        """Halt as the replica does when it finds a fork itself: journal the proof, and stay stopped (P7)."""
+        self.replica.is_halted = True
+        effects = (do.Persist(error.proof), do.Persist(HaltRecord(str(error))), do.Halt(str(error)))
+        return [done for effect in effects for done in self._perform_one(effect)]
 
     def _dispatch(self, event: on.EngineEvent, now: Now) -> Iterator[EngineEffect]:
         match event:
@@ -308,7 +317,7 @@ class Engine:
                 yield Note("rollback_seen", (("kind", type(forgotten).__name__), ("view", forgotten.view)))
             case do.Halt():
                 self._stopped = True
-                yield Stop(effect.reason, is_divergence=False)
+                yield Stop(f"the chain has forked: {effect.reason}", is_divergence=False)
             case _:
                 assert_never(effect)
 

@@ -12,6 +12,7 @@ from p2pledger.engine.catchup import Catchup
 from p2pledger.engine.dissemination import transmit
 from p2pledger.engine.epochs import end_of
 from p2pledger.engine.events import EngineEffect
+from p2pledger.engine.forks import check_certificate_for_fork
 from p2pledger.engine.ports import LedgerStore
 from p2pledger.engine.proposer import Tell
 from p2pledger.engine.view_follower import ViewFollower
@@ -33,7 +34,11 @@ class PeerHeights:
     tell: Tell
 
     def on_certificate(self, node: NodeId, certificate: Certificate) -> Iterator[EngineEffect]:
-        """Verify and act on a commit certificate that is news to us. Raise InvalidInput if it is forged."""
+        """Verify and act on a commit certificate that is news to us.
+
+        Raise InvalidInput if it is forged, and ForkError if it contradicts a block that we have committed.
+        """
+        check_certificate_for_fork(certificate, self.charters, self.ledger)
         replica, syncer = self.replica, self.catchup.syncer
         if replica.wants_certificate(certificate):
             check_certificate(certificate, self.charters.chain, replica.validators)

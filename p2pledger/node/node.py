@@ -35,6 +35,7 @@ from p2pledger.node.config import Address
 from p2pledger.node.connection_limits import client_settings, connection_fraction, link_settings
 from p2pledger.node.driver import ConsensusSigner, Driver
 from p2pledger.node.environment import NodeEnvironment
+from p2pledger.node.fork_evidence import export_fork_evidence
 from p2pledger.node.home.disk_space import scarce_mib
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import Stores, opened_stores
@@ -241,7 +242,8 @@ class MemberNode:
 
     async def run(self, *, task_status: trio.TaskStatus[dict[str, int]] = trio.TASK_STATUS_IGNORED) -> None:
         """Run the node with its ops port and signal handlers until cancelled. Reports the bound ports once started."""
-        with OpsServer(self.home.config.ops_listen, self.board, self.metrics.registry) as ops:
+        config = self.home.config
+        with OpsServer(config.ops_listen, self.board, self.metrics.registry, config.ops.allow_remote) as ops:
             async with trio.open_nursery() as nursery:
                 if self.voice is not None:  # tell systemd that we are up even while on standby
                     nursery.start_soon(run_watchdog)
@@ -441,6 +443,8 @@ def opened(home: Home, accept_resign_risk: bool = False) -> Iterator[MemberNode]
             yield node
         finally:
             node.engine.executor.close()
+            if node.engine.replica.is_halted:
+                export_fork_evidence(home, stores.ledger)
         if home.config.signer.at:  # release 0.1.0 cannot use a signer, and failover must be quick
             return
         stores.settle()

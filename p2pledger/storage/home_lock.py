@@ -8,10 +8,12 @@ from pathlib import Path
 
 from p2pledger.primitives.errors import ConfigError
 
+SECOND_DAEMON = "a second daemon on one home could double-sign; stop that process first"
+
 
 @contextmanager
 def exclusive_lock(
-    path: Path, why: str = "a second daemon on one home could double-sign; stop that process first"
+    path: Path, why: str = "this command needs the node to be stopped; stop it, and run the command again"
 ) -> Iterator[None]:
     """Hold the lock file while the context is open. The kernel releases it if the process dies.
 

@@ -134,6 +134,11 @@ class Layout:
         return self.root / "lock"
 
     @property
+    def fork_evidence(self) -> Path:
+        """The proof that a node writes when it halts because the chain has forked."""
+        return self.root / "fork-evidence.json"
+
+    @property
     def ports(self) -> Path:
         return self.root / "ports.json"
 

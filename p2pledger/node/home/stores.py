@@ -12,6 +12,7 @@ from p2pledger.engine.ports import LedgerStore, StateStore
 from p2pledger.engine.statesync.install import install_staged_state
 from p2pledger.node.application import rules_of
 from p2pledger.node.chain_recovery.state_handover import first_flush
+from p2pledger.node.fork_evidence import HaltedOnFork, export_fork_evidence
 from p2pledger.node.home.disk_space import require_room
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import is_new, open_ledger
@@ -20,7 +21,7 @@ from p2pledger.primitives.errors import ConfigError, UnusableStore
 from p2pledger.primitives.ids import Height
 from p2pledger.storage.environment import LOST_JOURNAL
 from p2pledger.storage.files import check_data_folder, make_folder
-from p2pledger.storage.home_lock import exclusive_lock
+from p2pledger.storage.home_lock import SECOND_DAEMON, exclusive_lock
 from p2pledger.storage.ledger import LmdbLedgerStore
 from p2pledger.storage.sign_floor import SignFloor
 from p2pledger.storage.staging import LmdbStagingStore
@@ -59,7 +60,7 @@ def opened_stores(home: Home, accept_resign_risk: bool = False) -> Iterator[Stor
     instead. Raises ConfigError or StoreError.
     """
     with ExitStack() as stack:
-        stack.enter_context(exclusive_lock(home.layout.lock))
+        stack.enter_context(exclusive_lock(home.layout.lock, SECOND_DAEMON))
         check_data_folder(home.data)
         try:
             stores = _open_stores(home, accept_resign_risk, stack)
@@ -78,6 +79,7 @@ def _open_stores(home: Home, accept_resign_risk: bool, stack: ExitStack) -> Stor
     ledger = _ledger(home, may_create=not floor.exists or accept_resign_risk or has_signer)
     stack.callback(ledger.close)
     _check_not_closed(closing_mark(ledger) is not None)
+    export_fork_evidence(home, ledger)
     _check_not_halted(home, ledger)
     finish_replacing(home.state)
     state = _state(home)
@@ -215,11 +217,11 @@ def _check_not_closed(has_closed: bool) -> None:
 def _check_not_halted(home: Home, ledger: LmdbLedgerStore) -> None:
     """Raise ConfigError if the node has halted itself. A restart would only halt again, so a person must act (P22)."""
     halt = halt_mark(ledger)
-    if halt is not None:
-        remedy = f"run 'p2pledger node resync --home {home.layout.root}' to find out whether it can run again"
-        if has_fork(ledger):
-            remedy = (
-                "its journal proves that more than f validators have misbehaved, so the members must decide which "
-                "history is valid"
-            )
-        raise ConfigError(f"this node halted itself and stays halted: {halt.reason}; {remedy}")
+    if halt is None:
+        return
+    if has_fork(ledger):
+        raise HaltedOnFork(home, halt.reason)
+    raise ConfigError(
+        f"this node halted itself and stays halted: {halt.reason}; run 'p2pledger node resync --home "
+        f"{home.layout.root}' to find out whether it can run again"
+    )

@@ -4,6 +4,7 @@ import socket
 from pathlib import Path
 
 from p2pledger.node.config import Address
+from p2pledger.node.fork_evidence import HaltedOnFork
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import check_stores
 from p2pledger.primitives.errors import ConfigError, StoreError
@@ -19,6 +20,8 @@ def diagnose_offline(home: Home, failure: str) -> tuple[str, str]:
         check_stores(home)
         if process is None:
             _check_ports(home)
+    except HaltedOnFork as fork:
+        return f"its node has halted: {fork.problem}", fork.remedy
     except (ConfigError, StoreError) as error:
         verb = "cannot start" if process is None else "cannot continue"
         return f"its node {verb}: {error}", "repair that, then run 'p2pledger start'"

@@ -14,7 +14,7 @@ from p2pledger.primitives.errors import ConfigError
 from p2pledger.signer.journal_store import SignerStore
 from p2pledger.signer.port import SignerPort
 from p2pledger.storage.files import check_data_folder
-from p2pledger.storage.home_lock import exclusive_lock
+from p2pledger.storage.home_lock import SECOND_DAEMON, exclusive_lock
 
 log = structlog.get_logger()
 
@@ -22,7 +22,7 @@ log = structlog.get_logger()
 @contextmanager
 def opened_signer_store(home: Home, accept_resign_risk: bool) -> Iterator[SignerStore]:
     """Open the signer's vote journal under the home's lock. Raises ConfigError or UnusableStore."""
-    with exclusive_lock(home.layout.lock):
+    with exclusive_lock(home.layout.lock, SECOND_DAEMON):
         check_data_folder(home.data)
         path, floor, chain = home.data / "register", home.layout.sign_floor, home.founding.chain
         with closing(SignerStore(path, floor, chain, home.validator, accept_resign_risk)) as register:

@@ -253,5 +253,5 @@ def test_a_second_daemon_on_one_home_is_refused(homes, without):
     with exclusive_lock(path):
         with without(exclusive_lock, "fcntl.flock("), exclusive_lock(path):
             pass
-        with pytest.raises(ConfigError, match="second daemon"), exclusive_lock(path):
+        with pytest.raises(ConfigError, match="needs the node to be stopped"), exclusive_lock(path):
             pass

@@ -94,7 +94,7 @@ def test_a_second_daemon_on_one_home_is_refused(tmp_path: Path) -> None:
     with writer(tmp_path) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == "open 0\n"
-        refusal = pytest.raises(ConfigError, match=f"held by process {process.pid}: a second daemon")
+        refusal = pytest.raises(ConfigError, match=f"held by process {process.pid}: this command needs")
         with refusal, exclusive_lock(tmp_path / "lock"):
             raise AssertionError("two daemons on one home")
     with exclusive_lock(tmp_path / "lock"):
