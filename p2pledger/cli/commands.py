@@ -26,6 +26,7 @@ SECTIONS = {
         TopLevelCommand("start", "node.start:start", "Run this home's node."),
         TopLevelCommand("status", "node.status:status", "Show the state of a node and its consortium."),
         TopLevelCommand("doctor", "node.doctor:doctor", "Find out what is wrong with the chain or the records."),
+        TopLevelCommand("config", "node.config:config", "Check a member's settings."),
         TopLevelCommand("keys", "node.keys:keys", "Show, back up, restore and rotate a node's keys."),
         TopLevelCommand("node", "node.node:node", "Set up and maintain a node: init, reload, backup, compact."),
     ),

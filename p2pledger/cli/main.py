@@ -153,12 +153,17 @@ def _report(error: BaseException) -> int:
         case KeyboardInterrupt() | click.Abort():
             click.echo("interrupted", err=True)
         case Refused():
-            click.echo(f"refused: {error}\n{error.code.advice}", err=True)
+            click.echo(f"refused: {error}\n{_advice(error)}", err=True)
         case Rejected():
-            click.echo(f"error: {error}\n{error.code.advice}", err=True)
+            click.echo(f"error: {error}\n{_advice(error)}", err=True)
         case _:
             click.echo(f"error: {error}", err=True)
     return exit_status(error)
+
+
+def _advice(error: Refused | Rejected) -> str:
+    """Return the advice that the command attached with `add_note`, or else the general advice for the code."""
+    return "\n".join(getattr(error, "__notes__", ())) or error.code.advice
 
 
 def _first_expected_error(group: BaseExceptionGroup[BaseException]) -> BaseException | None:

@@ -114,6 +114,11 @@ class ConsortiumDiagnosis:
         """
         return any(self._finds_it_moving(status, condition) for _, status, condition in self.answers)
 
+    @property
+    def is_from_outside(self) -> bool:
+        """Whether only newcomers' nodes replied. They cannot tell whether the chain is advancing."""
+        return bool(self.answers) and all(_is_newcomer(condition) for _, _, condition in self.answers)
+
     def _finds_it_moving(self, status: StatusReply, condition: ConditionReply | None) -> bool:
         has_quorum = len(self._taking_part(status, condition)) >= status.q
         if condition is None:
@@ -151,7 +156,8 @@ class ConsortiumDiagnosis:
     def findings(self) -> list[DoctorFinding]:
         """All problems, starting with those that affect the whole consortium."""
         found = [*self._reported(), *self._silent(), *self._versions(), *self._equivocations()]
-        if self.sees_members and not self.moves and all(one.member is not None for one in found):
+        is_stalled = self.sees_members and not self.moves and not self.is_from_outside
+        if is_stalled and all(one.member is not None for one in found):
             found.append(self._too_few())
         return sorted(found, key=lambda one: one.member is not None)
 
@@ -325,6 +331,11 @@ class ConsortiumDiagnosis:
             for name, own in settings.items()
             if (unlike := [f"{key} = {own[key]} ({usual[key]})" for key in own if own[key] != usual[key]])
         ]
+
+
+def _is_newcomer(condition: ConditionReply | None) -> bool:
+    kinds = set() if condition is None else {problem.kind for problem in condition.troubles}
+    return ProblemKind.NOT_ADMITTED in kinds or {ProblemKind.NO_SEAT, ProblemKind.BEHIND} <= kinds
 
 
 def _numbers(version: str) -> tuple[int, ...]:

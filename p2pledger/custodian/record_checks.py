@@ -67,6 +67,8 @@ async def check_records(home: Home, ledger: LedgerClient | None, now_ms: int) ->
             _check_backups(health, home, now_ms)
         if roots:
             await _check_vault(health, home, roots)
+        elif home.config.vault.store:  # There is no record to open yet, so list the bucket to see that it exists.
+            await trio.to_thread.run_sync(lambda: list(own_store(home).batches()))
     except (P2PLedgerError, OSError) as error:
         health.fail(f"its vault cannot be checked: {error}", "check the disk, and the settings under [vault]")
     return health

@@ -67,6 +67,8 @@ class ProblemKind(StrEnum):
 
     NO_SEAT = "no_seat"
     """The node follows the chain, but is not in the validator set."""
+    NOT_ADMITTED = "not_admitted"
+    """The node is not in the validator set, and no validator has accepted its connection."""
     NO_SOURCE = "no_source"
     """The node is an observer, and no other node is serving it blocks."""
     KEPT_BEHIND = "kept_behind"
@@ -191,7 +193,12 @@ def judge(condition: Condition) -> list[Problem]:
     """Return all health problems found in a node's `Condition`, starting with the node's own problems."""
     if condition.sources is not None:
         return [*_follows(condition), *_stores(condition), *_own_clock(condition)]
+    is_outside = all(one.node != condition.node for one in condition.seen)
+    if is_outside and not any(one.is_heard for one in condition.seen):
+        return [_not_admitted(condition), *_stores(condition), *_own_clock(condition)]
     own = [*_votes(condition), *_stores(condition), *_own_clock(condition)]
+    if is_outside and condition.fetching is not None:
+        return own  # It knows the validators of an old block only, and they may have left since.
     return [*own, *_common(condition), *_others(condition)]
 
 
@@ -225,6 +232,20 @@ def _follows(condition: Condition) -> Iterator[Problem]:
             "ask a member whether the chain is advancing; if it is, add that member to 'observers.sources'",
             Check.CHAIN_MOVES,
         )
+
+
+def _not_admitted(condition: Condition) -> Problem:
+    """Describe a newcomer's own state. It knows nothing about the chain's, so it must not blame the members."""
+    failures = "; ".join(f"{one.organisation}: {one.failure}" for one in condition.seen if one.failure)
+    return Problem(
+        ProblemKind.NOT_ADMITTED,
+        "this node is not a validator, and no member has let it in yet, so it cannot see the chain"
+        + (f" ({failures})" if failures else ""),
+        "if you are joining, send card.json to a member, who runs 'p2pledger member admit' and can follow the vote "
+        "with 'proposal list'; this node connects by itself once the vote has passed. If it replaces a machine, run "
+        "'p2pledger member replace' with --node of another member. If that is done, check the addresses in 'p2p.peers'",
+        Check.QUORUM_LINKED,
+    )
 
 
 def _votes(condition: Condition) -> Iterator[Problem]:

@@ -155,7 +155,9 @@ class BucketStore:
             yield
         except (BaseError, OSError) as error:
             message = str(error).splitlines()[0] if str(error) else type(error).__name__
-            raise StoreError(f"{self._title}: {message[:300]}") from error
+            code = re.search(r"<Code>(\w{1,64})</Code>", str(error))  # The service's own reason, such as NoSuchBucket.
+            reason = f"{code[1]}: {message.partition('<?xml')[0].rstrip(': ')}" if code else message
+            raise StoreError(f"{self._title}: {reason[:300]}") from error
 
 
 def _may_be_plain(endpoint: str) -> bool:

@@ -109,6 +109,7 @@ def test_a_lost_quorum_is_everybodys_trouble(tmp_path: Path) -> None:
         standing = await diagnosis(ward, 0, 1, 2, 3)
         everybody, *others = standing.findings
         assert not standing.moves and everybody.member is None and "2 of 4 validators" in everybody.reason
+        assert "p2pledger chain recover" in everybody.remedy
         assert {one.member for one in others} == set(names(ward)[2:])
         old = ConsortiumDiagnosis([replace(one, condition=None) for one in standing.visits])
         assert (old.moves, old.findings) == (False, standing.findings)

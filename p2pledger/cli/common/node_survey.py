@@ -99,6 +99,8 @@ def show_members(connection: Connection, found: "ConsortiumDiagnosis") -> None:
 
 def chain_status_phrase(found: "ConsortiumDiagnosis") -> str:
     """Summarise whether the chain is making progress. The phrases are JSON values, so they must not change."""
+    if found.is_from_outside and not found.moves:
+        return "not visible from this node"
     return "nobody answers" if not found.answers else "moves" if found.moves else "does not move"
 
 
@@ -109,7 +111,7 @@ def member_rows(found: "ConsortiumDiagnosis") -> Iterator[dict[str, Any]]:
     for name in sorted({*found.names.values(), *answers, *silent}):
         status, condition = answers.get(name, (None, None))
         machine = None if condition is None else condition.machine
-        seen = found.seen(name)
+        seen = None if found.is_from_outside else found.seen(name)
         is_away = name in silent or (seen is not None and not seen.is_heard)
         yield {
             "member": name,

@@ -94,6 +94,9 @@ def admit(connection: Connection, cards: tuple[Path, ...]) -> None:
     coming = tuple(_newcomer(card) for card in cards)
 
     def change(found: "Membership") -> "Change":
+        for newcomer in coming:
+            if any(seat.id == newcomer.validator for seat in found.present.validators):
+                raise InvalidInput(f"{newcomer.name} has already been admitted with this card; see 'member list'")
         check_names_differ([*found.names.values(), *(newcomer.name for newcomer in coming)])
         return SeatsChange((), coming)
 
@@ -170,6 +173,11 @@ def replace(connection: Connection, card: Path, validator: str | None, give_up_r
             f"{error}. A new machine's node is admitted only after this command, so send it through another member's "
             "node: add --node HOST:PORT=MEMBER"
         ) from error
+    if newcomer.organisation != connection.home().card.organisation:
+        say(
+            f"this needs a vote because the card belongs to {newcomer.name}. To do without one, withdraw the proposal "
+            f"with 'proposal reject', and let {newcomer.name} run 'member replace' with its own keys"
+        )
 
 
 @member.command("suspend")

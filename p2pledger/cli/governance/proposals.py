@@ -10,7 +10,7 @@ from p2pledger.cli.common.output import say
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.moved import names_of
-from p2pledger.primitives.errors import Code, InvalidInput, Refused
+from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -21,6 +21,17 @@ if TYPE_CHECKING:
     from p2pledger.health.key_release.lost_shares import LostShares
 
 _NUMBER = click.argument("number", type=click.IntRange(min=1))
+_NOT_A_MEMBER = (
+    "only members can make, see and vote on proposals. To be admitted, send your card.json to a member, who runs "
+    "'member admit' and follows the vote with 'proposal list'; 'p2pledger doctor' shows your own node's state"
+)
+_VOTE_ADVICE = {
+    Code.E_DUP: "you have already voted this way on proposal {number}; 'proposal list' shows what it is waiting for",
+    Code.E_NOT_FOUND: "there is no proposal {number}; 'proposal list' shows the open ones",
+    Code.E_EXPIRED: "proposal {number} has expired; its member can propose the change again",
+    Code.E_STATE: "proposal {number} takes no votes: it was adopted or withdrawn, or needs none; see 'proposal list'",
+    Code.E_ROLE: "you cannot vote on proposal {number}: it concerns your own organisation, or you have no validator",
+}
 
 
 @click.group("proposal", cls=CommandGroup)
@@ -102,14 +113,23 @@ def _setting(text: str) -> tuple[str, str]:
 
 def fetch_membership(connection: Connection) -> "Membership":
     """Fetch the validator set and the open proposals, as proven by the last checkpoint."""
+    return connection.ask(connection.organisation().account, _membership)
+
+
+async def _membership(ledger: "LedgerClient") -> "Membership":
     from p2pledger.client.members import membership
 
-    return connection.ask(connection.organisation().account, membership)
+    try:
+        return await membership(ledger)
+    except Rejected as refusal:
+        if refusal.code is Code.E_ROLE:
+            refusal.add_note(_NOT_A_MEMBER)
+        raise
 
 
 def propose(connection: Connection, change: "Callable[[Membership], Change]") -> None:
     """Propose a change on behalf of this home's organisation, and tell the user what happens next."""
-    from p2pledger.client.members import lost_by, membership
+    from p2pledger.client.members import lost_by
     from p2pledger.execution.governance import ProposalMade, Propose
     from p2pledger.execution.proposals import following, is_own
     from p2pledger.wallet.consents import events_of
@@ -117,7 +137,7 @@ def propose(connection: Connection, change: "Callable[[Membership], Change]") ->
     own = connection.home().card.organisation
 
     async def work(ledger: "LedgerClient") -> "tuple[Membership, int, bool, LostShares]":
-        found = await membership(ledger)
+        found = await _membership(ledger)
         wanted = change(found)
         # Check locally first, to get a full error message instead of the chain's refusal code.
         following(wanted, found.present, found.present.first)
@@ -126,7 +146,9 @@ def propose(connection: Connection, change: "Callable[[Membership], Change]") ->
             receipt = await ledger.submit(Propose(wanted))
         except Refused as refusal:
             if refusal.code is Code.E_QUOTA:
-                say(_why_no_more_proposals(found, own))
+                refusal.add_note(_why_no_more_proposals(found, own))
+            elif refusal.code is Code.E_DUP:
+                refusal.add_note(_why_duplicate(found, wanted))
             raise
         made = next(event for event in events_of(receipt.executed) if isinstance(event, ProposalMade))
         return found, made.number, is_own(wanted, own, found.present), lost
@@ -153,6 +175,24 @@ def _why_no_more_proposals(found: "Membership", own: bytes) -> str:
     return "a member can have one open proposal, and can change its own validators once a day; see 'proposal list'"
 
 
+def _why_duplicate(found: "Membership", wanted: "Change") -> str:
+    from p2pledger.execution.proposals import SeatsChange
+
+    if not isinstance(wanted, SeatsChange):
+        return "nothing would change: the chain already has these values"
+    for one in found.open:
+        if isinstance(one.change, SeatsChange) and any(newcomer in one.change.coming for newcomer in wanted.coming):
+            return (
+                f"{found.name(one.organisation)} has already proposed this card, in proposal {one.number}: "
+                f"{describe_change(found, one.change)}. Wait for the vote ('proposal list'), or ask that member to "
+                f"withdraw it with 'proposal reject {one.number}' and then run this command again"
+            )
+    return (
+        "the keys on this card are in an open proposal ('proposal list'), or have been a validator's before ('member "
+        "list'). To bring a former validator back, create a new key with 'node new-consensus-key'"
+    )
+
+
 def _warn_about_lost_shares(found: "Membership", lost: "LostShares") -> None:
     """Tell the user which keys and records must be shared again before the change can take effect."""
     if lost.joint_keys:
@@ -170,12 +210,16 @@ def _warn_about_lost_shares(found: "Membership", lost: "LostShares") -> None:
 
 def _vote(connection: Connection, number: int, agrees: bool) -> None:
     from p2pledger.cli.governance.tx import show_receipt
-    from p2pledger.client.members import membership
     from p2pledger.execution.governance import CastVote
 
     async def work(ledger: "LedgerClient") -> "Receipt":
-        await membership(ledger)  # This raises a clear error if the chain does not support proposals.
-        return await ledger.submit(CastVote(number, agrees))
+        await _membership(ledger)  # This raises a clear error if the chain does not support proposals.
+        try:
+            return await ledger.submit(CastVote(number, agrees))
+        except Refused as refusal:
+            if refusal.code in _VOTE_ADVICE:
+                refusal.add_note(_VOTE_ADVICE[refusal.code].format(number=number))
+            raise
 
     show_receipt(connection, connection.ask(connection.organisation().account, work).executed)
 

@@ -51,6 +51,7 @@ from p2pledger.node.home.home import (
     MemberKeys,
     check_founding,
     existing_home,
+    load_founding,
     load_node_keys,
     load_organisation_keys,
     load_seed,
@@ -61,7 +62,7 @@ from p2pledger.node.home.home import (
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey
-from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.ids import AccountKey, Millis, NodeId, ValidatorId
 from p2pledger.storage.files import make_folder
 
@@ -269,10 +270,21 @@ def install_genesis(root: Path, signed: SignedGenesis, *, joins: bool = False) -
             f"the genesis does not list this node: node key {keys.node.public.hex()} is not among its members. To "
             "join an existing chain, use 'p2pledger node join'"
         )
+    if layout.genesis.exists():
+        raise InvalidInput(_why_not_again(layout, founding))
     write_new(layout.genesis, encode(signed))
     if joins:
         write_new(layout.joins, f"{founding.chain.hex()}\n".encode())
     return founding
+
+
+def _why_not_again(layout: Layout, founding: VerifiedGenesis) -> str:
+    refusal = f"{layout.genesis} already exists and is not overwritten"
+    with suppress(ConfigError):  # If the installed file is damaged, we cannot tell which chain it is for.
+        if load_founding(layout).chain == founding.chain:
+            return f"{refusal}: this genesis is already installed, so the next step is 'p2pledger start'"
+        return f"{refusal}: this home belongs to another chain; create a new home with 'p2pledger node init'"
+    return refusal
 
 
 # All members at once, for demonstrations

@@ -384,7 +384,8 @@ def load_founding(layout: Layout) -> VerifiedGenesis:
         data = read_bounded(path, GENESIS_BYTES_MAX)
     except FileNotFoundError as error:
         raise ConfigError(
-            f"genesis {path} is missing; install the signed one with 'p2pledger genesis install'"
+            f"genesis {path} is missing; a founder installs the signed one with 'p2pledger genesis install', and a "
+            "later member with 'p2pledger node join'"
         ) from error
     except InvalidInput as error:
         raise ConfigError(str(error)) from error

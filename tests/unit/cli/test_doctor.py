@@ -31,6 +31,14 @@ def test_all_is_well_with_status_0(town):
     assert not done.stderr
 
 
+def test_config_check_lists_changed_settings_and_names_a_wrong_one(town, monkeypatch):
+    check = ["config", "check", "--home", town.homes[0].layout.root]
+    monkeypatch.setenv("P2PLEDGER_OPS__LISTEN", "0.0.0.0:7422")
+    assert "set ops.allow_remote" in str(run(*check, expect=78).exception)
+    monkeypatch.setenv("P2PLEDGER_OPS__ALLOW_REMOTE", "true")
+    assert "ops.listen" in run(*check).stdout
+
+
 def test_a_suspended_member_is_told_so(tmp_path, monkeypatch):
     with stage.town_in(tmp_path, monkeypatch) as town:
         draft = tmp_path / "draft"

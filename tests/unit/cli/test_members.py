@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from p2pledger.cli.common.exit_statuses import REFUSED
+from p2pledger.cli.main import _report
 from p2pledger.execution.governance import Ready
 from p2pledger.health import state_keys
 from p2pledger.health.key_release.deposit_usage import TableUse
@@ -46,7 +47,26 @@ def are_ready(town: Town, number: int, *names: str) -> None:
 def test_a_second_proposal_is_told_about_the_first(governed: Town) -> None:
     run("members", "remove", AGENCY, *governed.as_organisation())
     again = run("members", "remove", AGENCY, *governed.as_organisation(), expect=REFUSED)
-    assert f"yours is number 1: remove {AGENCY}" in again.stderr
+    assert f"yours is number 1: remove {AGENCY}" in again.exception.__notes__[0]
+
+
+@pytest.mark.slow
+def test_a_repeated_or_misplaced_step_gets_advice_about_that_step(
+    governed: Town, capsys: pytest.CaptureFixture[str]
+) -> None:
+    old, card = governed.home(AGENCY), governed.folder / "machine.json"
+    new = ["--home", governed.folder / "machine", "--organisation-keys", old / "keys"]
+    run("member", "machine", old / "card.json", "--card", card, *new)
+    assert f"the card belongs to {AGENCY}" in run("member", "replace", card, *governed.as_organisation()).stderr
+    owner = run("member", "replace", card, *governed.as_organisation(AGENCY), expect=REFUSED)
+    assert f"{CITY} has already proposed this card, in proposal 1" in owner.exception.__notes__[0]
+    agree = ["proposal", "agree", "1", *governed.as_organisation(LAKE)]
+    run(*agree)
+    _report(run(*agree, expect=REFUSED).exception)
+    printed = capsys.readouterr().err
+    assert "already voted this way on proposal 1" in printed and Code.E_DUP.advice not in printed
+    again = run("member", "admit", old / "card.json", *governed.as_organisation(LAKE), expect=2)
+    assert f"{AGENCY} has already been admitted" in str(again.exception)
 
 
 def test_doctor_tells_which_proposal_waits_for_whose_vote(governed: Town) -> None:

@@ -57,6 +57,15 @@ def only(condition: Condition) -> Problem:
     return trouble
 
 
+def test_a_newcomer_reports_its_own_state_and_does_not_blame_the_members() -> None:
+    unheard = tuple(msgspec.structs.replace(one, is_linked=False, is_heard=False) for one in WELL.seen)
+    waiting = replace(WELL, node=NodeId(b"n" * 32), seen=unheard)
+    problem = only(waiting)
+    assert problem.kind == ProblemKind.NOT_ADMITTED and "member admit" in problem.remedy and problem.breaks
+    catching_up = replace(but(waiting, "City", is_heard=True), fetching=Height(500))
+    assert [one.kind for one in judge(catching_up)] == [ProblemKind.NO_SEAT, ProblemKind.BEHIND]
+
+
 def test_a_node_is_ready_while_nothing_breaks_a_check() -> None:
     assert judge(WELL) == judge(OBSERVING) == []
     assert failed(judge(but(WELL, "City", is_linked=False, is_heard=False))) == set(), "one of four may be away"

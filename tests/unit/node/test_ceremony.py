@@ -97,7 +97,7 @@ def test_a_genesis_is_installed_once(members):
     genesis = genesis_of(members)
     signed = combine_signatures(genesis, [sign_as_member(home, genesis) for home, _ in members])
     install_genesis(members[0][0], signed)
-    with pytest.raises(InvalidInput, match="already exists"):
+    with pytest.raises(InvalidInput, match=r"already exists.*already installed.*p2pledger start"):
         install_genesis(members[0][0], signed)
 
 
