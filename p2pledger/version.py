@@ -27,6 +27,13 @@ def describe() -> str:
     return f"p2pledger {__version__} (commit {commit() or 'unknown'})"
 
 
+def uses_native_code() -> bool:
+    """Tell whether the Rust extension is installed, switched on, and has passed its self-test."""
+    from p2pledger.primitives import signatures
+
+    return signatures.is_native()
+
+
 def _ask_git(checkout: Path) -> str:
     import subprocess
 

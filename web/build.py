@@ -5,12 +5,16 @@ registry, verified by the hashes in package-lock.json. The packages' install scr
 """
 
 import hashlib
+import json
 import subprocess
 import sys
 from pathlib import Path
 
 SOURCES = Path(__file__).parent
 ASSETS = SOURCES.parent / "p2pledger" / "portal" / "assets"
+BUILD_TOOLS = {"vite", "@sveltejs/vite-plugin-svelte"}
+SVELTE_RUNTIME = {"clsx", "esm-env"}
+"""The dependencies of Svelte that end up in the browser."""
 
 
 def node() -> tuple[Path, Path]:
@@ -37,9 +41,21 @@ def install(with_tests: bool = False) -> None:
     run(node()[1], "ci", *omitted, "--ignore-scripts", "--no-audit", "--no-fund")
 
 
+def licenses() -> str:
+    """Return the name, licence and licence text of each npm package whose code or fonts are in the portal."""
+    names = json.loads((SOURCES / "package.json").read_text())["dependencies"].keys() - BUILD_TOOLS
+    notices = []
+    for folder in sorted(SOURCES / "node_modules" / name for name in names | SVELTE_RUNTIME):
+        package = json.loads((folder / "package.json").read_text("utf-8"))
+        texts = [file.read_text("utf-8") for file in sorted(folder.iterdir()) if file.name.upper().startswith("LICEN")]
+        notices.append("\n\n".join([f"## {package['name']} - {package['version']} ({package['license']})", *texts]))
+    return "\n\n".join(notices)
+
+
 def build() -> None:
     """Build the portal into ASSETS, and write SHA256SUMS next to the files."""
     run("node_modules/vite/bin/vite.js", "build", "--outDir", ASSETS, "--emptyOutDir")
+    (ASSETS / "licenses.txt").write_text(licenses(), "utf-8")
     files = sorted(path for path in ASSETS.rglob("*") if path.is_file())
     hashes = [(hashlib.sha256(path.read_bytes()).hexdigest(), path.relative_to(ASSETS).as_posix()) for path in files]
     (ASSETS / "SHA256SUMS").write_text("".join(f"{found}  {name}\n" for found, name in hashes))

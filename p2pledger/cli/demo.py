@@ -34,10 +34,13 @@ def demo(profile: ProfileName, keep: bool, folder: Path | None, pages: bool) -> 
 
     from p2pledger.demo.profiles import tell_profile
     from p2pledger.demo.story import tell
+    from p2pledger.version import uses_native_code
 
     console = Console()
     if not console.is_terminal:
         console = Console(width=140)  # Output goes to a file, so leave room for whole sentences on a line.
+    native = "in use" if uses_native_code() else "not in use, so nodes are slower; installing with Rust builds it"
+    click.echo(f"The native code is {native}.", err=True)
     # Accept Ctrl-C only at trio checkpoints. If it arrived while a process was being started, we would lose track of
     # that process and leave it running.
     if pages:

@@ -84,6 +84,11 @@ _native = _native_code()
 _memory: dict[tuple[Check, bool], bool] | None = None
 
 
+def is_native() -> bool:
+    """Tell whether signatures are verified by the native extension."""
+    return _native is not None
+
+
 def remember_verifications() -> None:
     """Turn on caching of signature verification results.
 

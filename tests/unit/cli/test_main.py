@@ -159,7 +159,7 @@ def test_version_in_every_form(capsys):
     """--output may stand on either side of the noun."""
     for arguments in (("version", "--output", "json"), ("--output", "json", "version"), ("version", "--output=jsonl")):
         assert status_of(*arguments) == 0
-        assert set(json.loads(capsys.readouterr().out)) == {"version", "protocol", "python", "commit"}
+        assert set(json.loads(capsys.readouterr().out)) == {"version", "protocol", "python", "commit", "native"}
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
