@@ -21,13 +21,13 @@ APT_INSTALL = bash tests/system/apt-install
 SINCE ?= main
 COVER ?= tests
 EXTENDED := simulate-all mutants model-short model test-pages gateway-faults gateway-peers renewals observers first-step \
-	bench-guard bench-cometbft test-remote consent-reference fuzz chaos soak mutation coverage docs
+	bench-guard bench-cometbft test-remote test-containers consent-reference fuzz chaos soak mutation coverage docs
 
 # Tests start thousands of processes: each would compile the whole package anew.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: remote test-remote help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages requirements clean
+.PHONY: remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 20
@@ -281,15 +281,23 @@ test-remote: $(VENV)/.remote $(VENV)/.dev  ## the benchmark across real SSH serv
 	$(APT_INSTALL) iproute2 iptables nftables faketime libwrap0 openssh-client
 	$(PYTEST) --group remote
 
+build/tools/.containers:
+	@{ command -v helm && command -v docker-compose || command -v micromamba; } >/dev/null || \
+		{ echo "install helm and docker-compose, or else micromamba, which gets them from conda-forge" >&2; exit 1; }
+	{ command -v helm && command -v docker-compose; } >/dev/null || \
+		micromamba create --quiet --yes --prefix "$(CURDIR)/build/tools" --channel conda-forge kubernetes-helm docker-compose
+	@mkdir -p build/tools && touch $@
+
+test-containers: $(VENV)/.remote $(VENV)/.dev build/tools/.containers pages  ## validate the Helm chart and the Compose file, and run their services; needs root
+	PATH="$(CURDIR)/build/tools/bin:$$PATH" $(PYTEST) --group containers
+
 bench-pairs: $(VENV)/.bench  ## beside CometBFT (needs Go) and release 0.1.0, five times in turn, 20 minutes
 	$(PY) -m bench run pairs $(BENCH_ARGS)
 
-packages: $(VENV)/.dev pages  ## dist/: wheels, source and, if dpkg-deb is installed, a Debian package; all with the portal
+packages: $(VENV)/.dev pages  ## dist/: wheel, source and, with dpkg-deb, a Debian package; with portal and native code, so it needs Rust
 	rm -rf dist
-	P2PLEDGER_PAGES_BUILT=1 $(BIN)/hatchling build -d dist
-	@command -v cargo >/dev/null || echo "Rust is not installed, so these packages lack the native code and run slower." >&2
-	! command -v cargo >/dev/null || { $(MAKE) --no-print-directory $(VENV)/.native && PATH="$(CURDIR)/$(BIN):$$PATH" \
-		$(PY) -m pip wheel --quiet --disable-pip-version-check --no-build-isolation --no-deps --wheel-dir dist ./native; }
+	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/native.txt
+	PATH="$(CURDIR)/$(BIN):$$PATH:$$HOME/.cargo/bin" P2PLEDGER_PAGES_BUILT=1 P2PLEDGER_REQUIRE_NATIVE=1 $(BIN)/hatchling build -d dist
 	! command -v dpkg-deb >/dev/null || packages/debian/build $(PY)
 
 requirements:  ## pin requirements/*.in with hashes and without host names (needs uv)

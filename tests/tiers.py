@@ -23,6 +23,7 @@ GROUPS = {
     "bench-guard": 0,
     "browser": 0,
     "cometbft": 0,
+    "containers": 0,
     "hospital": 0,
     "observers": 0,
     "peers": 0,

@@ -227,6 +227,8 @@ class GatewayConfig(_Section, frozen=True):
     """Whether `ops_listen` may be another address. Set it only if a firewall or a network policy protects the port."""
     certificate: str = ""
     """A PEM file with the TLS certificate and key. Without one, run the gateway behind a TLS proxy."""
+    certificate_key: str = ""
+    """A PEM file with the certificate's key, if that is not in `certificate`."""
     limits: LimitsSection = LimitsSection()
     log_level: Literal["debug", "info", "warning", "error"] = "info"
     """The least severe level that is logged."""
@@ -239,8 +241,11 @@ class GatewayConfig(_Section, frozen=True):
         return urlsplit(self.base).path.rstrip("/")
 
 
-def load_config(folder: Path) -> GatewayConfig:
-    """The settings in a gateway's folder; raises ConfigError with the setting, its value and the rule."""
+def load_config(folder: Path, overrides: Mapping[str, str] | None = None) -> GatewayConfig:
+    """Load the settings in a gateway's folder, and apply `overrides`, which are values by dotted name.
+
+    Raises ConfigError with the setting, its value and the rule.
+    """
     path = folder / FILE
     try:
         data = read_bounded(path, CONFIG_BYTES_MAX)
@@ -248,7 +253,29 @@ def load_config(folder: Path) -> GatewayConfig:
         raise ConfigError(f"{path} does not exist; create it with 'p2pledger gateway init {folder}'") from error
     except InvalidInput as error:
         raise ConfigError(str(error)) from error
-    return checked(read_toml(data, str(path)), str(path))
+    settings = read_toml(data, str(path))
+    for name, text in (overrides or {}).items():
+        put_setting(settings, name.split("."), parse_value(text))
+    return checked(settings, f"{path} with --set" if overrides else str(path))
+
+
+def parse_value(text: str) -> Any:
+    """Read the value of a --set option as TOML, such as a number or a list; anything else is a string."""
+    try:
+        return read_toml(f"value = {text}".encode(), "--set")["value"]
+    except ConfigError:
+        return text
+
+
+def put_setting(table: Any, path: Sequence[str], value: Any) -> None:
+    """Set one value in nested tables, creating those that are missing. Raises ConfigError."""
+    for depth, name in enumerate(path[:-1]):
+        if name not in table:
+            table[name] = {}
+        table = table[name]
+        if not isinstance(table, dict):
+            raise ConfigError(f"cannot set {'.'.join(path)}, because {'.'.join(path[: depth + 1])} is not a section")
+    table[path[-1]] = value
 
 
 def checked(settings: dict[str, Any], source: str) -> GatewayConfig:

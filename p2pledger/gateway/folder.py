@@ -7,10 +7,9 @@ from pathlib import Path
 from typing import Any
 
 from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys, create_secret
-from p2pledger.gateway.config import FILE, checked
+from p2pledger.gateway.config import FILE, checked, parse_value, put_setting
 from p2pledger.node.config import CONFIG_BYTES_MAX, read_toml
 from p2pledger.node.home.home import load_seed, read_bounded, replace_file, write_new
-from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.primitives.text import text_of
 
@@ -57,7 +56,7 @@ def create(
     names = ("base", "upstream", "issuer", "node", "office")
     text = _TEXT.format(**{name: json.dumps(getattr(where, name), ensure_ascii=False) for name in names})
     for name, value in (settings or {}).items():
-        text = _with_setting(text, name.split("."), _value_of(value))
+        text = _with_setting(text, name.split("."), parse_value(value))
     checked(read_toml(text.encode(), "options"), "options")
     (folder / LABELS).mkdir(mode=0o700, parents=True, exist_ok=True)
     write_new(folder / FILE, text.encode())
@@ -73,25 +72,10 @@ def authorise(config: Path, account: AccountKey) -> None:
     replace_file(config, _with_setting(text_of(data, str(config), CONFIG_BYTES_MAX), path, account.hex()).encode())
 
 
-def _value_of(text: str) -> Any:
-    """Read a value as TOML, such as a number or a list; anything else is a string."""
-    try:
-        return read_toml(f"value = {text}".encode(), "--set")["value"]
-    except ConfigError:
-        return text
-
-
 def _with_setting(text: str, path: list[str], value: Any) -> str:
     """Return a TOML document with one value set, keeping its comments and layout."""
     import tomlkit  # Installations from before it was a dependency can still run their gateways.
 
     document = tomlkit.parse(text)
-    table: Any = document
-    for depth, name in enumerate(path[:-1]):
-        if name not in table:
-            table[name] = {}
-        table = table[name]
-        if not isinstance(table, dict):
-            raise ConfigError(f"cannot set {'.'.join(path)}, because {'.'.join(path[: depth + 1])} is not a section")
-    table[path[-1]] = value
+    put_setting(document, path, value)
     return tomlkit.dumps(document)

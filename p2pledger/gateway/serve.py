@@ -99,5 +99,5 @@ def _server(listen: str, settings: GatewayConfig, *, is_open: bool) -> ServerCon
     config.include_server_header = False
     config.graceful_timeout = _STOP_S
     if is_open and settings.certificate:
-        config.certfile = config.keyfile = settings.certificate
+        config.certfile, config.keyfile = settings.certificate, settings.certificate_key or settings.certificate
     return config

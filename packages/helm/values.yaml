@@ -1,7 +1,59 @@
+# docs/guides/containers.md explains how to install this chart.
 image: p2pledger          # as built from packages/container/Containerfile and pushed to your registry
+imagePullSecrets: []      # names of Secrets
 founded: false            # while false, the pod idles so that you can create the node's home in it; then set it to true
 peers: {}                 # every other member, for example "Lakeside Hospital": "ledger.lakeside.example:7420"
 storage: 100Gi            # use a local disk, never a network share
 storageClass: ""
 service: ClusterIP        # use LoadBalancer or NodePort if other members connect from outside the cluster
-resources: {}
+resources: {}             # of the node
+
+# Settings of the node and the vault service, as in config.toml, which they override. For example:
+#   vault: {store: "s3://records/city", replicas: {"Lakeside Hospital": "ledger.lakeside.example:7423"}}
+settings: {}
+# A Secret whose keys become environment variables of the node and the vault service, such as AWS_ACCESS_KEY_ID.
+envSecret: ""
+# Empty: Parallel, which lets an upgrade replace a pod that is not ready, or whatever an existing StatefulSet has.
+# Kubernetes cannot change this field. Set OrderedReady if you installed chart 0.1.0 and upgrade with `helm template`.
+podManagementPolicy: ""
+
+vault:
+  enabled: false
+  resources: {}
+
+gateway:
+  enabled: false          # needs the vault service, and the folder that 'p2pledger gateway init' creates
+  tlsSecret: ""           # required: a Secret of type kubernetes.io/tls, for the FHIR interface
+  secret: ""              # a Secret with credentials for the upstream server; its keys are files in /run/secrets/gateway
+  settings: {}            # these override gateway.toml, for example overlay.authorization: /run/secrets/gateway/header
+  resources: {}
+  ingress:
+    host: ""              # set it to create an Ingress, which serves the certificate in gateway.tlsSecret
+    className: ""
+    annotations:          # the ingress controller must use HTTPS to reach the gateway
+      nginx.ingress.kubernetes.io/backend-protocol: HTTPS
+
+portal:
+  enabled: false
+  nodes: []               # required: every member's client port, for example "127.0.0.1:7421=City Hospital" for your own
+  extraArgs: []           # further options of 'p2pledger portal serve', such as "--vault=127.0.0.1:7423=City Hospital"
+  resources: {}
+  ingress:
+    host: ""              # set it to create an Ingress
+    tlsSecret: ""         # required with a host: the portal works only over HTTPS
+    className: ""
+    annotations: {}
+
+metrics:
+  enabled: false          # serve health checks and metrics, which have no authentication, to the cluster
+  serviceMonitor: false   # create a ServiceMonitor for the Prometheus operator
+  labels: {}              # of the ServiceMonitor
+
+# Each list holds the `from` entries of a NetworkPolicy rule. An empty list allows everybody.
+networkPolicy:
+  enabled: false
+  members: []             # who may reach the node and the vault service
+  gateway: []
+  portal: []              # allow only the ingress controller, because the portal believes its X-Forwarded-For header
+  metrics:
+    - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}

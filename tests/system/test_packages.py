@@ -1,7 +1,7 @@
 """The Debian package, as an operator installs it: into a root of its own, whose node then runs under its account."""
 
+import json
 import os
-import shutil
 import socket
 import subprocess
 import sys
@@ -17,6 +17,7 @@ pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 
 ROOT = Path(__file__).parents[2]
 UNITS = ("p2pledger.service", "p2pledger-signer.service", "p2pledger-vault.service", "p2pledger-adt.service")
+UNITS += ("p2pledger-gateway.service", "p2pledger-portal.service", "p2pledger.target")
 _AS_INSTALLED = 'mount --rbind "$0/opt" /opt && mount --rbind "$0/var/lib" /var/lib && exec setpriv --clear-groups "$@"'
 
 
@@ -38,7 +39,10 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 def test_the_package_has_the_portal_and_the_native_code(root: Path) -> None:
     (libraries,) = root.glob("opt/p2pledger/lib/*/site-packages")
     assert (libraries / "p2pledger/portal/assets/SHA256SUMS").is_file()
-    assert bool(list(libraries.glob("p2pledger_native*"))) == (shutil.which("cargo") is not None)
+    version = ["unshare", "--mount", "sh", "-c", _AS_INSTALLED, str(root), "/opt/p2pledger/bin/p2pledger", "version"]
+    assert json.loads(sh(*version, "--output", "json").stdout)["native"]
+    licences = (root / "usr/share/doc/p2pledger/THIRD-PARTY-LICENSES.txt").read_text()
+    assert all(name in licences for name in ("- trio ", "## svelte ", "## curve25519-dalek "))
 
 
 def test_systemd_takes_the_units(root: Path) -> None:

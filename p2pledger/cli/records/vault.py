@@ -81,8 +81,11 @@ def _instance(home: "Home", name: str, listen: str | None, ops_listen: str | Non
     if name and not (listen and ops_listen):
         raise InvalidInput("a further service needs addresses of its own; add --listen and --ops-listen")
     ops = Address.parse(ops_listen) if ops_listen else home.config.vault_ops_listen
-    if not ops.is_loopback:
-        raise InvalidInput(f"--ops-listen {ops_listen}: the ops port has no authentication; use a loopback address")
+    if not (ops.is_loopback or home.config.ops.allow_remote):
+        raise InvalidInput(
+            f"--ops-listen {ops_listen}: the ops port has no authentication; use a loopback address, or set "
+            "ops.allow_remote"
+        )
     return ServiceInstance(name, Address.parse(listen) if listen else home.config.vault_listen, ops)
 
 

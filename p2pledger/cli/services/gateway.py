@@ -22,6 +22,13 @@ if TYPE_CHECKING:
     from p2pledger.vault.connection import VaultAddress
 
 FOLDER = click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
+_OVERRIDES = click.option(
+    "--set",
+    "overrides",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Use this value instead of the one in gateway.toml, such as listen=0.0.0.0:8443. Can be repeated.",
+)
 _HEADER = "Authorization: Bearer "
 _LIBRARIES = ("anycorn", "starlette", "httpx2")
 
@@ -105,8 +112,9 @@ def init(connection: Connection, folder: Path, authorise: bool, settings: tuple[
 
 @gateway.command("check")
 @FOLDER
+@_OVERRIDES
 @with_session
-def check(session: CommandContext, folder: Path) -> None:
+def check(session: CommandContext, folder: Path, overrides: tuple[str, ...]) -> None:
     """Check the settings in FOLDER, and the services that the gateway depends on.
 
     Exits with status 1 if something is wrong.
@@ -119,7 +127,7 @@ def check(session: CommandContext, folder: Path) -> None:
 
     from p2pledger.gateway.health import check_gateway
 
-    rows = trio.run(check_gateway, load_gateway_setup(session, folder))
+    rows = trio.run(check_gateway, load_gateway_setup(session, folder, overrides))
     session.show_all([{"checked": name, "says": said} for name, said in rows.items()], ["checked", "says"])
     if any(said != "ok" for said in rows.values()):
         raise click.exceptions.Exit(1)
@@ -156,8 +164,11 @@ def store_cards(session: CommandContext, folder: Path, cards: tuple[Path, ...]) 
     show_default=True,
     help="With --wallet: the local port to listen on.",
 )
+@_OVERRIDES
 @with_connection
-def start(connection: Connection, folder: Path | None, vaults: tuple[str, ...], port: int) -> None:
+def start(
+    connection: Connection, folder: Path | None, vaults: tuple[str, ...], port: int, overrides: tuple[str, ...]
+) -> None:
     """Run the gateway that is configured in FOLDER.
 
     Patients can instead run a personal gateway to their own records, with --wallet and --vault. SIGTERM stops the
@@ -174,9 +185,11 @@ def start(connection: Connection, folder: Path | None, vaults: tuple[str, ...], 
     from p2pledger.node.process import become_daemon
 
     if folder is None:
+        if overrides:
+            raise InvalidInput("--set overrides the settings in a gateway's folder, so specify FOLDER")
         _start_own(connection, vaults, port)
         return
-    setup = load_gateway_setup(connection.session, folder)
+    setup = load_gateway_setup(connection.session, folder, overrides)
     become_daemon()
     configure_logs(setup.config.log_level, setup.config.log_format)
     gc.freeze()  # Otherwise every full garbage collection scans all modules, and delays every response.
@@ -254,15 +267,16 @@ def own_token(path: Path) -> str:
     return read_private(path, 1024).decode().strip().removeprefix(_HEADER)
 
 
-def load_gateway_setup(session: CommandContext, folder: Path) -> "GatewaySetup":
+def load_gateway_setup(session: CommandContext, folder: Path, overrides: tuple[str, ...] = ()) -> "GatewaySetup":
     """Load the gateway's settings from a folder, and resolve the member names and addresses in the settings."""
+    from p2pledger.cli.governance.genesis_options import parse_pairs
     from p2pledger.cli.records.vault import vault_address
     from p2pledger.gateway.config import load_config
     from p2pledger.gateway.federation.client import RemoteGateway
     from p2pledger.gateway.folder import GENESIS
     from p2pledger.gateway.wiring import GatewaySetup, Neighbour
 
-    config = load_config(folder)
+    config = load_config(folder, parse_pairs(overrides))
     connection = Connection(session, folder / GENESIS, config.ledger.nodes, None, None)
     founding, nodes = connection.founding(), connection.nodes()
     office, others = vault_address(connection, config.ledger.office), list[Neighbour]()

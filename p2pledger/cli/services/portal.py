@@ -14,6 +14,8 @@ from p2pledger.cli.services.staff import staff
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
+    import trio
+
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.portal.servers import PagesReach
 
@@ -98,6 +100,7 @@ def serve(
 
     async def main() -> None:
         async with trio.open_nursery() as nursery:
+            nursery.start_soon(_cancel_on_sigterm, nursery.cancel_scope)
             (address, *_) = await nursery.start(serve_pages, app, listen)
             say(f"patients: {address}/")
             say(f"privacy officers: {address}/?officer")
@@ -105,6 +108,17 @@ def serve(
                 say(f"operator: {address}/?operator#{console.secret}")
 
     trio.run(main)
+
+
+async def _cancel_on_sigterm(scope: "trio.CancelScope") -> None:
+    """Stop on SIGTERM, which the first process of a container would ignore without a handler."""
+    import signal
+
+    import trio
+
+    with trio.open_signal_receiver(signal.SIGTERM) as signals:
+        await anext(signals)
+    scope.cancel()
 
 
 def _reach(connection: Connection, vaults: tuple[str, ...], servers: tuple[str, ...]) -> "PagesReach":

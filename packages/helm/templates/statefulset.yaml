@@ -1,16 +1,5 @@
-apiVersion: v1
-kind: Service
-metadata:
-  name: {{ .Release.Name }}
-spec:
-  type: {{ .Values.service }}
-  # Peers must be able to reach a node that is not ready, because it needs them to become ready.
-  publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: p2pledger, app.kubernetes.io/instance: {{ .Release.Name | quote }}}
-  ports:
-    - {name: nodes, port: 7420}
-    - {name: clients, port: 7421}
----
+{{- $existing := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name -}}
+# All services run in one pod, because only one pod can mount the volume.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -18,15 +7,23 @@ metadata:
 spec:
   # Never run more than one replica: two nodes with the same consensus key would double-sign.
   replicas: 1
+  podManagementPolicy: {{ .Values.podManagementPolicy | default (dig "spec" "podManagementPolicy" "Parallel" $existing) }}
   serviceName: {{ .Release.Name }}
   selector:
-    matchLabels: &labels {app.kubernetes.io/name: p2pledger, app.kubernetes.io/instance: {{ .Release.Name | quote }}}
+    matchLabels: {{ include "p2pledger.labels" . }}
   template:
     metadata:
-      labels: *labels
+      labels: {{ include "p2pledger.labels" . }}
+      annotations: {kubectl.kubernetes.io/default-container: node}
     spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 90
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ . | quote }}
+        {{- end }}
+      {{- end }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 7420
@@ -36,39 +33,98 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: node
-          image: {{ .Values.image | quote }}
+          {{- include "p2pledger.container" . | nindent 10 }}
           {{- if .Values.founded }}
-          startupProbe: &alive
-            exec:
-              command: [/opt/p2pledger/bin/python, -c, "from urllib.request import urlopen; urlopen('http://127.0.0.1:7422/livez', timeout=5)"]
-            timeoutSeconds: 10
-            failureThreshold: 360
-          livenessProbe:
-            <<: *alive
-            failureThreshold: 3
+          {{- include "p2pledger.alive" "7422/livez" | nindent 10 }}
           readinessProbe:
-            exec:
-              command: [/opt/p2pledger/bin/python, -c, "from urllib.request import urlopen; urlopen('http://127.0.0.1:7422/readyz', timeout=5)"]
-            timeoutSeconds: 10
+            {{- include "p2pledger.get" "7422/readyz" | nindent 12 }}
           {{- else }}
           command: [sleep, infinity]
           {{- end }}
-          env:
-            - {name: P2PLEDGER_HOME, value: /var/lib/p2pledger/home}
-            - {name: P2PLEDGER_P2P__LISTEN, value: "0.0.0.0:7420"}
-            - {name: P2PLEDGER_CLIENT__LISTEN, value: "0.0.0.0:7421"}
-            {{- $peers := list }}
-            {{- range $name, $address := .Values.peers }}{{ $peers = append $peers (printf "%s=%s" $name $address) }}{{ end }}
-            {{- if $peers }}
-            - {name: P2PLEDGER_P2P__PEERS, value: {{ join "," $peers | quote }}}
-            {{- end }}
+          {{- include "p2pledger.environment" . | nindent 10 }}
           ports: [{containerPort: 7420}, {containerPort: 7421}]
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           resources: {{ .Values.resources | toJson }}
-          volumeMounts: [{name: home, mountPath: /var/lib/p2pledger}]
+          volumeMounts:
+            - {name: home, mountPath: /var/lib/p2pledger}
+            - {name: scratch, mountPath: /tmp, subPath: node}
+        {{- if and .Values.founded (.Values.vault).enabled }}
+        - name: vault
+          {{- include "p2pledger.container" . | nindent 10 }}
+          args: [vault, serve]
+          {{- include "p2pledger.alive" "7424/livez" | nindent 10 }}
+          {{- include "p2pledger.environment" . | nindent 10 }}
+          ports: [{containerPort: 7423}]
+          resources: {{ .Values.vault.resources | default dict | toJson }}
+          volumeMounts:
+            - {name: home, mountPath: /var/lib/p2pledger}
+            - {name: scratch, mountPath: /tmp, subPath: vault}
+        {{- end }}
+        {{- if and .Values.founded (.Values.gateway).enabled }}
+        {{- if not (.Values.vault).enabled }}{{ fail "the gateway needs the vault service; set vault.enabled" }}{{ end }}
+        - name: gateway
+          {{- include "p2pledger.container" . | nindent 10 }}
+          args:
+            - gateway
+            - start
+            - /var/lib/p2pledger-gateway
+            - --set=listen=0.0.0.0:8443
+            - --set=certificate=/run/secrets/tls/tls.crt
+            - --set=certificate_key=/run/secrets/tls/tls.key
+            {{- if (.Values.metrics).enabled }}
+            - --set=ops_listen=0.0.0.0:7425
+            - --set=ops_allow_remote=true
+            {{- end }}
+            {{- include "p2pledger.setOptions" (list "" .Values.gateway.settings) | indent 12 }}
+          {{- include "p2pledger.alive" "7425/livez" | nindent 10 }}
+          ports: [{containerPort: 8443}]
+          resources: {{ .Values.gateway.resources | default dict | toJson }}
+          # The gateway gets its own folder, and none of the organisation's keys.
+          volumeMounts:
+            - {name: home, mountPath: /var/lib/p2pledger-gateway, subPath: gateway}
+            - {name: scratch, mountPath: /tmp, subPath: gateway}
+            - {name: gateway-tls, mountPath: /run/secrets/tls, readOnly: true}
+            {{- if .Values.gateway.secret }}
+            - {name: gateway-secret, mountPath: /run/secrets/gateway, readOnly: true}
+            {{- end }}
+        {{- end }}
+        {{- if and .Values.founded (.Values.portal).enabled }}
+        - name: portal
+          {{- include "p2pledger.container" . | nindent 10 }}
+          args:
+            - portal
+            - serve
+            - --listen=0.0.0.0:7428
+            - --genesis=/run/genesis
+            {{- if (.Values.portal.ingress).host }}
+            - --proxied
+            {{- end }}
+            {{- range .Values.portal.nodes | default (list) }}
+            - {{ printf "--node=%s" . | quote }}
+            {{- else }}
+            {{- fail "the portal needs nodes to connect to; set portal.nodes" }}
+            {{- end }}
+            {{- range .Values.portal.extraArgs }}
+            - {{ . | quote }}
+            {{- end }}
+          {{- include "p2pledger.alive" "7428/ledger.json" | nindent 10 }}
+          ports: [{containerPort: 7428}]
+          resources: {{ .Values.portal.resources | default dict | toJson }}
+          # The portal faces the public, so it gets the genesis and nothing else.
+          volumeMounts:
+            - {name: home, mountPath: /run/genesis, subPath: home/genesis, readOnly: true}
+        {{- end }}
+      volumes:
+        - {name: scratch, emptyDir: {}}
+        {{- if and .Values.founded (.Values.gateway).enabled }}
+        - name: gateway-tls
+          secret:
+            secretName: {{ required "the gateway needs a certificate; set gateway.tlsSecret" .Values.gateway.tlsSecret | quote }}
+        {{- with .Values.gateway.secret }}
+        - name: gateway-secret
+          secret:
+            secretName: {{ . | quote }}
+        {{- end }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata: {name: home}
       spec:

@@ -66,6 +66,15 @@ def test_init_writes_nothing_if_a_setting_is_wrong(town: Town, tmp_path: Path, s
     assert not (tmp_path / "new").exists()
 
 
+def test_set_overrides_the_file_and_is_checked_like_it(town: Town, tmp_path: Path) -> None:
+    run("gateway", "init", tmp_path / "new", *ADDRESSES, *town.as_organisation())
+    overrides = {"listen": "0.0.0.0:8443", "certificate": "tls.crt", "limits.records": "70"}
+    settings = load_config(tmp_path / "new", overrides)
+    assert (settings.listen, settings.limits.records) == ("0.0.0.0:8443", 70)
+    refused = run("gateway", "check", tmp_path / "new", "--set", "ops_listen=0.0.0.0:7425", expect=78)
+    assert "no authentication" in said(refused)
+
+
 def test_init_refuses_a_provider_whose_keys_anybody_could_change(town: Town, tmp_path: Path) -> None:
     """Keys that come without HTTPS prove nothing."""
     addresses = [*ADDRESSES[:-1], "http://login.example"]

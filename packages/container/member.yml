@@ -1,0 +1,72 @@
+# One member's node, vault service, FHIR gateway and portal. docs/guides/containers.md explains how to set it up.
+#
+# Beside this file, it needs the consortium's signed `genesis`, the gateway's certificate and key in `tls.pem`, and a
+# file `.env` with MEMBER=, your member's name.
+name: p2pledger-member
+
+x-service: &service
+  image: p2pledger
+  read_only: true
+  tmpfs: [/tmp]
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  network_mode: service:network
+  restart: unless-stopped
+  stop_grace_period: 90s
+
+x-settings: &settings
+  P2PLEDGER_P2P__LISTEN: "0.0.0.0:7420"
+  P2PLEDGER_CLIENT__LISTEN: "0.0.0.0:7421"
+  P2PLEDGER_VAULT__LISTEN: "0.0.0.0:7423"
+
+services:
+  # The services reach each other on loopback. This container holds their network, so that each can restart alone.
+  network:
+    image: p2pledger
+    entrypoint: [sleep, infinity]
+    init: true
+    read_only: true
+    cap_drop: [ALL]
+    restart: unless-stopped
+    healthcheck: {disable: true}
+    # The portal is published on loopback only, for an HTTPS proxy on this machine.
+    ports: ["7420:7420", "7421:7421", "7423:7423", "8443:8443", "127.0.0.1:7428:7428"]
+
+  node:
+    <<: *service
+    environment: *settings
+    # The gateway's folder is here for 'gateway init', 'doctor' and 'member backup'.
+    volumes: ["home:/var/lib/p2pledger", "gateway:/var/lib/p2pledger-gateway"]
+
+  vault:
+    <<: *service
+    command: [vault, serve]
+    environment: *settings
+    volumes: ["home:/var/lib/p2pledger"]
+    healthcheck:
+      test: [CMD, /opt/p2pledger/bin/python, -c, "from urllib.request import urlopen; urlopen('http://127.0.0.1:7424/livez', timeout=5)"]
+
+  gateway:
+    <<: *service
+    command: [gateway, start, /var/lib/p2pledger-gateway, "--set=listen=0.0.0.0:8443", --set=certificate=/run/secrets/tls]
+    volumes: ["gateway:/var/lib/p2pledger-gateway"]
+    secrets: [tls]
+    healthcheck:
+      test: [CMD, /opt/p2pledger/bin/python, -c, "from urllib.request import urlopen; urlopen('http://127.0.0.1:7425/livez', timeout=5)"]
+
+  portal:
+    <<: *service
+    command: [portal, serve, "--listen=0.0.0.0:7428", --genesis=/run/secrets/genesis, --proxied]
+    environment:
+      P2PLEDGER_NODES: "127.0.0.1:7421=${MEMBER:?set it to the name of your member} ${OTHER_NODES:-}"
+    secrets: [genesis]
+    healthcheck:
+      test: [CMD, /opt/p2pledger/bin/python, -c, "from urllib.request import urlopen; urlopen('http://127.0.0.1:7428/ledger.json', timeout=5)"]
+
+volumes:
+  home: {}
+  gateway: {}
+
+secrets:
+  tls: {file: tls.pem}
+  genesis: {file: genesis}
