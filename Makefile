@@ -200,7 +200,7 @@ first-step: $(VENV)/.dev  ## nodes of release 0.1.0 itself adopt protocol versio
 renewals: $(VENV)/.dev  ## every member's disk is replaced in turn, with real processes
 	$(PYTEST) --group renewals
 
-observers: $(VENV)/.dev  ## thirty observers on one machine, a third of which freeze
+observers: $(VENV)/.dev  ## thirty observers on one machine, a third of which freeze; members that join, move and leave
 	$(PYTEST) -s --group observers
 
 chaos: $(VENV)/.dev  ## real nodes with bad networks, kills, full disks and wrong clocks, MINUTES=2 SEED=7; needs root

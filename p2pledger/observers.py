@@ -1,8 +1,8 @@
 """Observers (non-voting nodes): who is admitted, which node serves which observer, and which sources to follow.
 
-A member lists its observers' node keys and signs a pass for each, which every node of the chain accepts. A node serves
-a limited number of observers and redirects the rest to the observers that it serves, so the tree can grow without
-adding load to any one node.
+A member lists its observers' node keys and signs a pass for each, which every node of the chain accepts. The node of
+an organisation on the chain needs no pass. A node serves a limited number of observers and redirects the rest to the
+observers that it serves, so the tree can grow without adding load to any one node.
 
 An observer follows several sources. One sends it the next block, and the others report their heights. It drops sources
 that lag, and tries new ones if the chain seems to have stalled. No source is trusted: blocks are proven by their
@@ -110,7 +110,7 @@ class _Guest:
     address: str
     """The address at which the observer serves others, or an empty string if it does not."""
     member: NodeId
-    """The member that admitted the observer."""
+    """The member that admitted the observer, or the observer itself if it is a member's node."""
     until_ms: int
     """When its pass expires."""
 
@@ -122,6 +122,8 @@ class ServedObservers:
         self.places = 0
         self.listed: frozenset[NodeId] = frozenset()
         """The observers that this node's own settings admit."""
+        self.members: frozenset[NodeId] = frozenset()
+        """The nodes of the organisations on the chain, which need no pass."""
         self._chain = chain
         self._key = key
         self._me = NodeId(key.public)
@@ -139,11 +141,13 @@ class ServedObservers:
         if node in voters:
             return Reception("a validator's node cannot connect as an observer", None, ()), None
         is_listed = node in self.listed
-        if not is_listed and not is_good_pass(shown, self._chain, node, voters, now_ms):
+        if not is_good_pass(shown, self._chain, node, voters, now_ms):
+            shown = None
+        if not is_listed and shown is None and node not in self.members:
             return Reception("no member has admitted this node as an observer", None, ()), None
         fresh = issue_pass(self._chain, self._key, node, now_ms) if is_listed and self._me in voters else None
         hosts = self._hosts(node)
-        member = self._me if is_listed or shown is None else shown.member
+        member = self._me if is_listed else node if shown is None else shown.member
         leaving = None
         if node not in self._served and len(self._served) >= self.places:
             leaving = self._whom_to_send_on(member)
@@ -160,10 +164,11 @@ class ServedObservers:
 
     def no_longer_admitted(self, now_ms: int) -> list[NodeId]:
         """Return the served observers that have been delisted or whose pass has expired."""
+        admitted = self.listed | self.members
         return [
             node
             for node, guest in self._served.items()
-            if node not in self.listed and (guest.member == self._me or guest.until_ms <= now_ms)
+            if node not in admitted and (guest.member in (self._me, node) or guest.until_ms <= now_ms)
         ]
 
     def _hosts(self, but: NodeId) -> tuple[ServingNode, ...]:
@@ -212,6 +217,8 @@ class ObserverSources:
     draw: Callable[[int], int]
     """A function that returns a random number below its argument."""
     own_pass: ObserverPass | None = None
+    published: tuple[ServingNode, ...] = ()
+    """The members' nodes that have published an address for observers."""
     _known: dict[NodeId, _Known] = field(default_factory=dict)
     _tried: set[NodeId] = field(default_factory=set)
     _followed: dict[NodeId, _Followed] = field(default_factory=dict)
@@ -333,6 +340,8 @@ class ObserverSources:
         if now_ms < self._looked_ms + LOOK_MS:
             return []
         before, self._looked_ms, self._height = self._height, now_ms, height
+        for host in self.published:
+            self._learn(host)
         for node, source in self._followed.items():
             source.strikes = source.strikes + 1 if shown.get(node, -1) < before else 0
         behind = [node for node, source in self._followed.items() if source.strikes >= STRIKES_MAX]

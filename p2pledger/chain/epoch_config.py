@@ -105,6 +105,11 @@ class EpochConfigs:
         return validator.hex()
 
     @property
+    def known(self) -> tuple[EpochConfig, ...]:
+        """The configurations of all known epochs, oldest first."""
+        return self._known
+
+    @property
     def seats(self) -> tuple[Validator, ...]:
         """The validators of all known epochs. A former validator keeps its key shares until they are reshared."""
         return tuple(dict.fromkeys(seat for charter in self._known for seat in charter.validators.members))

@@ -26,6 +26,7 @@ from p2pledger.client.requests import FAULTS
 from p2pledger.client.shares import ShareReplies, ask_all
 from p2pledger.client.submission import Outcome, Receipt, Submitter
 from p2pledger.client.timeouts import ClientTimeouts
+from p2pledger.client.validator_addresses import unlisted_validators
 from p2pledger.client.verify import VerifiedLog, check_log_reply, checked_state, proven_line, proven_page, proven_state
 from p2pledger.execution.evidence import RecordedEvidence, decode_caught
 from p2pledger.execution.keys import caught
@@ -236,11 +237,31 @@ class LedgerClient(Submitter):
         reply = await self.ask_unverified(GetReviews(_ID), ReviewsReply)
         return [decode_emergency_access(data) for data in reply.uses]
 
+    @property
+    def has_connected(self) -> bool:
+        """Whether this client has reached any node. If not, it has sent no request."""
+        return self._links.has_connected
+
+    @property
+    def share_nodes(self) -> tuple[Node, ...]:
+        """The nodes to exchange key shares with: the listed ones, and those that `find_validators` has found."""
+        return (*self.nodes, *self._links.unlisted)
+
+    async def find_validators(self) -> None:
+        """Look up the addresses of the validators that are not in `nodes`, and add them to `share_nodes`.
+
+        Other requests still go to the listed nodes only. A validator whose address is not found is left out.
+        """
+        listed = {node.key for node in self.nodes}
+        if any(seat.node not in listed for seat in self.epochs.charters.newest.validators.members):
+            await self.update_epochs()  # Only the epochs tell of an upgrade that lets members publish addresses.
+            self._links.unlisted = tuple(await unlisted_validators(self))
+
     async def shares(self, request: ShareRequest, enough: int | None = None) -> ShareReplies:
-        """Ask all nodes for their key shares for an allowed access, stopping early once `enough` have sent them."""
+        """Ask `share_nodes` for their key shares for an allowed access, stopping once `enough` have sent them."""
         question = GetShares(_ID, request)
         return await ask_all(
-            list(self.nodes),
+            list(self.share_nodes),
             lambda node: self.ask_one(node, question, SharesReply),
             self.epochs.charters,
             request,

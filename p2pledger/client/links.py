@@ -63,6 +63,20 @@ class Links:
         """The node to try first."""
         return self._sessions.nodes[self._sessions.first]
 
+    @property
+    def has_connected(self) -> bool:
+        """Whether any connection has been opened. If not, no request has been sent."""
+        return self._sessions.has_connected
+
+    @property
+    def unlisted(self) -> tuple[Node, ...]:
+        """The validators outside the list whose addresses have been found. All accounts share them."""
+        return self._sessions.unlisted
+
+    @unlisted.setter
+    def unlisted(self, nodes: tuple[Node, ...]) -> None:
+        self._sessions.unlisted = nodes
+
     def in_order(self) -> Iterator[Node]:
         """Yield all nodes, starting with the preferred one."""
         nodes, first = self._sessions.nodes, self._sessions.first

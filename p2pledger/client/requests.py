@@ -135,9 +135,18 @@ class Asker:
         return await self.ask_one(node, question, PassagesReply)
 
     async def update_epochs(self) -> None:
-        """Fetch any newer epoch configurations from f + 1 nodes, even if they change only the protocol version."""
-        for node in self.nodes[: self.epochs.faulty_max + 1]:
-            await self.epochs.update(partial(self._passages, node))
+        """Fetch any newer epoch configurations from f + 1 nodes that answer, even if only the version changes."""
+        needed, answered = self.epochs.faulty_max + 1, set[Node]()
+
+        async def ask(node: Node, question: GetPassages) -> PassagesReply:
+            reply = await self._passages(node, question)
+            answered.add(node)
+            return reply
+
+        for node in self.nodes:
+            await self.epochs.update(partial(ask, node))
+            if len(answered) == needed:
+                return
 
     async def ask_unverified(self, request: Question, kind: type[R]) -> R:
         """Send a request and return the first reply, without verifying it."""

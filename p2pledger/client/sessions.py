@@ -4,6 +4,7 @@ The connections are opened with one account's key and carry the requests of all 
 support that, so with them each account gets its own connection.
 """
 
+from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -47,13 +48,17 @@ class Sessions:
         self.nodes = tuple(nodes)
         self.first = 0
         """The index of the preferred node."""
+        self.unlisted: tuple[Node, ...] = ()
+        """The validators that are not in `nodes`, at the addresses that were last found for them."""
+        self.has_connected = False
+        """Whether any connection has been opened. If not, no request has been sent."""
         self._nursery = nursery
         self._chain = chain
         self._account = account
         self._transport = transport
         self._lanes: dict[tuple[NodeId, bytes], list[_Lane]] = {}
         """Connections by node and account, least recently used first."""
-        self._opening = {node.key: trio.Lock() for node in nodes}
+        self._opening = defaultdict[NodeId, trio.Lock](trio.Lock)
         self._alone_until: dict[NodeId, float] = {}
         """For each node that does not support shared connections, when to try again."""
         self._understood: set[NodeId] = set()
@@ -142,5 +147,6 @@ class Sessions:
         with trio.CancelScope() as scope:
             opened = connect(node.host, node.port, node.key, account, self._chain, self._transport)
             async with opened as connection:
+                self.has_connected = True
                 task_status.started(_Lane(connection, scope))
                 await trio.sleep_forever()

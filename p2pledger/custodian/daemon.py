@@ -23,6 +23,8 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import Collector
 
 from p2pledger import __version__
+from p2pledger.chain.address_book import AddressBook, Contact
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.client.epochs import Epochs
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.service.database import Tables
@@ -48,6 +50,7 @@ from p2pledger.records.integrity import alert
 from p2pledger.records.own_records import OwnRecords
 from p2pledger.records.vault import Vault
 from p2pledger.records.vault_service import RecordService
+from p2pledger.storage.address_book import read_address_book
 from p2pledger.storage.home_lock import exclusive_lock
 from p2pledger.storage.state_store import LmdbStateStore
 from p2pledger.vault.bucket import BucketStore
@@ -96,15 +99,29 @@ def copies_of(home: Home, owner: Bytes16) -> ObjectStore:
 
 def holders_of(home: Home) -> list[VaultAddress]:
     """Return the addresses of the vaults that keep replicas of this organisation's vault. Raises ConfigError."""
-    names, organisations = home.founding.names, _founders(home)
-    members = custodians(home)
-    present = {organisation: node for node, organisation in members.items()}
     found = []
-    for node, address in home.vault_replicas().items():
-        # A founder that has replaced its machine answers with the new one's key.
-        now = present[organisations[node]] if node in organisations and node not in members else node
-        found.append(VaultAddress(names.get(node, f"node {node[:4].hex()}"), address.host, address.port, now))
+    for node, address, member in _holders(home):
+        name = f"node {node[:4].hex()}" if member is None else member.name
+        found.append(VaultAddress(name, address.host, address.port, node))
     return found
+
+
+def _holders(home: Home) -> Iterator[tuple[NodeId, Address, Contact | None]]:
+    """Yield the current node key, the address and the member of each entry in `vault.replicas`."""
+    book, charters = _members(home)
+    current = book.owners(charters)
+    owners = {seat.node: seat.organisation for seat in charters.seats} | current
+    for node, address in replace(home, known=book).vault_replicas().items():
+        member = book.of(owners[node]) if node in owners else None
+        # A member that has replaced its machine answers with the new one's key.
+        yield node if member is None or node in current else member.node, address, member
+
+
+def _members(home: Home) -> tuple[AddressBook, EpochConfigs]:
+    """Read what the caches in the home directory say about the members now."""
+    charters = Epochs(home.founding, home.layout.passages).charters
+    cached = read_address_book(home.layout.address_book, home.founding)
+    return home.address_book.merged(cached.contacts).following(charters), charters
 
 
 def failover_replicas_of(home: Home) -> list[int]:
@@ -119,28 +136,21 @@ def failover_replicas_of(home: Home) -> list[int]:
 def custodians(home: Home) -> dict[NodeId, Bytes16]:
     """Return the consortium's organisations by node key, as far as this home directory knows them.
 
-    These are the organisations of the current validators, and the founders that have no validator.
+    An organisation that has no validator counts with its last node, or with the node that it has published.
     """
-    seats = Epochs(home.founding, home.layout.passages).charters.newest.validators.members
-    seated = {seat.organisation for seat in seats}
-    others = {node: organisation for node, organisation in _founders(home).items() if organisation not in seated}
-    return others | {seat.node: seat.organisation for seat in seats}
-
-
-def _founders(home: Home) -> dict[NodeId, Bytes16]:
-    return {card.node: Bytes16(card.organisation) for card in home.founding.genesis.cards}
+    book, charters = _members(home)
+    return book.owners(charters)
 
 
 def replica_holder_names(home: Home) -> dict[Bytes16, str]:
     """Return the names of the replica holders by organisation id. Raises ConfigError if one is not a known member."""
-    names, members = home.founding.names, _founders(home) | custodians(home)
     found: dict[Bytes16, str] = {}
-    for node in home.vault_replicas():
-        if node not in members:
+    for node, _, member in _holders(home):
+        if member is None:
             raise ConfigError(
                 f"vault.replicas names node {node.hex()}, which belongs to no member that this home knows"
             )
-        found[members[node]] = names.get(node, f"node {node[:4].hex()}")
+        found[member.organisation] = member.name
     return found
 
 
@@ -291,10 +301,11 @@ class VaultProcess:
             except ConfigError as error:
                 log.warning("account_key_not_read", reason=str(error))
             await self._node.refresh_members()
+            await self._node.refresh_address_book()
             self.reload_members()
 
     def reload_members(self) -> None:
-        """Reload the custodians' and our replica holders' keys from the epoch cache in the home directory."""
+        """Reload the custodians' and our replica holders' keys from the caches in the home directory."""
         self.members.clear()
         self.members.update((node, one) for node, one in custodians(self.home).items() if node != self.home.node)
         self.replicas.holders = tuple(holders_of(self.home))

@@ -10,6 +10,7 @@ from typing import TypeVar
 
 import trio
 
+from p2pledger.client.discovery import fetch_address_book
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.links import Links
@@ -17,12 +18,14 @@ from p2pledger.client.links import Node as NodeAddress
 from p2pledger.client.node_watch import NodeWatch
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.custodian.trusted_ledger import TrustedLedger
+from p2pledger.execution.addresses import AddressesPublish
 from p2pledger.health.key_release.policy import ReleaseRequest
 from p2pledger.network.api import Judge, JudgeReply, Question
 from p2pledger.node.home.home import Home, load_seed
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
+from p2pledger.storage.address_book import update_address_book
 
 R = TypeVar("R")
 JUDGE_S_MAX = 10.0
@@ -99,6 +102,13 @@ class OwnNode:
         """Update the epoch cache in the home directory with the current validators. A failure leaves it unchanged."""
         with trio.move_on_after(JUDGE_S_MAX), suppress(P2PLedgerError, PeerFault):
             await self.ledger.update_epochs()
+
+    async def refresh_address_book(self) -> None:
+        """Update the home's address book, in case no node runs in this home. A failure leaves it unchanged."""
+        if self._epochs.can(AddressesPublish) or self._epochs.charters.newest.epoch:
+            with trio.move_on_after(JUDGE_S_MAX), suppress(P2PLedgerError, trio.TooSlowError):
+                book, home = await fetch_address_book(self.ledger), self.home
+                await trio.to_thread.run_sync(update_address_book, home.layout.address_book, home.founding, book)
 
 
 async def _watch(watch: NodeWatch, scope: trio.CancelScope) -> None:

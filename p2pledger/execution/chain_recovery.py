@@ -1,7 +1,7 @@
 """Build a recovered chain's initial state from the last state of a chain that lost its quorum (docs/protocol.md, L4).
 
-Accounts, nonces and all application data carry over. The validator set, open proposals, batch sequence numbers and
-validators' outstanding duties start afresh.
+Accounts, nonces and all application data carry over. The validator set, open proposals, batch sequence numbers,
+published addresses and validators' outstanding duties start afresh.
 """
 
 from collections.abc import Iterable
@@ -16,7 +16,16 @@ from p2pledger.primitives.ids import Epoch, ValidatorId
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING, StateView, Writes
 
-_ENDED = (keys.ORIGIN, keys.SPEAKER, keys.SEAT, keys.ADOPTED, keys.BOARD, keys.PROPOSAL, keys.OWN_CHANGE)
+_ENDED = (
+    keys.ORIGIN,
+    keys.SPEAKER,
+    keys.SEAT,
+    keys.ADOPTED,
+    keys.BOARD,
+    keys.PROPOSAL,
+    keys.OWN_CHANGE,
+    keys.ADDRESSES,
+)
 
 
 def take_over(

@@ -152,6 +152,14 @@ class Application(Protocol):
         """Return the member that owns this account, or None. A node knows the founders' accounts without asking."""
         return None
 
+    def organisation_name(self, organisation: Bytes16, state: StateView) -> str | None:
+        """Return an organisation's public name, or None. A node knows the validators' names without asking."""
+        return None
+
+    def is_suspended(self, organisation: Bytes16, state: StateView) -> bool:
+        """Tell whether the other members have suspended an organisation."""
+        return False
+
     def may_read(self, account: AccountKey, key: bytes, state: StateView) -> bool:
         """Tell whether a client that is not a member may read this state key. Members may read everything."""
         return False

@@ -16,6 +16,7 @@
 | 0x0C   | number (8, BE)          | Proposal                                 |
 | 0x0D   | organisation (16)       | when it last changed its own validators  |
 | 0x0E   | node id (32)            | NodeCredentials of a node admitted later |
+| 0x0F   | organisation (16)       | Publication: its node and addresses      |
 
 Indexes use account numbers instead of public keys, because the numbers are short and are assigned in order.
 """
@@ -43,8 +44,9 @@ BOARD = b"\x0b"
 PROPOSAL = b"\x0c"
 OWN_CHANGE = b"\x0d"
 PASS = b"\x0e"
-BY_CONTRACTS = (ACCOUNT, NEXT_ACCOUNT, SPEAKER, CHARTER, ADOPTED, SAT, BOARD, PROPOSAL, OWN_CHANGE, PASS)
-"""The ledger's own prefixes that contracts may write: those for opening accounts and for governance."""
+ADDRESSES = b"\x0f"
+BY_CONTRACTS = (ACCOUNT, NEXT_ACCOUNT, SPEAKER, CHARTER, ADOPTED, SAT, BOARD, PROPOSAL, OWN_CHANGE, PASS, ADDRESSES)
+"""The ledger's own prefixes that contracts may write: those for accounts, governance and addresses."""
 APPLICATION_FIRST = 0x10
 """The application's first prefix. Lower prefixes are reserved for the ledger."""
 
@@ -99,6 +101,11 @@ def own_change(organisation: bytes) -> bytes:
 def node_pass(node: bytes) -> bytes:
     """Return the state key of the TLS certificate data of a node that joined after the genesis."""
     return PASS + node
+
+
+def addresses(organisation: bytes) -> bytes:
+    """Return the state key of the node key and addresses that an organisation has published."""
+    return ADDRESSES + organisation
 
 
 def account_number(key: AccountKey, state: Values) -> int | None:

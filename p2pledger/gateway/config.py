@@ -35,7 +35,7 @@ class LedgerSection(_Section, frozen=True):
 
     nodes: Annotated[tuple[str, ...], Meta(min_length=1)]
     """Client ports of nodes, as HOST:PORT=NODE. Your own node is preferred; the others are used while it is down or
-    behind.
+    behind. An entry without =NODE also adds the other validators, at the addresses that they publish.
     """
     office: str
     """The address of your vault service, as HOST:PORT=NODE."""

@@ -4,8 +4,8 @@ Each topic's module defines its own operations, events and contracts, and `rules
 has. Each kind is identified by a number (`tag`) that never changes.
 
 No field can hold free text. There are only fixed-size byte strings, numbers, codes from closed lists, and the public
-names of organisations. Anything that describes a person stays off the chain, and is referred to by a hash or a random
-handle.
+names and host names of organisations. Anything that describes a person stays off the chain, and is referred to by a
+hash or a random handle.
 """
 
 from collections.abc import Iterable
@@ -13,7 +13,7 @@ from functools import reduce
 from operator import or_
 from typing import TypeAlias, get_args
 
-from p2pledger.execution import governance
+from p2pledger.execution import addresses, governance
 from p2pledger.execution.evidence import EquivocationRecorded, ValidatorEvidence
 from p2pledger.health import pruning, trials, vitals
 from p2pledger.health.access import break_glass, emergency
@@ -115,7 +115,7 @@ Operation: TypeAlias = (
     | trials.DataCut
     | trials.AnalysisRun
 )
-AnyOperation: TypeAlias = Operation | ValidatorEvidence | governance.Operation
+AnyOperation: TypeAlias = Operation | ValidatorEvidence | governance.Operation | addresses.AddressesPublish
 """Every operation that a transaction can contain: the health application's and the ledger's own."""
 
 Event: TypeAlias = (
@@ -178,7 +178,7 @@ Event: TypeAlias = (
     | vitals.VitalsAnchored
     | trials.StudyChanged
 )
-AnyEvent: TypeAlias = Event | EquivocationRecorded | governance.Event
+AnyEvent: TypeAlias = Event | EquivocationRecorded | governance.Event | addresses.AddressesPublished
 """Every event that a receipt can contain: the health application's and the ledger's own."""
 
 

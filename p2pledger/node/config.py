@@ -101,8 +101,8 @@ class P2PSection(_Section, frozen=True):
     """
     peers: dict[str, str] = msgspec.field(default_factory=dict)
     """The addresses of the other members. Each key is a member name, or an organisation or node id in hexadecimal; each
-    value is host:port. List every other member: unless the table is empty, founders that are not listed get no direct
-    link.
+    value is host:port. An entry overrides the address that the member has published. On a founder's node, list every
+    other founder or none: unless the table is empty, founders that are not listed get no direct link.
     """
     handshakes_max: Annotated[int, Meta(ge=1, le=1024)] = 64
     """How many incoming connections may be in the TLS handshake at once, before they have shown a member's certificate.
@@ -154,6 +154,10 @@ class ClientSection(_Section, frozen=True):
     listen: str = "127.0.0.1:7421"
     """The host:port on which this node accepts clients. In production, open it to all members' gateways, because a
     reader collects key shares from most of the validators.
+    """
+    advertise: str = ""
+    """The host:port at which clients reach `listen`. Other members' nodes pass it on to readers that do not list this
+    node. Set it if `listen` is a wildcard address such as 0.0.0.0, or behind NAT.
     """
     connections_max: Annotated[int, Meta(ge=1, le=65_536)] = 256
     """How many client connections may be open at once. Unregistered clients may use half of them. The node lowers the
@@ -408,6 +412,13 @@ class Config(_Section, frozen=True):
         """The settings that are worth comparing between members, by dotted name. No addresses or paths."""
         return {f"{section}.{key}": str(getattr(getattr(self, section), key)) for section, key in _COMPARABLE}
 
+    def advertised_client(self, port: int) -> str:
+        """Return where clients reach the client port, which is bound to `port`, or "" if that is not known."""
+        host = self.client_listen.host
+        if host in ("0.0.0.0", "::"):  # noqa: S104
+            host = Address.parse(self.p2p.advertise).host if self.p2p.advertise else ""
+        return self.client.advertise or (str(Address(host, port)) if host and port else "")
+
     def verify_threads(self, processors: int) -> int:
         """Return the number of signature verification threads for a machine with this many CPUs."""
         return max(1, processors - 1) if self.verify.threads < 0 else self.verify.threads
@@ -545,6 +556,7 @@ def _explain(message: str, settings: dict[str, Any]) -> str:
 _DIALED = (
     "p2p.peers.",
     "p2p.advertise",
+    "client.advertise",
     "vault.replicas.",
     "vault.nodes.",
     "signer.at",
@@ -569,6 +581,7 @@ def _check_addresses(config: Config) -> None:
     signers = {"signer.at": config.signer.at, "signer.listen": config.signer.listen}
     optional = {
         "p2p.advertise": config.p2p.advertise,
+        "client.advertise": config.client.advertise,
         "observers.listen": config.observers.listen,
         "observers.advertise": config.observers.advertise,
         **signers,

@@ -99,7 +99,7 @@ class MemberNode:
             promised,
             unserved=observing.unserved,
         )
-        self.roster = PeerDirectory(home, self.engine, self.links)
+        self.roster = PeerDirectory(home, self.engine, self.links, observing.learn)
         own_report = OwnReport(self.engine, stores.ledger, self.watch, home, observing.facts)
         self.reports = PeerReports(own_report, self.links)
         self.voice = _voice(home, stores, self.engine, self.links, environment)
@@ -160,9 +160,7 @@ class MemberNode:
         return HealthServices(lambda: self.home, stores, self.engine, self.driver, self.receipts, self.metrics)
 
     def _client_port(self, stores: Stores, environment: NodeEnvironment, seats: float) -> ClientServer:
-        self.forwarding = Forwarding(
-            self.engine, lambda node, body: self.observing.links.send_many((node,), body), environment.now, self.driver
-        )
+        self.forwarding = Forwarding(self.engine, self._send_directly, environment.now, self.driver)
         intake = SubmissionHandler(self.engine, self.receipts, self.metrics, self.driver, self.forwarding.hand_in)
         self.server = LedgerServer(
             self.engine, stores.ledger, self.receipts, intake, self.reports, reload=self.reload, compact=self.compact
@@ -183,6 +181,11 @@ class MemberNode:
             transport=environment.transport,
             dialect=dialect,
         )
+
+    def _send_directly(self, node: NodeId, body: bytes) -> None:
+        """Send a message over the peer link to a node or, if there is none, over the observer link."""
+        if not self.links.send(node, body):
+            self.observing.links.send_many((node,), body)
 
     def compact(self, anyway: bool = False) -> None:
         """Schedule a restart that compacts the stores.
@@ -237,8 +240,8 @@ class MemberNode:
         self.engine.flushing.letting_go.retention = retention_of(config)
         self.archiving.failure = ""  # the next attempt sets it again if the problem remains
         self.links.settings, self.clients.settings = link_settings(config, seats), client_settings(config, seats)
-        self.roster.settle(home)
         self.observing.settle(home)
+        self.roster.settle(home)
 
     async def run(self, *, task_status: trio.TaskStatus[dict[str, int]] = trio.TASK_STATUS_IGNORED) -> None:
         """Run the node with its ops port and signal handlers until cancelled. Reports the bound ports once started."""
@@ -273,6 +276,7 @@ class MemberNode:
             if not self.engine.syncer.follows:
                 await self._join_members(nursery)
             self.ports["client"] = await _listen(nursery, self.clients.serve, "client.listen", config.client_listen)
+            self.reports.own.client_port = self.ports["client"]
             if config.observers.listen:
                 serve, address = self.observing.links.serve, Address.parse(config.observers.listen)
                 self.ports["observers"] = await _listen(nursery, serve, "observers.listen", address)
@@ -328,6 +332,7 @@ class MemberNode:
                 own, now_ms = self.observing.sources, self.driver.now.wall_ms
                 own.own_pass = own_pass(self._standby_home, self.engine.me, now_ms)
                 self._readings.take()
+                self.roster.look()
             self.board.post(self._facts())
             await trio.sleep(POST_EVERY_S)
         while True:

@@ -4,10 +4,12 @@
 """
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 import structlog
 import trio
 
+from p2pledger.chain.address_book import AddressBook
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import FromPeer, LinkDown, LinkUp, ObserverLinked
 from p2pledger.moved import names_of
@@ -22,7 +24,7 @@ from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.home.home import Home
 from p2pledger.observers import ObserverSources, Reception, ServedObservers, ServingNode, is_stale
 from p2pledger.primitives.errors import ConfigError
-from p2pledger.primitives.ids import Height, NodeId
+from p2pledger.primitives.ids import Bytes16, Height, NodeId
 
 LOOK_S = 1.0
 
@@ -58,6 +60,14 @@ class ObserverTask:
         self.guests.places = home.config.observers.places
         self.guests.listed = frozenset(home.admitted())
         self.sources.settle({node: str(address) for node, address in home.sources().items()})
+
+    def learn(self, book: AddressBook, suspended: frozenset[Bytes16]) -> None:
+        """Serve the members' own nodes, and consider as sources those that have published an address for observers."""
+        self.guests.members = frozenset(one.node for one in book.contacts if one.organisation not in suspended)
+        self.settle(replace(self._home, known=book))
+        own = self._home.card.organisation
+        published = ((one, one.addresses.observers) for one in book.contacts if one.organisation != own)
+        self.sources.published = tuple(ServingNode(one.node, str(at)) for one, at in published if at is not None)
 
     def facts(self) -> ObservingFacts:
         """Return the sources that this node follows and the observers that it serves, for status reports."""

@@ -23,6 +23,7 @@ LIVE = frozenset(
         "p2p.messages_per_s_max",
         "p2p.peers",
         "p2p.queue_bytes_max",
+        "client.advertise",
         "client.connections_max",
         "client.pending_bytes_max",
         "client.requests_max",
@@ -58,9 +59,10 @@ def read_again(home: Home, environ: Mapping[str, str], flags: Mapping[str, Any])
     Raises ConfigError for any failure, so that the node keeps running unchanged.
     """
     try:
-        wanted = Home.load(home.layout.root, environ, flags).config
+        loaded = Home.load(home.layout.root, environ, flags)
     except (P2PLedgerError, OSError) as error:
         raise ConfigError(str(error)) from error
+    wanted = loaded.config
     differences = _differences(home.config, wanted)
     changed = tuple(name for name in differences if name in LIVE)
     sections = {}
@@ -69,7 +71,8 @@ def read_again(home: Home, environ: Mapping[str, str], flags: Mapping[str, Any])
         new = getattr(wanted, section)
         sections[section] = structs.replace(getattr(home.config, section), **{key: getattr(new, key) for key in mine})
     pending = tuple(name for name in differences if name not in LIVE)
-    return Reloaded(replace(home, config=structs.replace(home.config, **sections)), changed, pending)
+    config = structs.replace(home.config, **sections)
+    return Reloaded(replace(home, config=config, known=loaded.known), changed, pending)
 
 
 def _differences(old: Config, new: Config) -> list[str]:

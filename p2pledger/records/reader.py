@@ -272,6 +272,7 @@ async def _keys_of(ledger: LedgerClient, job: _Job) -> tuple[list[bytes], list[V
     if opening.lacks_shares:
         if opening.was_reshared:
             opening = _Opening(job, await newest_holders_of(ledger, secret))
+        await ledger.find_validators()
         heard = await ledger.shares(job.request)
         await trio.to_thread.run_sync(opening.add, heard.replies)
     if opening.lacks_shares or opening.has_invalid_shares:
@@ -397,7 +398,8 @@ def _unasked(heard: ShareReplies, epochs: Epochs) -> Iterator[ValidatorFailure]:
     for seat in epochs.charters.newest.validators.members:
         if known.isdisjoint((seat.node, seat.id)):
             yield ValidatorFailure(
-                names.get(seat.id, seat.id.hex()), "not asked, because the address of its node was not given"
+                names.get(seat.id, seat.id.hex()),
+                "not asked, because the address of its node was not given, and its member has not published one",
             )
 
 

@@ -6,6 +6,7 @@ This version is still open: its operations may change until a release closes it.
 from collections.abc import Sequence
 
 from p2pledger.chain.epoch_config import EpochConfig
+from p2pledger.execution.addresses import Publishing
 from p2pledger.execution.contract import Call, Contracts
 from p2pledger.execution.governance import Governance, Periods
 from p2pledger.health import parameters
@@ -48,6 +49,7 @@ CONTRACTS: Contracts = {
     **claims.CONTRACTS,
     **merges.CONTRACTS,
     **decisions.CONTRACTS,
+    **Publishing(Organisations()).contracts,
 }
 
 

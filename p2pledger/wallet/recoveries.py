@@ -94,6 +94,8 @@ async def open_place(ledger: LedgerClient, place: GuardedPlace, wallet: Wallet) 
         raise Unavailable(f"threshold key {place.escrow.key_epoch} is not proven yet; retry after the next checkpoint")
     failure: Exception | None = None
     for enough in (active.key.threshold, None):
+        if enough is None:
+            await ledger.find_validators()
         heard = await ledger.shares(request, enough)
         shares = {reply.index: reply.shares[0] for reply in heard.replies}
         try:

@@ -1,4 +1,4 @@
-"""`p2pledger start` with a notice of one second before a new member gets its seat, instead of a day.
+"""`p2pledger start` with waits of one second instead of a day, for an admission and between own changes.
 
 python -m tests.node.governed --home DIR
 """
@@ -15,7 +15,7 @@ from p2pledger.execution.contract import Application
 from p2pledger.execution.governance import Periods
 from p2pledger.rules import KNOWN, three, two
 
-PERIODS = Periods(notice_ms=1_000)
+PERIODS = Periods(notice_ms=1_000, own_ms=1_000)
 
 
 def start_governed(cluster: Cluster, *names: str) -> None:

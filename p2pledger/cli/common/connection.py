@@ -6,9 +6,10 @@ neither, it acts as an unregistered client, which may read only public data.
 """
 
 import functools
+import math
 import re
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -16,12 +17,14 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from p2pledger.cli.common.output import CommandContext, with_session
-from p2pledger.primitives.errors import ConfigError, InvalidInput, Rejected, Unavailable, Unreachable
+from p2pledger.primitives.errors import ConfigError, InvalidInput, PeerFault, Rejected, Unavailable, Unreachable
 
 if TYPE_CHECKING:
+    from p2pledger.chain.address_book import AddressBook
     from p2pledger.chain.epoch_config import EpochConfigs
     from p2pledger.chain.genesis import VerifiedGenesis
     from p2pledger.chain.member_names import NamedMember
+    from p2pledger.cli.common.node_locator import NodeLocator
     from p2pledger.client.epochs import Epochs
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.client.links import Node
@@ -45,8 +48,8 @@ class NodeAddressValue(click.types.StringParamType):
     """The type of --node. P2PLEDGER_NODES lists several nodes, and member names may contain spaces."""
 
     def split_envvar_value(self, rv: str) -> list[str]:
-        """Split at spaces or commas, but only where the next word starts with HOST:PORT=."""
-        return re.split(r"[\s,]+(?=[^\s,]+:\d+=)", rv.strip())
+        """Split at spaces or commas, but only where the next word starts with HOST:PORT."""
+        return re.split(r"[\s,]+(?=[^\s,]+:\d+(?:[=\s,]|$))", rv.strip())
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,11 +61,14 @@ class Connection:
     node_texts: tuple[str, ...]
     wallet_file: Path | None
     at: str | None
+    cache_folder: Path | None = None
+    """Where to cache epochs and addresses if there is neither a wallet nor a home, as for a gateway."""
     _opened: "list[Wallet]" = field(default_factory=list, compare=False, repr=False)
     """Caches the wallet, so that the passphrase is asked for only once."""
     _epochs: "list[Epochs]" = field(default_factory=list, compare=False, repr=False)
     """Caches what is known about the chain's epochs."""
     _members: "list[AllMembers]" = field(default_factory=list, compare=False, repr=False)
+    _locator: "list[NodeLocator]" = field(default_factory=list, compare=False, repr=False)
 
     # The chain and its nodes
 
@@ -89,23 +95,40 @@ class Connection:
         A wallet or home directory caches them on disk; other clients fetch them again on each run.
         """
         from p2pledger.client.epochs import Epochs
-        from p2pledger.node.home.home import Layout
 
         if not self._epochs:
             founding = self.founding()
-            file = None if self.genesis_file else Layout(self.session.home).passages
-            if self.wallet_file is not None:  # One wallet can be used with several chains.
-                file = self.wallet_file.with_name(f"{self.wallet_file.name}.passages-{founding.chain[:4].hex()}")
-            self._epochs.append(Epochs(founding, file))
+            self._epochs.append(Epochs(founding, self._cache("passages", founding)))
         return self._epochs[0]
 
+    def _cache(self, name: str, founding: "VerifiedGenesis") -> Path | None:
+        """Return the cache file with this name, or None if there is no place for one."""
+        if self.wallet_file is not None:  # One wallet can be used with several chains.
+            return self.wallet_file.with_name(f"{self.wallet_file.name}.{name}-{founding.chain[:4].hex()}")
+        folder = self.cache_folder if self.genesis_file else self.session.home
+        return None if folder is None else folder / name
+
+    def locator(self) -> "NodeLocator":
+        """Return what resolves members' names to nodes and vaults. Raise InvalidInput or ConfigError."""
+        from p2pledger.cli.common.node_locator import NodeLocator
+
+        if not self._locator:
+            epochs = self.epochs()
+            file = self._cache("address-book", epochs.charters.founding)
+            self._locator.append(NodeLocator(epochs, file, self.node_texts, self._own_node))
+        return self._locator[0]
+
     def nodes(self) -> "list[Node]":
-        """Return the nodes given with --node, or else the home's own node. Raise InvalidInput or ConfigError."""
-        if self.node_texts:
-            return [node_at(text, self.epochs().charters) for text in self.node_texts]
+        """Return the nodes given with --node, or else the home's own node.
+
+        Raise InvalidInput, ConfigError or Unreachable.
+        """
+        return self.locator().nodes() if self.node_texts else [self._own_node()]
+
+    def _own_node(self) -> "Node":
         if self.genesis_file is not None:
             raise InvalidInput(f"--genesis also needs a node to connect to: add --node {NODE_FORM}")
-        return [own_node(self.home())]
+        return own_node(self.home())
 
     def home(self) -> "Home":
         """Load and check the member's home. Raise ConfigError if it is missing or unusable."""
@@ -165,13 +188,16 @@ class Connection:
         from p2pledger.client.organisations import later_members
         from p2pledger.primitives.crypto import SigningKey
 
-        async def work(ledger: "LedgerClient") -> "list[LaterMember]":
+        async def work(ledger: "LedgerClient") -> "list[LaterMember] | None":
             with trio.move_on_after(_TIME_S_MAX):
                 return await later_members(ledger)
-            return []
+            return None
 
         with ThreadPoolExecutor(1) as aside, suppress(Unavailable, Rejected, InvalidInput, ConfigError):
-            return aside.submit(self.ask, SigningKey(secrets.token_bytes(32)), work).result()
+            found = aside.submit(self.ask, SigningKey(secrets.token_bytes(32)), work).result()
+            if found is None and len(self.nodes()) > 1:  # A silent node may have used up the time.
+                found = self.locator().ask_responsive(later_members)
+            return found or []
         return []
 
     def member(self, text: str) -> "NamedMember":
@@ -313,14 +339,34 @@ class Connection:
 
         A person needs several clients, because they have a different key at each organisation.
         """
+        nodes, opened = self.nodes(), list["LedgerClient"]()
+        try:
+            return self._run(work, nodes, opened)
+        except (PeerFault, Unavailable) as error:
+            has_connected = any(ledger.has_connected for ledger in opened)
+            if isinstance(error, Unreachable) or has_connected or not (opened and self.node_texts):
+                raise
+            # Nothing has been sent. The named members may have replaced their machines, and with them their keys.
+            self.locator().try_refresh(math.inf)
+            if self.nodes() == nodes:
+                raise
+        return self._run(work, self.nodes(), opened)
+
+    def _run(self, work: "Callable[[OpenAs], Awaitable[T]]", nodes: "list[Node]", opened: "list[LedgerClient]") -> T:
+        """Run `work` at these nodes, and add each client that it opens to `opened`."""
         import trio
 
         from p2pledger.cli.common.clock import now_ms
         from p2pledger.client.ledger import open_ledger
 
-        nodes, epochs = self.nodes(), self.epochs()
-        founding, now_s = epochs.charters.founding, lambda: now_ms() / 1000
-        open_as = functools.partial(open_ledger, founding, nodes, now_s=now_s, epochs=epochs)
+        epochs = self.epochs()
+
+        @asynccontextmanager
+        async def open_as(account: "SigningKey") -> "AsyncIterator[LedgerClient]":
+            founding, now_s = epochs.charters.founding, lambda: now_ms() / 1000
+            async with open_ledger(founding, nodes, account, now_s=now_s, epochs=epochs) as ledger:
+                opened.append(ledger)
+                yield ledger
 
         async def main() -> T:
             try:
@@ -351,8 +397,8 @@ def with_connection(command: Callable[..., Any]) -> Callable[..., Any]:
         metavar=NODE_FORM,
         envvar="P2PLEDGER_NODES",
         help=(
-            "A node's client address, and its member's name or its node id. Can be repeated. [default: the home's "
-            "own node; env: P2PLEDGER_NODES]"
+            "A node's client address, and its member's name or its node id. HOST:PORT alone also finds the other "
+            "validators. Can be repeated. [default: the home's own node; env: P2PLEDGER_NODES]"
         ),
     )
     @click.option(
@@ -384,6 +430,21 @@ def with_connection(command: Callable[..., Any]) -> Callable[..., Any]:
     return wrapped
 
 
+ENTRY_NODE = click.option(
+    "--node",
+    "node_texts",
+    multiple=True,
+    metavar="HOST:PORT",
+    help="The client address of any node, from which to learn the current members and their addresses.",
+)
+
+
+def address_book_for_node(session: CommandContext, genesis: Path, node_texts: tuple[str, ...]) -> "AddressBook":
+    """Return the address book with which a new node starts: from the given nodes, or else from the genesis alone."""
+    locator = Connection(session, genesis, node_texts, None, None).locator()
+    return locator.book_for_node() if node_texts else locator.book
+
+
 def ask_passphrase(path: Path) -> str:
     """Prompt for the passphrase of an encrypted key file."""
     return str(click.prompt(f"Passphrase of {path}", hide_input=True, err=True))
@@ -393,30 +454,12 @@ def node_at(text: str, charters: "EpochConfigs", what: str = "node") -> "Node":
     """Parse HOST:PORT=NODE, where NODE is a member's name or a node id. Raise InvalidInput if it is malformed.
 
     `what` names the service in error messages, since a vault service uses its node's key too. A founder's name resolves
-    to its current node, even if it has changed machines. A member that joined later must be given by node id.
+    to its most recent node in `charters`. `Connection.locator` also knows the members that joined later.
     """
-    from p2pledger.chain.member_names import member_named
-    from p2pledger.client.links import Node
-    from p2pledger.node.config import Address
-    from p2pledger.primitives.ids import NodeId
+    from p2pledger.chain.address_book import AddressBook
+    from p2pledger.cli.common.node_locator import NodeText
 
-    where, separator, who = text.partition("=")
-    if not separator:
-        raise InvalidInput(f"{what} {text!r} does not have the form {NODE_FORM}")
-    try:
-        address = Address.parse(where)
-    except ConfigError as error:
-        raise InvalidInput(f"{what} {text!r}: {error}") from error
-    if re.fullmatch(r"[0-9a-fA-F]{64}", who):
-        return Node(address.host, address.port, NodeId(bytes.fromhex(who)))
-    try:
-        card = member_named(charters.founding.genesis.cards, who)
-    except InvalidInput as error:
-        raise InvalidInput(
-            f"{error}. For a member that joined after the genesis, give its node id instead of its name"
-        ) from error
-    seats = (seat.node for seat in charters.newest.validators.members if seat.organisation == card.organisation)
-    return Node(address.host, address.port, next(seats, card.node))
+    return NodeText.parse(text, what).node(AddressBook.of_founders(charters.founding).following(charters))
 
 
 def own_node(home: "Home") -> "Node":

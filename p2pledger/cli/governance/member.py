@@ -9,6 +9,7 @@ from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import DurationValue, Hex
+from p2pledger.cli.governance.addresses import list_addresses, publish
 from p2pledger.cli.governance.proposals import fetch_membership, propose
 from p2pledger.cli.node.member_backup import backup, drill, restore
 from p2pledger.primitives.errors import InvalidInput, Unavailable
@@ -49,7 +50,7 @@ _VALID_FOR = click.option(
 _TO = click.option("--to", "target", type=FILE, help="Write the draft to this file. [default: stdout]")
 
 
-@click.group(cls=CommandGroup, commands=[backup, drill, restore])
+@click.group(cls=CommandGroup, commands=[backup, drill, restore, publish, list_addresses])
 def member() -> None:
     """List, admit, remove and suspend members; back up and restore your own.
 
@@ -103,6 +104,34 @@ def admit(connection: Connection, cards: tuple[Path, ...]) -> None:
     propose(connection, change)
 
 
+@member.command("register")
+@click.argument("card", type=FILE)
+@click.option(
+    "--with", "others", multiple=True, metavar="NAME", help="A member that will sign the draft. Can be repeated."
+)
+@_TO
+@_VALID_FOR
+@with_connection
+def register(connection: Connection, card: Path, others: tuple[str, ...], target: Path | None, valid_ms: int) -> None:
+    """Draft the admission of the organisation on CARD without a validator.
+
+    It can then keep records and register patients and staff. More than half of the active organisations, counting
+    yours, and the new one must sign the draft with 'tx sign'.
+
+    \b
+    Example:
+      p2pledger member register clinic.json --with "Lakeside Hospital" \\
+          --to clinic.draft
+    """
+    from p2pledger.chain.member_names import check_names_differ
+    from p2pledger.health.identity.directory import OrganisationRegister
+
+    new = _newcomer(card)
+    check_names_differ([*(one.name for one in connection.members()), new.name])
+    operation = OrganisationRegister(new.organisation, new.name, new.kind, new.account, new.box)
+    _draft(connection, operation, others, (new.account,), target, valid_ms)
+
+
 @member.command("remove")
 @click.argument("name")
 @_GIVE_UP
@@ -131,7 +160,8 @@ def remove(connection: Connection, name: str, give_up_records: bool) -> None:
 def leave(connection: Connection, give_up_records: bool) -> None:
     """Withdraw this organisation's validators from the consortium.
 
-    This needs no vote.
+    This needs no vote. If you keep records, keep the node and the vault service running: the node goes on following the
+    chain without voting, and readers still reach the vault.
     """
     from p2pledger.execution.proposals import SeatsChange
 

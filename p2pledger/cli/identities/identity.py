@@ -252,13 +252,13 @@ def verify(connection: Connection, token_file: Path, audience: str | None, nonce
             "pass both --audience and --nonce to verify a presentation, or neither to verify a credential"
         )
     said = connection.ask(connection.signer(), work)
-    names = {card.organisation: card.name for card in connection.founding().genesis.cards}
+    issuer = next((one.name for one in connection.members() if one.organisation == said.issuer.id), str(said.issuer))
     connection.session.show(
         {
             "person": said.subject,
             "role": said.role,
             "licence": said.licence,
-            "issuer": names.get(said.issuer.id, str(said.issuer)),
+            "issuer": issuer,
             "from": moment(said.valid_from_ms),
             "until": moment(said.valid_to_ms),
             "shown by the person": audience is not None,

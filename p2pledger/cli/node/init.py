@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from p2pledger.chain.genesis import GENESIS_BYTES_MAX
-from p2pledger.cli.common.connection import FILE
+from p2pledger.cli.common.connection import ENTRY_NODE, FILE, address_book_for_node
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.primitives.errors import InvalidInput
 
@@ -121,19 +121,28 @@ def new_consensus_key(session: CommandContext, card_path: Path | None, yes: bool
 
 @click.command("join")
 @click.argument("file", metavar="GENESIS", type=FILE)
+@ENTRY_NODE
 @with_session
-def join(session: CommandContext, file: Path) -> None:
+def join(session: CommandContext, file: Path, node_texts: tuple[str, ...]) -> None:
     """Install the GENESIS of an existing chain, so that this node can join it.
 
-    The node follows the chain without voting until the members admit it.
+    The node follows the chain without voting until the members admit it. With --node, it learns the members' names,
+    keys and published addresses, and needs no entries in p2p.peers for those that have published theirs.
     """
     from p2pledger.chain.genesis import parse_genesis
     from p2pledger.node.genesis.ceremony import install_genesis
     from p2pledger.node.home.home import read_bounded
+    from p2pledger.storage.address_book import update_address_book
 
-    founding = install_genesis(session.home, parse_genesis(read_bounded(file, GENESIS_BYTES_MAX)), joins=True)
+    signed = parse_genesis(read_bounded(file, GENESIS_BYTES_MAX))
+    book = address_book_for_node(session, file, node_texts)
+    founding = install_genesis(session.home, signed, joins=True)
+    update_address_book(session.layout().address_book, founding, book)
     session.show({"consortium": founding.genesis.name, "chain": founding.chain})
-    say("next: list the members' addresses under [p2p.peers] in config.toml, and send this home's card to a member.")
+    if any(one.addresses.p2p for one in book.contacts):
+        say("next: send this home's card to a member.")
+    else:
+        say("next: list the members' addresses under [p2p.peers] in config.toml, and send your card to a member.")
     say("Then run 'p2pledger start'. The node can connect once enough members have agreed to 'member admit'")
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from p2pledger.chain.genesis import GENESIS_BYTES_MAX
-from p2pledger.cli.common.connection import FILE
+from p2pledger.cli.common.connection import ENTRY_NODE, FILE, address_book_for_node
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
@@ -29,20 +29,28 @@ if TYPE_CHECKING:
     metavar="MEMBER=HOST:PORT",
     help="A member (name or id) that admits the observer, and its address for observers. Can be repeated.",
 )
+@ENTRY_NODE
 @with_session
-def create_observer(session: CommandContext, genesis: Path, name: str, sources: tuple[str, ...]) -> None:
+def create_observer(
+    session: CommandContext, genesis: Path, name: str, sources: tuple[str, ...], node_texts: tuple[str, ...]
+) -> None:
     """Create the home of an observer, a node that follows the chain in GENESIS without voting.
 
     The command prints a line that each source member must add to its config.toml. Give several sources: as long as one
     is honest, nobody can hide blocks from the observer. 'start', 'status' and 'doctor' work as they do for members.
+
+    Add --node if a source joined after the genesis or has replaced its machine.
     """
-    from p2pledger.chain.genesis import parse_genesis
+    from p2pledger.chain.genesis import VerifiedGenesis, parse_genesis
     from p2pledger.node.genesis.ceremony import init_observer
     from p2pledger.node.home.home import read_bounded, write_new
+    from p2pledger.storage.address_book import update_address_book
 
     signed = parse_genesis(read_bounded(genesis, GENESIS_BYTES_MAX))
-    lines = [_setting(source, signed.genesis.cards) for source in sources]
+    book = address_book_for_node(session, genesis, node_texts)
+    lines = [_setting(source, book.contacts) for source in sources]
     card = init_observer(session.home, name, signed).card
+    update_address_book(session.layout().address_book, VerifiedGenesis(signed), book)
     write_new(session.layout().config, "\n".join(["[observers.sources]", *lines, ""]).encode())
     session.load_home()
     click.echo(f"{json.dumps(name, ensure_ascii=False)} = {json.dumps(card.node.hex())}")

@@ -158,7 +158,9 @@ def ask(connection: Connection, colleague: str | None, target: Path | None, **as
 @click.option("--to", "folder", type=FOLDER, help="Write each record to a file in this folder. [default: stdout]")
 @click.option("--proofs", "proofs_file", type=FILE, help="Write the records' proofs to this file, for 'record check'.")
 @click.option(
-    "--vault", metavar="HOST:PORT=NAME", help="The custodian's vault service. [default: the vault in the home]"
+    "--vault",
+    metavar="HOST:PORT=NAME",
+    help="The custodian's vault service. [default: the vault in the home, or the custodian's published address]",
 )
 @with_connection
 def get(
@@ -273,20 +275,23 @@ def export(connection: Connection, store: Path, folder: Path) -> None:
 
 
 def source_of(connection: Connection, ticket: "Ticket", vault: str | None = None) -> "Source":
-    """Return the source of the encrypted records: the vault service in --vault, or else this home's own vault."""
+    """Return the source of the encrypted records: the service in --vault, this home's vault, or the published one."""
     from p2pledger.cli.records.vault import vault_address
     from p2pledger.records.reader import OwnVault
     from p2pledger.records.vault_service import VaultSource
 
-    if vault is not None:
-        return VaultSource(vault_address(connection, vault), connection.signer(), connection.founding().chain)
-    keys = connection.organisation()
-    if keys.organisation != ticket.custodian:
+    if vault is None and connection.session.home.is_dir() and connection.home().card.organisation == ticket.custodian:
+        return OwnVault(vault_of(connection, connection.organisation()))
+    try:
+        address = vault_address(connection, vault or ticket.custodian.hex())
+    except InvalidInput as error:
+        if vault is not None:
+            raise
         raise InvalidInput(
-            f"the records are kept by {ticket.custodian.hex()}, not by this home's organisation. Specify its vault "
-            "service with --vault"
-        )
-    return OwnVault(vault_of(connection, keys))
+            f"the records are kept by {ticket.custodian.hex()}, not by this home's organisation, and no published "
+            "address of its vault is known. Specify its vault service with --vault"
+        ) from error
+    return VaultSource(address, connection.signer(), connection.founding().chain)
 
 
 def _request(

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, node_at, own_node, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, own_node, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
@@ -273,12 +273,13 @@ def home_vault(connection: Connection, home: "Home") -> "Vault":
 
 
 def vault_address(connection: Connection, text: str) -> "VaultAddress":
-    """Parse the HOST:PORT=NODE address of a vault service, which authenticates with its member's node key."""
+    """Resolve a vault service's HOST:PORT=NODE, or the name of a member that has published its vault's address."""
     from p2pledger.vault.connection import VaultAddress
 
-    epochs = connection.epochs()
-    node = node_at(text, epochs.charters, "vault")
-    return VaultAddress(epochs.names.get(node.key, f"node {node.key[:4].hex()}"), node.host, node.port, node.key)
+    locator = connection.locator()
+    node = locator.vault(text)
+    names = connection.epochs().names | {one.node: one.name for one in locator.book.contacts}
+    return VaultAddress(names.get(node.key, f"node {node.key[:4].hex()}"), node.host, node.port, node.key)
 
 
 def _replicas(connection: Connection) -> "Replicas":

@@ -91,7 +91,7 @@ def init(connection: Connection, folder: Path, authorise: bool, settings: tuple[
     if (authorise or settings) and find_spec("tomlkit") is None:
         raise ConfigError("--authorise and --set need tomlkit: pip install 'p2pledger[gateway]'")
     home = connection.home()
-    name = home.card.name if home.is_founder else home.node.hex()  # A member that joined later is addressed by node id.
+    name = home.card.name if home.is_founder else home.node.hex()  # A node id works without asking a node.
     listen = home.config.client_listen
     where = folders.Addresses(**urls, node=f"{listen}={name}", office=f"{home.config.vault_listen}={name}")
     genesis = home.layout.genesis.read_bytes()
@@ -213,6 +213,7 @@ def _start_own(connection: Connection, vaults: tuple[str, ...], port: int) -> No
             "HOST:PORT=NAME"
         )
     wallet, custodians = connection.wallet(), list[OwnCustodian]()
+    connection.locator().try_refresh()
     for text in vaults:
         where = vault_address(connection, text)
         member = _member_of(connection, where.node)
@@ -277,7 +278,8 @@ def load_gateway_setup(session: CommandContext, folder: Path, overrides: tuple[s
     from p2pledger.gateway.wiring import GatewaySetup, Neighbour
 
     config = load_config(folder, parse_pairs(overrides))
-    connection = Connection(session, folder / GENESIS, config.ledger.nodes, None, None)
+    connection = Connection(session, folder / GENESIS, config.ledger.nodes, None, None, folder)
+    connection.locator().try_refresh()
     founding, nodes = connection.founding(), connection.nodes()
     office, others = vault_address(connection, config.ledger.office), list[Neighbour]()
     card = _member_of(connection, office.node)
@@ -361,15 +363,15 @@ def _all_members(connection: Connection) -> "list[KeyedMember]":
 
 def _member_of(connection: Connection, node: "NodeId") -> "KeyedMember | None":
     """Return the member that runs a node, or None. Ask the nodes if it is not a founder; this may raise Unreachable."""
-    cards, epochs = connection.founding().genesis.cards, connection.epochs()
+    locator, charters = connection.locator(), connection.epochs().charters
 
-    def organisation() -> bytes | None:
-        members = epochs.charters.newest.validators.members
-        return next((seat.organisation for seat in members if seat.node == node), None)
+    def owner() -> bytes | None:
+        return ({seat.node: seat.organisation for seat in charters.seats} | locator.book.owners(charters)).get(node)
 
-    ours = organisation()
-    founder = next((card for card in cards if card.organisation == ours or (ours is None and card.node == node)), None)
-    if founder is not None:
+    if owner() is None:
+        locator.refresh()
+    organisation = owner()
+    founder = next((card for card in charters.founding.genesis.cards if card.organisation == organisation), None)
+    if founder is not None or organisation is None:
         return founder
-    known = _all_members(connection)
-    return next((one for one in known if one.organisation == organisation()), None)
+    return next((one for one in _all_members(connection) if one.organisation == organisation), None)

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, TextIO
 
 import click
 
-from p2pledger.cli.common.connection import FILE, Connection, node_at, vault_of, with_connection
+from p2pledger.cli.common.connection import FILE, Connection, vault_of, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
@@ -92,6 +92,7 @@ def serve(
     from p2pledger.portal.names import read_names
     from p2pledger.portal.notices.relay import forwarding_route
 
+    connection.locator().try_refresh()
     names = [name for file in files for name in read_names(_read(file))]
     console = OperatorConsole(lambda: examine(connection)) if operator else None
     visitor, reach = forwarded_visitor_of if proxied else None, _reach(connection, vaults, servers)
@@ -130,7 +131,7 @@ def _reach(connection: Connection, vaults: tuple[str, ...], servers: tuple[str, 
         if not name:
             raise InvalidInput(f"--server {text[:100]!r} does not have the form NAME=URL")
         origins[connection.organisation_id(name)] = origin_of(address)
-    return PagesReach([node_at(text, connection.epochs().charters, "vault") for text in vaults], origins)
+    return PagesReach([connection.locator().vault(text) for text in vaults], origins)
 
 
 @portal.command("admit")

@@ -159,7 +159,8 @@ async def one_time_of(ledger: LedgerClient) -> Capsules:
             f"{'n - f' if table is None else table.threshold} are needed; "
             "nodes announce automatically, so try again later"
         )
-    known = {node.key for node in ledger.nodes}
+    await ledger.find_validators()
+    known = {node.key for node in ledger.share_nodes}
     names, holders = ledger.epochs.names, [seat for seat in ledger.epochs.charters.seats if seat.id in table.holders]
     missing = [names.get(seat.id, seat.node.hex()) for seat in holders if seat.node not in known]
     if len(holders) - len(missing) < table.threshold:

@@ -138,8 +138,10 @@ async def _send_capsules(
         heard.accepted.add(validator)
         heard.bad[validator] = bad
 
+    if validators.keys() - {node.key for node in ledger.share_nodes}:
+        await ledger.find_validators()
     async with trio.open_nursery() as nursery:
-        for node in ledger.nodes:
+        for node in ledger.share_nodes:
             validator = validators.get(node.key)
             if validator is not None:
                 nursery.start_soon(show, node, validator)

@@ -253,5 +253,5 @@ def _old_chain_paths(layout: Layout, chain: ChainId) -> Sequence[Path]:
     secrets = (layout.shares, layout.deposits)
     # After a crash, the handover file for the new chain may already be in place.
     inherited = () if state_handover.is_kept(layout, chain) else (state_handover.kept_in(layout),)
-    rest = (*inherited, layout.joins, layout.passages, layout.ports)
+    rest = (*inherited, layout.joins, layout.passages, layout.address_book, layout.ports)
     return (layout.genesis, data, layout.sign_floor, first_start, *secrets, *rest)

@@ -3,6 +3,7 @@
 The observer checks the signatures, passes the transactions to one of its sources (the nodes that it follows), and tells
 its clients whether each transaction was accepted. Receipts come from the blocks that the observer executes itself. A
 source treats forwarded transactions like any client's transactions, and forwards them again if it is an observer too.
+A former member's node does the same over its peer links.
 """
 
 from collections import Counter
@@ -88,8 +89,8 @@ class Forwarding:
 
         A validator passes them to its engine. An observer forwards them to the nodes that it follows, in rotation.
         """
-        sources = sorted(self.engine.router.links)
-        if not self.engine.syncer.follows or not sources:
+        sources = self._sources()
+        if not sources:
             self.driver.hand_in(transactions, answered)
             return
         errand = _Submission(answered, [None] * len(transactions), len(transactions))
@@ -99,6 +100,15 @@ class Forwarding:
             node = sources[self._serial % len(sources)]
             self._pending[self._serial] = _PendingRequest(node, errand, start, len(part), until_ms)
             self.send(node, encode(ForwardRequest(self._serial, tuple(part))))
+
+    def _sources(self) -> list[NodeId]:
+        """Return the nodes to forward to, or none if this node orders transactions itself."""
+        engine = self.engine
+        if engine.syncer.follows:
+            return sorted(engine.router.links)
+        if engine.admission.has_seat:
+            return []
+        return sorted(engine.router.links & {seat.node for seat in engine.replica.validators.members})
 
     def hear(self, node: NodeId, answer: ForwardAnswer) -> None:
         """Handle a source's reply to forwarded transactions."""
@@ -126,7 +136,8 @@ class Forwarding:
 
     def serve(self, node: NodeId, request: ForwardRequest, take_in: TakeIn) -> None:
         """Submit the transactions that an observer has forwarded, and tell the observer which of them were refused."""
-        if node not in self.engine.router.served:
+        is_peer = not self.engine.syncer.follows and node in self.engine.router.links
+        if node not in self.engine.router.served and not is_peer:
             return
         refusals: list[ForwardRefusal] = []
         undecided = len(request.transactions)

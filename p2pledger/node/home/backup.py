@@ -25,7 +25,7 @@ from p2pledger.storage.files import make_folder, sync_folder
 KEPT = (
     *("keys", "deposits", "labels", "emergency", "erasures", "guardian-cards"),
     *("node.crt.der", "card.json", "genesis", "config.toml", "joins", "ended", "inheritance", "staff.csv"),
-    *("medicines.key", "sign_floor"),
+    *("medicines.key", "sign_floor", "address-book"),
 )
 """The files that a backup copies besides the stores and the custodian service's database. Key shares are left out
 because an old copy would undo a refresh of the threshold key. Records and vital signs are left out because an erasure

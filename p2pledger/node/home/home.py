@@ -6,7 +6,7 @@
     shares/     seeds and shares of threshold keys, 0600 in a 0700 folder
     deposits/   the keys to which one-time secrets are encrypted, with the same modes
     labels/     the organisation's own tables of sensitive codes, if it has any
-    sign_floor  sign_floor.first_start  lock  ports.json  charts
+    sign_floor  sign_floor.first_start  lock  ports.json  charts  address-book
 
 The account and box keys belong to the organisation and may be kept elsewhere (`Layout.organisation_keys`). The node
 runs without them, so somebody who steals the home can neither act as the organisation nor decrypt its data.
@@ -18,12 +18,13 @@ import os
 import re
 import secrets
 import stat
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from p2pledger.chain.address_book import AddressBook, Contact
 from p2pledger.chain.genesis import (
     GENESIS_BYTES_MAX,
     Card,
@@ -44,6 +45,7 @@ from p2pledger.primitives.crypto import BoxKey, Ed25519Signer, SigningKey
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 from p2pledger.primitives.ids import NodeId, Signature, ValidatorId
 from p2pledger.primitives.text import text_of
+from p2pledger.storage.address_book import read_address_book
 from p2pledger.storage.environment import address_space
 from p2pledger.storage.files import create_new, make_folder, put_private, read_private, sync_folder
 
@@ -144,6 +146,8 @@ class Home:
     """On a standby node, the original `Home`, before its keys and settings were adapted to the node's current role
     (`node/standby/follower.py`).
     """
+    known: AddressBook = AddressBook()  # noqa: RUF009 - frozen
+    """What is known about the members besides the genesis, for resolving the names in the settings."""
 
     @staticmethod
     def load(
@@ -164,7 +168,7 @@ class Home:
         card = _own_card(layout, keys, own, founding)
         if isinstance(keys.consensus, RemoteConsensusKey):
             keys = NodeKeys(RemoteConsensusKey(card.validator), keys.node)
-        home = Home(layout, keys, founding, card, config, own)
+        home = Home(layout, keys, founding, card, config, own, known=read_address_book(layout.address_book, founding))
         home.peers()  # report an unknown member name now, not at the first dial
         home.vault_replicas()
         home.sources()
@@ -225,25 +229,41 @@ class Home:
     def releases(self) -> Path:
         return self.data / "releases"
 
+    @cached_property
+    def address_book(self) -> AddressBook:
+        """The founders and the later members that this home knows, with their current nodes."""
+        return AddressBook.of_founders(self.founding).merged(self.known.contacts)
+
     def peers(self) -> dict[NodeId, Address]:
-        """Return the peers' addresses by node id. Raises ConfigError for a name that is not in the genesis."""
-        return self._by_node("p2p.peers", self.config.p2p_peers)
+        """Return the peers' addresses by node id. Raises ConfigError for a name that this home does not know.
+
+        A founder's name stands for its node in the genesis; `PeerDirectory` moves the address to a new machine.
+        """
+        return self._by_node("p2p.peers", self.config.p2p_peers, self._founders_and_later())
+
+    def _founders_and_later(self) -> list[Contact]:
+        """Return the founders with their nodes in the genesis, and the later members with their current nodes."""
+        founders = AddressBook.of_founders(self.founding)
+        return [*founders.contacts, *(one for one in self.known.contacts if founders.of(one.organisation) is None)]
 
     def vault_replicas(self) -> dict[NodeId, Address]:
         """Return the addresses of the replicas' vaults by node id. Raises ConfigError as `peers` does."""
-        return self._by_node("vault.replicas", self.config.vault_replicas)
+        found = self._by_node("vault.replicas", self.config.vault_replicas, self._founders_and_later())
+        if len(found) < len(self.config.vault_replicas):
+            raise ConfigError("vault.replicas lists a member twice, or this member itself; remove that entry")
+        return found
 
     def vault_nodes(self) -> dict[NodeId, Address]:
         """Return the client addresses of the vault service's fallback nodes. Raises ConfigError as `peers` does."""
         addresses = {name: Address.parse(address) for name, address in self.config.vault.nodes.items()}
-        return self._by_node("vault.nodes", addresses)
+        return self._by_node("vault.nodes", addresses, self.address_book.contacts)
 
     def sources(self) -> dict[NodeId, Address]:
         """Return the addresses of the nodes that this observer follows, by node id. Empty on a validator.
 
         Raises ConfigError as `peers` does.
         """
-        return self._by_node("observers.sources", self.config.observer_sources)
+        return self._by_node("observers.sources", self.config.observer_sources, self.address_book.contacts)
 
     def admitted(self) -> dict[NodeId, str]:
         """Return the names of the observers that may follow this node, by node id. Raises ConfigError."""
@@ -257,20 +277,28 @@ class Home:
             found[NodeId(bytes.fromhex(text))] = name
         return found
 
-    def _by_node(self, setting: str, addresses: Mapping[str, Address]) -> dict[NodeId, Address]:
-        cards = self.founding.genesis.cards
-        known = {card.node.hex(): card.node for card in cards}
+    def _by_node(
+        self, setting: str, addresses: Mapping[str, Address], members: Sequence[Contact]
+    ) -> dict[NodeId, Address]:
         found: dict[NodeId, Address] = {}
+        given_by_id = {_node_of_id(name) for name in addresses}
         for name, address in addresses.items():
             try:
-                node = known.get(name.lower()) or _node_of_id(name) or member_named(cards, name).node
+                node = _node_of_id(name) or member_named(members, name).node
             except InvalidInput as error:
-                raise ConfigError(f"{setting}.{name}: {error}") from error
-            if node == self.node:
+                raise ConfigError(
+                    f"{setting}.{name}: {error}. If it has joined since this node last ran, use its node id"
+                ) from error
+            if _node_of_id(name) is None and node not in self.founding.names:
+                # The chain can change what this name stands for, and that must not make the settings invalid.
+                if node != self.node and node not in given_by_id:
+                    found.setdefault(node, address)
+            elif node == self.node:
                 raise ConfigError(f"{setting}.{name}: that is this node itself; remove the entry")
-            if node in found:
+            elif node in found:
                 raise ConfigError(f"{setting}.{name}: this is a second address for node {node.hex()}; keep only one")
-            found[node] = address
+            else:
+                found[node] = address
         return found
 
 

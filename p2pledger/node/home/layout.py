@@ -130,6 +130,11 @@ class Layout:
         return self.root / "passages"
 
     @property
+    def address_book(self) -> Path:
+        """The members' names, node keys and published addresses. The node keeps this cache up to date."""
+        return self.root / "address-book"
+
+    @property
     def lock(self) -> Path:
         return self.root / "lock"
 

@@ -140,7 +140,7 @@ def test_the_help_of_a_former_group_gives_the_current_names():
     [
         ("", "mem", ["member"]),
         ("", "s", ["sim", "start", "status"]),
-        ("member", "re", ["rekey", "remove", "replace", "restore", "resume"]),
+        ("member", "re", ["register", "rekey", "remove", "replace", "restore", "resume"]),
         ("member", "i", []),
         ("medicine", "k", []),
         ("members", "", []),

@@ -43,7 +43,7 @@ def test_a_node_that_joined_later_is_named_by_its_key(town, patient):
     at = ["--genesis", town.genesis, "--wallet", town.folder / "patient.wallet", "--at", NAMES[0]]
     run("wallet", "log", *at, "--node", f"127.0.0.1:{town.port}={key}")
     named = run("wallet", "log", *at, "--node", f"127.0.0.1:{town.port}=Hill Clinic", expect=2)
-    assert "joined after the genesis, give its node id" in said(named)
+    assert "no organisation is called 'Hill Clinic'" in said(named)
     strange = run("wallet", "log", *at, "--node", f"127.0.0.1:{town.port}={'ab' * 32}", expect=75)
     assert f"its key is {key}" in said(strange)
 

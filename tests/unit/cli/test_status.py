@@ -160,14 +160,15 @@ def test_a_node_with_another_key_is_not_believed(town):
 @pytest.mark.parametrize(
     ("arguments", "status"),
     [
-        (["--node", "127.0.0.1:1"], 2),
+        (["--node", "127.0.0.1:1="], 2),
+        (["--node", "127.0.0.1:1"], 3),
         (["--node", "nonsense=City Hospital"], 2),
         (["--node", "127.0.0.1:1=Nowhere"], 2),
         ([], 2),
     ],
 )
 def test_a_node_is_host_port_and_a_member(town, arguments, status):
-    """Status 2 and the form that is expected."""
+    """A malformed address is a usage error. An address without a name is tried, and nobody listens at this one."""
     run("status", "--genesis", town.genesis, *arguments, expect=status)
 
 

@@ -14,13 +14,13 @@ from p2pledger.client.epochs import Epochs
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.primitives.ids import Epoch, NodeId
+from p2pledger.primitives.ids import Epoch, Height, NodeId
 from p2pledger.vault.connection import VaultAddress
 from tests.unit.node.test_home import consortium
 
 
 def test_a_vault_answers_with_the_key_of_its_members_present_node(tmp_path: Path) -> None:
-    """By its member's name, also after that has replaced its machine; who joined later is named by the node's key."""
+    """The name still works after the member has replaced its machine, and after it has then left."""
     first, second = (Home.load(root, {}) for root in consortium(tmp_path / "net")[:2])
     founding, new, later = first.founding, NodeId(sha256(b"another machine")), NodeId(sha256(b"later"))
     epochs = Epochs(founding)
@@ -28,8 +28,12 @@ def test_a_vault_answers_with_the_key_of_its_members_present_node(tmp_path: Path
     text, name = f"vault.example:7423={second.card.name}", second.card.name
     assert vault_address(connection, text) == VaultAddress(name, "vault.example", 7423, second.node)
     seats = [seat if seat.node != second.node else replace(seat, node=new) for seat in founding.validators.members]
-    epochs.charters.add(EpochConfig(Epoch(1), founding.header, 1, ValidatorSet.of(tuple(seats)), founding.parameters))
+    boundary = replace(founding.header, height=Height(10))
+    epochs.charters.add(EpochConfig(Epoch(1), boundary, 1, ValidatorSet.of(tuple(seats)), founding.parameters))
     assert vault_address(connection, text) == VaultAddress(name, "vault.example", 7423, new)
+    left = ValidatorSet.of(tuple(seat for seat in seats if seat.node != new))
+    epochs.charters.add(EpochConfig(Epoch(2), replace(boundary, height=Height(20)), 1, left, founding.parameters))
+    assert vault_address(connection, text) == VaultAddress(name, "vault.example", 7423, new), "it has left since"
     assert vault_address(connection, f"vault.example:7423={later.hex()}").node == later
     with pytest.raises(InvalidInput, match="vault 'nowhere' does not have the form HOST:PORT="):
         vault_address(connection, "nowhere")

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from p2pledger.client.epochs import Epochs, Forked
 from p2pledger.client.feed import open_feed
 from p2pledger.client.receipts import proven_receipt
+from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.client.verify import check_epoch_is_current, check_line, check_log_reply
 from p2pledger.consensus.anchor import check_anchor
 from p2pledger.health.records.versions import RecordSupersede
@@ -39,6 +40,20 @@ async def test_a_client_with_nothing_but_the_genesis_follows(epochs: int) -> Non
     async with client_of(chain, [node], BERG) as client:
         receipt = await client.submit(batch(batch_id=id16("late")))
         assert receipt.evidence.anchor.headers[0].epoch == epochs
+
+
+async def test_failing_nodes_at_the_head_of_the_list_do_not_hide_an_upgrade() -> None:
+    """A list may begin with more than f nodes that have left the consortium."""
+    chain = lived(0)
+    chain.adopt(2)
+
+    async def refuse(node: HonestNode, request: Request) -> Reply | None:
+        raise Rejected(Code.E_UNAVAILABLE, "this node is out of service")
+
+    nodes = [MisbehavingNode(chain, refuse), MisbehavingNode(chain, refuse), HonestNode(chain)]
+    async with client_of(chain, nodes, PATIENT, ClientTimeouts(silence_s=60)) as client:
+        await client.update_epochs()
+        assert client.epochs.charters.newest.rules == 2
 
 
 async def test_the_time_of_a_chain_is_learnt_from_those_who_vote_now() -> None:

@@ -56,6 +56,28 @@ def test_a_pass_is_good_for_one_node_of_one_chain_for_a_while() -> None:
     assert not is_good_pass(replace(good, until_ms=Millis(later + 1)), CHAIN, OBSERVERS[0], VOTERS, WALL_MS)
 
 
+def test_the_node_of_an_organisation_on_the_chain_needs_no_pass() -> None:
+    """It gets none either, so its suspension ends the link at once."""
+    served = guests(2)
+    served.members = frozenset(OBSERVERS[:1])
+    reception, _ = come(served, 0)
+    assert (reception.refusal, reception.observer_pass) == ("", None)
+    assert come(served, 1)[0].refusal
+    assert served.no_longer_admitted(WALL_MS + 2 * PASS_MS) == []
+    served.members = frozenset()
+    assert served.no_longer_admitted(WALL_MS) == OBSERVERS[:1]
+
+
+def test_an_observer_also_follows_members_that_have_published_an_address() -> None:
+    """An address in its settings takes precedence."""
+    sources = ObserverSources(OBSERVERS[0], lambda _: 0)
+    sources.settle({VOTERS[0]: "tunnel:7426"})
+    sources.published = tuple(ServingNode(node, "published:7426") for node in VOTERS[:2])
+    sources.look(LOOK_MS, WALL_MS, Height(0), {}, False)
+    due = [ServingNode(VOTERS[0], "tunnel:7426"), ServingNode(VOTERS[1], "published:7426")]
+    assert sources.due(LOOK_MS, WALL_MS, ()) == due
+
+
 def test_who_is_listed_gets_a_pass_that_others_take() -> None:
     """Whoever is not, and has none, learns nothing."""
     reception, _ = come(guests(1, 0), 0)

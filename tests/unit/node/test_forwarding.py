@@ -48,6 +48,22 @@ def test_each_transaction_has_its_answer() -> None:
     assert heard == [[Code.E_NONCE if place in firsts else None for place in range(20)]]
 
 
+def test_a_former_member_forwards_to_its_peers_that_are_validators() -> None:
+    """A validator takes them from a peer as it does from an observer."""
+    line, former = Line(), NodeId(bytes([3]) * 32)
+    engine = cast(Any, line.node.engine)
+    engine.syncer.follows, engine.router.links = False, {SOURCE, former}
+    engine.admission = SimpleNamespace(has_seat=False)
+    engine.replica = SimpleNamespace(validators=SimpleNamespace(members=[SimpleNamespace(node=SOURCE)]))
+    for _ in range(2):
+        line.node.hand_in(cast(Any, [SimpleNamespace(data=b"x")]), lambda _: None)
+    line.node.serve(
+        former, ForwardRequest(7, (b"y",)), lambda _, decided: decided(Accepted(0, TransactionId(bytes(32))))
+    )
+    forwarded = [(SOURCE, ForwardRequest(serial, (b"x",))) for serial in (1, 2)]
+    assert line.sent == [*forwarded, (former, ForwardAnswer(7, ()))]
+
+
 def test_a_source_that_says_nothing_is_not_waited_for() -> None:
     """What it says later, or anybody else, changes nothing."""
     line, heard = Line(), list[list[Code | None]]()

@@ -1,7 +1,7 @@
 """Nodes find each other when members change, also once no founding machine is left (P18)."""
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
@@ -10,18 +10,29 @@ from typing import Any, cast
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.chain.epoch_config import first_epoch_config
+from p2pledger.chain.address_book import AddressBook, Contact
+from p2pledger.chain.addresses import Addresses, Endpoint
+from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
 from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.execution import keys
+from p2pledger.execution.addresses import Publication
 from p2pledger.network.peers import Peer
-from p2pledger.node.genesis.ceremony import create_consortium, default_members, init_machine, init_member
+from p2pledger.node.genesis.ceremony import (
+    create_consortium,
+    default_members,
+    init_machine,
+    init_member,
+    install_genesis,
+)
 from p2pledger.node.home.home import Home
 from p2pledger.node.peer_directory import PeerDirectory, validator_peers
 from p2pledger.primitives.codec import encode
-from p2pledger.primitives.ids import NodeId
+from p2pledger.primitives.ids import Bytes16, Height, NodeId
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
+from p2pledger.storage.address_book import update_address_book
+from tests.unit.chain.test_address_book import add_epoch
 
 
 @dataclass
@@ -34,15 +45,34 @@ class Links:
         self.peers = peers
 
 
-def seen_by(home: Home, speaking: set[NodeId], later: list[CandidateValidator]) -> Mapping[NodeId, Peer]:
-    """The peers that a node takes from a state in which these nodes speak for seats."""
-    state, links = Overlay(NOTHING), Links()
+def seen_by(
+    home: Home,
+    speaking: set[NodeId],
+    later: list[CandidateValidator],
+    *,
+    epochs: Sequence[set[NodeId]] = (),
+    published: Mapping[Bytes16, Publication] | None = None,
+    suspended: Collection[Bytes16] = (),
+) -> Mapping[NodeId, Peer]:
+    """Return a node's peers on a chain whose validators were the founders, then each of `epochs`, then `speaking`."""
+    state, links, charters = Overlay(NOTHING), Links(), EpochConfigs(home.founding)
     state.apply({keys.speaker(node): bytes(32) for node in speaking})
     state.apply({keys.PASS + one.node: encode(one.pass_) for one in later})
-    executor = SimpleNamespace(state=state, last=SimpleNamespace(height=0, time_ms=0))
-    engine = SimpleNamespace(executor=executor, charters=SimpleNamespace(names={}))
+    state.apply({keys.addresses(owner): encode(one) for owner, one in (published or {}).items()})
+    seats = [*home.founding.validators.members, *(one.seat for one in later)]
+    for nodes in (*epochs, speaking) if later else ():
+        add_epoch(charters, [seat for seat in seats if seat.node in nodes])
+    application = SimpleNamespace(organisation_name=lambda *_: None, is_suspended=lambda one, _: one in suspended)
+    last = SimpleNamespace(height=charters.newest.boundary.height, time_ms=0)
+    engine = SimpleNamespace(
+        executor=SimpleNamespace(state=state, last=last, application=application), charters=charters
+    )
     PeerDirectory(home, cast(Any, engine), cast(Any, links)).look()
     return links.peers
+
+
+def publication(node: NodeId, host: str) -> Publication:
+    return Publication(node, Addresses(p2p=Endpoint.parse(f"{host}:7420")), Height(1))
 
 
 @pytest.fixture
@@ -70,6 +100,48 @@ def test_a_later_member_is_dialed_where_the_settings_say(members: list[Home], tm
     peers = seen_by(home, {*(one.node for one in members), card.card.node}, [CandidateValidator.of(card)])
     assert peers[card.card.node].address == ("clinic.example", 7420)
     assert all(peers[one.node].address for one in members[1:])
+
+
+def test_a_former_member_stays_linked_unless_it_is_suspended(members: list[Home], tmp_path: Path) -> None:
+    """It has replaced its machine twice and then left. Its vault needs a node that follows the chain."""
+    first, leaver, *others = members
+    old, new = (CandidateValidator.of(init_machine(tmp_path / at, leaver.card, leaver.layout.keys)) for at in "ab")
+    staying = {one.node for one in (first, *others)}
+    epochs = [staying | {old.node}, staying | {new.node}]
+    peers = seen_by(first, staying, [old, new], epochs=epochs)
+    assert peers[new.node].address == ("127.0.0.1", 20_010) and old.node not in peers
+    assert new.node not in seen_by(first, staying, [old, new], epochs=epochs, suspended=[new.organisation])
+
+
+def test_a_published_address_is_dialed_unless_the_settings_have_another(members: list[Home], tmp_path: Path) -> None:
+    """The node also records the later member's name, so that the settings can use it."""
+    first, second, *_ = members
+    clinic = CandidateValidator.of(init_member(tmp_path / "clinic", "Clinic", "hospital"))
+    everybody = {*(one.node for one in members), clinic.node}
+    published = {
+        clinic.organisation: publication(clinic.node, "clinic.example"),
+        second.card.organisation: publication(second.node, "second.example"),
+    }
+    peers = seen_by(first, everybody, [clinic], published=published)
+    assert [peers[one.node].address for one in (clinic, second)] == [("clinic.example", 7420), ("127.0.0.1", 20_010)]
+    config = first.layout.config
+    config.write_text(config.read_text().replace("[p2p.peers]", '[p2p.peers]\nClinic = "tunnel.example:7420"'))
+    peers = seen_by(Home.load(first.layout.root, {}), everybody, [clinic], published=published)
+    assert peers[clinic.node].address == ("tunnel.example", 7420)
+
+
+def test_a_new_node_links_to_validators_that_it_knows_only_from_its_address_book(
+    members: list[Home], tmp_path: Path
+) -> None:
+    """It has executed no block yet, and no founder need be left to send it one."""
+    later, founding = init_member(tmp_path / "later", "Later", "hospital").card, members[0].founding
+    init_member(tmp_path / "new", "New", "hospital")
+    install_genesis(tmp_path / "new", founding.signed, joins=True)
+    addresses = publication(later.node, "later.example").addresses
+    contact = Contact(later.organisation, "Later", later.node, Height(11), addresses, Height(12), later.certificate)
+    update_address_book(tmp_path / "new" / "address-book", founding, AddressBook((contact,)))
+    peers = seen_by(Home.load(tmp_path / "new", {}), set(), [])
+    assert peers[later.node] == Peer(later.certificate, ("later.example", 7420))
 
 
 def test_only_those_who_vote_are_waited_for(members: list[Home]) -> None:

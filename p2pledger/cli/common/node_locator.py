@@ -1,0 +1,240 @@
+"""Resolve the addresses that people type, such as HOST:PORT=NAME, to nodes with proven keys.
+
+Names are looked up in the cached address book first, and the nodes are asked only if that is not enough.
+"""
+
+import math
+import re
+import secrets
+from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar
+
+import trio
+
+from p2pledger.chain.address_book import AddressBook, Contact
+from p2pledger.cli.common.output import say
+from p2pledger.client.discovery import fetch_address_book, presented_keys, with_certificates
+from p2pledger.client.epochs import Epochs
+from p2pledger.client.ledger import LedgerClient, open_ledger
+from p2pledger.client.links import Node
+from p2pledger.client.requests import FAULTS
+from p2pledger.client.validator_addresses import unlisted_validators
+from p2pledger.node.config import Address
+from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError, Unreachable
+from p2pledger.primitives.ids import NodeId
+from p2pledger.storage.address_book import read_address_book, update_address_book
+
+T = TypeVar("T")
+
+_OPTIONAL_S = 5.0
+"""How long to wait for a newer address book when the cached one will probably do."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeText:
+    """A parsed HOST:PORT=NODE or HOST:PORT."""
+
+    address: Address
+    who: str
+    """A member's name or id, a node id, or empty."""
+
+    @staticmethod
+    def parse(text: str, what: str = "node") -> "NodeText":
+        """Raises InvalidInput. `what` names the service in the message."""
+        where, separator, who = text.partition("=")
+        if not who and (separator or ":" not in where):
+            raise InvalidInput(f"{what} {text!r} does not have the form HOST:PORT=NODE")
+        try:
+            return NodeText(Address.parse(where), who)
+        except ConfigError as error:
+            raise InvalidInput(f"{what} {text!r}: {error}") from error
+
+    @property
+    def key(self) -> NodeId | None:
+        """The node id, if it was given."""
+        return NodeId(bytes.fromhex(self.who)) if re.fullmatch(r"[0-9a-fA-F]{64}", self.who) else None
+
+    def node(self, book: AddressBook) -> Node:
+        """Return the node with the given id, or the named member's node. Raises InvalidInput for an unknown name."""
+        return Node(*self.address, self.key or book.named(self.who).node)
+
+
+class NodeLocator:
+    """One command's address book, and the nodes from which it can be refreshed."""
+
+    def __init__(self, epochs: Epochs, file: Path | None, texts: Sequence[str], own: Callable[[], Node]) -> None:
+        """`file` caches the book. `own` returns the node to use if `texts` is empty. Raises InvalidInput."""
+        self._epochs, self._file, self._own = epochs, file, own
+        self._texts = [NodeText.parse(text) for text in texts]
+        self._book = read_address_book(file, epochs.charters.founding)
+        self._presented: dict[tuple[str, int], NodeId] | None = None
+        self._is_fresh = False
+        self._discovered: list[Node] | None = None
+
+    @property
+    def book(self) -> AddressBook:
+        """What is known without asking a node."""
+        return self._book.following(self._epochs.charters)
+
+    def nodes(self) -> list[Node]:
+        """Return the nodes to use. An address without a name stands for the node there and all other validators.
+
+        Raises InvalidInput, or Unreachable if the nodes must be asked and none answers.
+        """
+        if not self._texts:
+            return [self._own()]
+        if all(text.who for text in self._texts):
+            return [self.node(text) for text in self._texts]
+        if self._discovered is None:
+            self.refresh()
+            listed = self._listed()
+            self._discovered = [*listed, *self._ask(unlisted_validators, listed)]
+        return self._discovered
+
+    def node(self, text: NodeText) -> Node:
+        """Resolve an address that has a name or node id. Raises InvalidInput."""
+        try:
+            return text.node(self.book)
+        except InvalidInput as unknown:
+            try:
+                self.refresh()
+            except (*FAULTS, ConfigError) as error:
+                raise InvalidInput(f"{unknown}. No node could be asked about later members: {error}") from error
+        return text.node(self.book)
+
+    def vault(self, text: str) -> Node:
+        """Resolve a vault's HOST:PORT=NODE, or the name of a member that has published its vault's address.
+
+        Raises InvalidInput.
+        """
+        if "=" not in text and not re.search(r":\d+$", text):
+            return self._published_vault(text)
+        parsed = NodeText.parse(text, "vault")
+        if not parsed.who:
+            raise InvalidInput(f"vault {text!r} does not have the form HOST:PORT=NODE")
+        if parsed.key is None and self._epochs.charters.newest.validators.of_node(self.node(parsed).key) is None:
+            self.try_refresh()  # An organisation without a validator can change its node without a new epoch.
+        return self.node(parsed)
+
+    def _published_vault(self, name: str) -> Node:
+        try:
+            is_cached = self.book.named(name).addresses.vault is not None
+        except InvalidInput:
+            is_cached = False
+        self.try_refresh(_OPTIONAL_S if is_cached else math.inf)
+        try:
+            contact = self.book.named(name)
+        except InvalidInput as error:
+            raise InvalidInput(f"vault {name!r} does not have the form HOST:PORT=NODE, and {error}") from error
+        endpoint = contact.addresses.vault
+        if endpoint is None:
+            raise InvalidInput(
+                f"no published address of the vault of {contact.name} is known; give it as HOST:PORT={contact.name}"
+            )
+        return Node(endpoint.host, endpoint.port, contact.node, contact.name)
+
+    # Asking the nodes
+
+    def refresh(self) -> None:
+        """Fetch the address book, unless this command already has. Raises Unreachable or another of `FAULTS`."""
+        if not self._is_fresh:
+            self._keep(self._ask(fetch_address_book))
+
+    def try_refresh(self, timeout_s: float = _OPTIONAL_S) -> None:
+        """Fetch the address book if a node answers in time, and otherwise go on with the cached one."""
+        if not self._is_fresh:
+            with suppress(*FAULTS, ConfigError):
+                self._keep(self._ask(fetch_address_book, timeout_s=timeout_s))
+
+    def ask_responsive(self, work: Callable[[LedgerClient], Awaitable[T]]) -> T | None:
+        """Run `work`, which must verify what it reads, at the nodes that answer at once. Return None if that fails."""
+        with suppress(*FAULTS):
+            return self._ask(work, timeout_s=_OPTIONAL_S)
+        return None
+
+    def book_for_node(self) -> AddressBook:
+        """Fetch the address book with the certificates that a new node needs. Raises like `refresh`."""
+        self.refresh()
+        return self._ask(lambda ledger: with_certificates(ledger, self.book))
+
+    def _keep(self, book: AddressBook) -> None:
+        self._book, self._is_fresh = self._book.merged(book.contacts), True
+        self._epochs.later_names.update((one.organisation, one.name) for one in self._book.contacts)
+        if self._file is not None:
+            with suppress(StoreError):  # Without the cache, the book is fetched again next time.
+                update_address_book(self._file, self._epochs.charters.founding, self._book)
+
+    def _ask(
+        self, work: Callable[[LedgerClient], Awaitable[T]], nodes: Sequence[Node] = (), timeout_s: float = math.inf
+    ) -> T:
+        """Run `work` with a throwaway account, at `nodes` or else at whichever nodes answer.
+
+        It runs in its own thread, because the caller may be inside a trio loop.
+        """
+
+        async def main() -> T:
+            founding, account = self._epochs.charters.founding, SigningKey(secrets.token_bytes(32))
+            with trio.fail_after(timeout_s):
+                asked = nodes or await self._answering()
+                async with open_ledger(founding, asked, account, epochs=self._epochs) as ledger:
+                    return await work(ledger)
+
+        with ThreadPoolExecutor(1) as aside:
+            return aside.submit(trio.run, main).result()
+
+    async def _answering(self) -> list[Node]:
+        """Return the nodes that answer, with whatever keys they present. Only proven data may be taken from them.
+
+        If none of the given addresses answers, try those in the cached address book.
+        """
+        if not self._texts:
+            return [self._own()]
+        if not self._presented:
+            self._presented = await presented_keys([text.address for text in self._texts])
+        if not self._presented:
+            self._presented = await presented_keys([*filter(None, map(_client_address, self._book.contacts))])
+        if not self._presented:
+            raise Unreachable(f"no node answers at {', '.join(str(text.address) for text in self._texts)}")
+        order = [*(text.address for text in self._texts), *sorted(self._presented)]
+        return _distinct([Node(*address, self._presented[address]) for address in order if address in self._presented])
+
+    def _listed(self) -> list[Node]:
+        """Return the given nodes. One without a name is used only if the chain knows its key as a member's.
+
+        If that leaves none, return the members' nodes at their published addresses.
+        """
+        book, presented = self.book, self._presented or {}
+        owners, found = book.owners(self._epochs.charters), list[Node]()
+        for text in self._texts:
+            key = presented.get(text.address)
+            if text.who:
+                found.append(text.node(book))
+            elif key is not None and key in owners:
+                found.append(Node(*text.address, key))
+            elif key is not None:
+                say(
+                    f"warning: the node at {text.address} is not used, because its key {key.hex()} belongs to no "
+                    f"member. If it is an observer that you trust, write {text.address}=ID with its node id"
+                )
+        found = found or [Node(*at, one.node) for one in book.contacts if (at := _client_address(one)) is not None]
+        if not found:
+            raise Unreachable(f"no member's node answers at {', '.join(str(text.address) for text in self._texts)}")
+        return _distinct(found)
+
+
+def _client_address(contact: Contact) -> tuple[str, int] | None:
+    endpoint = contact.addresses.client
+    return None if endpoint is None else (endpoint.host, endpoint.port)
+
+
+def _distinct(nodes: Sequence[Node]) -> list[Node]:
+    """Keep the first address of each node."""
+    found: dict[NodeId, Node] = {}
+    for node in nodes:
+        found.setdefault(node.key, node)
+    return list(found.values())
