@@ -251,11 +251,12 @@ class MemberNode:
                 if self.voice is not None:  # tell systemd that we are up even while on standby
                     nursery.start_soon(run_watchdog)
                 await nursery.start(self.take_part)
+                # Handle signals before the node looks ready, because without a handler they would kill it.
+                await nursery.start(_dump_on_signal, self)
+                await nursery.start(_reload_on_signal, self)
                 self.board.post(self._facts())  # post before publishing the port, so that /readyz has an answer
                 self.ports["ops"] = ops.port
                 self._write_ports()
-                nursery.start_soon(_dump_on_signal, self)
-                nursery.start_soon(_reload_on_signal, self)
                 log.info("node_started", height=self.engine.executor.executed, version=__version__, **self.ports)
                 if self.voice is None:
                     nursery.start_soon(run_watchdog)
@@ -402,16 +403,18 @@ async def _listen(nursery: trio.Nursery, serve: Callable[..., Awaitable[object]]
     return port
 
 
-async def _dump_on_signal(node: MemberNode) -> None:
+async def _dump_on_signal(node: MemberNode, task_status: trio.TaskStatus[None]) -> None:
     """On SIGUSR1, write the task tree and the sizes of all queues to stderr."""
     with trio.open_signal_receiver(signal.SIGUSR1) as signals:
+        task_status.started()
         async for _ in signals:
             sys.stderr.write(_report(node))
 
 
-async def _reload_on_signal(node: MemberNode) -> None:
+async def _reload_on_signal(node: MemberNode, task_status: trio.TaskStatus[None]) -> None:
     """On SIGHUP, which a closing terminal also sends, reload the settings. The result goes to the log."""
     with trio.open_signal_receiver(signal.SIGHUP) as signals:
+        task_status.started()
         async for _ in signals:
             with suppress(ConfigError):
                 node.reload()
