@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from p2pledger.primitives.errors import Unavailable
 from tests.node.health import height, hospital, load, until, votes_are_heard
 from tests.node.spared import SPARE, spared
 
@@ -139,6 +140,9 @@ async def test_a_node_cut_off_from_its_signer_alone_makes_way_for_its_spare(cons
                 print(f"{SPARE!r} votes {time.monotonic() - began_s:.1f} s after {name!r} had lost the signer")
 
                 async def says_so() -> bool:
-                    return "nobody signs this node's votes" in await cluster.ops(name, "/readyz?verbose")
+                    try:
+                        return "nobody signs this node's votes" in await cluster.ops(name, "/readyz?verbose")
+                    except Unavailable:  # The ops port is closed while the node restarts as a standby.
+                        return False
 
                 await until(says_so, "a word about the signer", WITHIN_S)
