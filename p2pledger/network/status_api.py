@@ -79,15 +79,7 @@ class MachineFacts(Record, frozen=True):
     rules: U64
     """The newest protocol version that the node's software supports."""
     settings: tuple[tuple[str, str], ...]
-    """The settings that members can compare, by dotted name, and the address of the node's client port."""
-
-
-def client_address_key(node: bytes) -> str:
-    """Return the name under which a node reports its client address in `MachineFacts.settings`.
-
-    The name includes the node's id, because `doctor` warns if members report different values under one name.
-    """
-    return f"client.advertise.{node.hex()}"
+    """The settings that members can compare, by dotted name."""
 
 
 class LinkedNode(Record, frozen=True):

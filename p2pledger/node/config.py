@@ -156,9 +156,7 @@ class ClientSection(_Section, frozen=True):
     reader collects key shares from most of the validators.
     """
     advertise: str = ""
-    """The host:port at which clients reach `listen`. Other members' nodes pass it on to readers that do not list this
-    node. Set it if `listen` is a wildcard address such as 0.0.0.0, or behind NAT.
-    """
+    """The host:port at which clients reach `listen`, for `member publish --host`. Set it if the port is behind NAT."""
     connections_max: Annotated[int, Meta(ge=1, le=65_536)] = 256
     """How many client connections may be open at once. Unregistered clients may use half of them. The node lowers the
     limit if the process may not open enough files.
@@ -411,13 +409,6 @@ class Config(_Section, frozen=True):
     def comparable(self) -> dict[str, str]:
         """The settings that are worth comparing between members, by dotted name. No addresses or paths."""
         return {f"{section}.{key}": str(getattr(getattr(self, section), key)) for section, key in _COMPARABLE}
-
-    def advertised_client(self, port: int) -> str:
-        """Return where clients reach the client port, which is bound to `port`, or "" if that is not known."""
-        host = self.client_listen.host
-        if host in ("0.0.0.0", "::"):  # noqa: S104
-            host = Address.parse(self.p2p.advertise).host if self.p2p.advertise else ""
-        return self.client.advertise or (str(Address(host, port)) if host and port else "")
 
     def verify_threads(self, processors: int) -> int:
         """Return the number of signature verification threads for a machine with this many CPUs."""

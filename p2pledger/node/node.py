@@ -277,7 +277,6 @@ class MemberNode:
             if not self.engine.syncer.follows:
                 await self._join_members(nursery)
             self.ports["client"] = await _listen(nursery, self.clients.serve, "client.listen", config.client_listen)
-            self.reports.own.client_port = self.ports["client"]
             if config.observers.listen:
                 serve, address = self.observing.links.serve, Address.parse(config.observers.listen)
                 self.ports["observers"] = await _listen(nursery, serve, "observers.listen", address)

@@ -196,8 +196,8 @@ async def test_readers_and_new_nodes_need_one_address(
     await all_agree(walk.terminal, (lake, *others), "admit", card)
     await epoch_comes(cluster, 1, *cluster.names)
     await walk.reshared(*cluster.names)
-    await walk.check(city)
     await walk.types(*publish, *walk.home(HILL))
+    await walk.check(city)
     named = f"127.0.0.1:{cluster.member(HILL).ports()['client']}={HILL}"
     await walk.types("member", "addresses", "--genesis", walk.genesis, "--node", named)
 

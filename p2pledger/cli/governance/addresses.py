@@ -59,8 +59,8 @@ def publish(connection: Connection, host: str | None, withdraw: bool, **given: s
     async def work(ledger: "LedgerClient") -> None:
         if not await ledger.can(AddressesPublish):
             raise InvalidInput(
-                "publishing addresses needs protocol version 3 (see 'p2pledger chain upgrade status'). Until then, set "
-                "client.advertise, so that readers find this node through the other members' nodes"
+                "publishing addresses needs protocol version 3 (see 'p2pledger chain upgrade status'). Until then, "
+                "give your addresses to the other members, who list them in their settings"
             )
         try:
             await ledger.submit(AddressesPublish(home.node, addresses), cosigners=[home.keys.node])

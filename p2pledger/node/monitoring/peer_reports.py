@@ -26,7 +26,6 @@ from p2pledger.network.status_api import (
     Report,
     StatusReply,
     ValidatorStatus,
-    client_address_key,
 )
 from p2pledger.node.home.disk_space import free_bytes, used_bytes
 from p2pledger.node.home.home import Home
@@ -56,8 +55,6 @@ class OwnReport:
     home: Home | None = None
     """The node's home directory, or None if it has none, as in tests of the client port."""
     observing: Callable[[], ObservingFacts] | None = None
-    client_port: int = 0
-    """The port that the node has bound for clients, or 0 before it listens."""
 
     def status(self, number: int = 0) -> StatusReply:
         """Return the node's position in the chain and its links. `number` is the id of the request."""
@@ -101,16 +98,14 @@ class OwnReport:
 
     def condition(self, number: int = 0) -> ConditionReply:
         """Return the problems that the node's health check sees, and facts about its machine."""
-        machine = None if self.home is None else _machine(self.home, self.client_port)
+        machine = None if self.home is None else _machine(self.home)
         observing = None if self.observing is None else self.observing()
         return ConditionReply(number, self.watch.condition.seen, tuple(self.watch.troubles), machine, observing)
 
 
-def _machine(home: Home, client_port: int) -> MachineFacts:
+def _machine(home: Home) -> MachineFacts:
     free_mib, used_mib = free_bytes(home.data) >> 20, used_bytes(home) >> 20
-    address = home.config.advertised_client(client_port)
-    settings = home.config.comparable | ({client_address_key(home.node): address} if address else {})
-    return MachineFacts(free_mib, used_mib, PROTOCOL_VERSION, tuple(settings.items()))
+    return MachineFacts(free_mib, used_mib, PROTOCOL_VERSION, tuple(home.config.comparable.items()))
 
 
 @dataclass
