@@ -111,7 +111,7 @@ def test_reports_about_somebody_else_are_refused(chain: Chain) -> None:
     genuine = chain.log_reply(PID)
     line = replace(decode_line(genuine.releases[0]), pid=id16("neighbour"))
     for report in (encode(line), b"report"):
-        with pytest.raises(ProofError, match=r"^releases: key release report 1 "):
+        with pytest.raises(ProofError, match=r"^releases: key release report 1\b"):
             check_log_reply(replace(genuine, releases=(report,)), chain.founding, PID)
         with pytest.raises(ProofError, match=r"^lines: "):
             check_log_page(replace(genuine, releases=(report,)), chain.founding, PID)

@@ -72,7 +72,7 @@ def test_another_nodes_store_is_not_taken_up(tmp_path: Path, without: Without, n
 @pytest.mark.attack("T31")
 def test_a_chain_from_another_genesis_is_not_taken_up(tmp_path: Path, without: Without) -> None:
     closed_store(tmp_path)
-    with without(LmdbLedgerStore._check_tail, "if header.chain != self._chain or"):
+    with without(LmdbLedgerStore._check_tail, "if parent is not None and header.parent != parent"):
         assert height_of(tmp_path, genesis=b"g" * 32) == 3
     assert is_refused(lambda: height_of(tmp_path, genesis=b"g" * 32))
 
