@@ -61,14 +61,14 @@ class Connection:
     node_texts: tuple[str, ...]
     wallet_file: Path | None
     at: str | None
-    cache_folder: Path | None = None
+    cache_folder: Path | None = field(default=None, kw_only=True)
     """Where to cache epochs and addresses if there is neither a wallet nor a home, as for a gateway."""
     _opened: "list[Wallet]" = field(default_factory=list, compare=False, repr=False)
     """Caches the wallet, so that the passphrase is asked for only once."""
     _epochs: "list[Epochs]" = field(default_factory=list, compare=False, repr=False)
     """Caches what is known about the chain's epochs."""
     _members: "list[AllMembers]" = field(default_factory=list, compare=False, repr=False)
-    _locator: "list[NodeLocator]" = field(default_factory=list, compare=False, repr=False)
+    _locator: "list[NodeLocator]" = field(default_factory=list, compare=False, repr=False, kw_only=True)
 
     # The chain and its nodes
 

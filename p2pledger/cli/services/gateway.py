@@ -278,7 +278,7 @@ def load_gateway_setup(session: CommandContext, folder: Path, overrides: tuple[s
     from p2pledger.gateway.wiring import GatewaySetup, Neighbour
 
     config = load_config(folder, parse_pairs(overrides))
-    connection = Connection(session, folder / GENESIS, config.ledger.nodes, None, None, folder)
+    connection = Connection(session, folder / GENESIS, config.ledger.nodes, None, None, cache_folder=folder)
     connection.locator().try_refresh()
     founding, nodes = connection.founding(), connection.nodes()
     office, others = vault_address(connection, config.ledger.office), list[Neighbour]()
