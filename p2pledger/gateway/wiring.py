@@ -265,7 +265,7 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
 
 
 def _provider(setup: GatewaySetup, http: httpx2.AsyncClient, upstream: Upstream | None) -> Provider:
-    """Return the checker of tokens, which accepts a `fhirUser` only of the gateway or the server behind it."""
+    """Return the checker of tokens, which accepts a `fhirUser` only of the gateway or its upstream server."""
     config = setup.config
     servers = [config.base.rstrip("/")]
     if config.mode == "overlay" and upstream is not None:

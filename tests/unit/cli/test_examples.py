@@ -93,4 +93,4 @@ async def test_the_gateway_gives_all_pages_of_allergies_only_with_consent(tmp_pa
 
 def test_the_readme_lists_every_example():
     listed = re.findall(r"^\| \[(\S+\.py)\]", (EXAMPLES / "README.md").read_text(), re.MULTILINE)
-    assert sorted(listed) == sorted(path.name for path in EXAMPLES.glob("*.py"))
+    assert sorted(listed) == sorted(str(path.relative_to(EXAMPLES)) for path in EXAMPLES.rglob("*.py"))

@@ -72,7 +72,7 @@ async def test_a_chain_of_rules_1_has_no_updates_and_says_why(tmp_path: Path) ->
     """In the refusal; and the interface does not promise them."""
     async with vault_place(tmp_path, rules=1) as place:
         refused = await place.ask("PUT", "Observation/x", finding("x"))
-        assert refused.status_code == 405 and "rules 1" in refused.json()["issue"][0]["details"]["text"]
+        assert refused.status_code == 405 and "protocol version 2" in refused.json()["issue"][0]["details"]["text"]
         stated = (await place.ask("GET", "metadata")).json()["rest"][0]["resource"]
         assert {one["type"] for one in stated if {"code": "update"} in one["interaction"]} == {"Consent"}
 

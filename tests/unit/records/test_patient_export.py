@@ -73,7 +73,7 @@ async def test_the_export_verifies_by_its_own_script_alone(ward: Ward, chain: by
     source = (folder / "verify.py").read_text()
     assert "p2pledger." not in source.replace("p2pledger/", ""), "it imports nothing of ours"
     other = subprocess.run([*command[:3], "00" * 32], capture_output=True, text=True, check=False)
-    assert other.returncode == 1 and "another chain" in other.stderr
+    assert other.returncode == 1 and "does not belong to the chain" in other.stderr
 
 
 async def test_every_resource_of_the_bundle_is_in_it(ward: Ward, tmp_path: Path) -> None:
