@@ -313,7 +313,7 @@ def _finish(figure: Any, title: str, curves: Sequence[Curve], method: str = "") 
         width, height = figure.get_size_inches()
         columns = max(1, min(len(names), int(17 * width / (8 + max(map(len, names))))))
         figure.set_size_inches(width, height + 0.15 * math.ceil(len(names) / columns))
-        handles = [Line2D([], [], **_style(number)) for number in range(len(names))]  # type: ignore[arg-type]
+        handles = [Line2D([], [], **_style(number)) for number in range(len(names))]  # type: ignore[arg-type, unused-ignore]
         figure.legend(handles, names, loc="outside lower center", ncols=columns)
     _title(figure, title, shared, [series for curve in curves for series in curve.points], method)
 

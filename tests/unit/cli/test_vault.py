@@ -91,7 +91,8 @@ def test_an_audit_without_replicas_looks_at_our_own_store(home: Path, prepared: 
     assert not shows(metrics, "VaultNotAudited") and not shows(metrics, "VaultAuditFailed")
     spoiled = names_of(prepared.manifest.entries[3])[0].hex()
     path = home / "vault" / "objects" / spoiled[:2] / spoiled
-    path.write_bytes(path.read_bytes()[:-1] + b"!")
+    intact = path.read_bytes()
+    path.write_bytes(intact[:-1] + bytes([intact[-1] ^ 1]))
     said = types(home, "audit", "--sample", 100, status=1)
     assert spoiled in str(said)
     assert shows(metrics, "VaultAuditFailed")
