@@ -71,8 +71,13 @@ def pages_app(
     *,
     further: Sequence[BaseRoute] = (),
     reach: PagesReach | None = None,
+    sender: str | None = None,
 ) -> Starlette:
-    """Needs the built pages (`built.require_pages`). `further` routes come before the files, under the same policy."""
+    """Create the portal's web application, which needs the built files (`assets_path.require_pages`).
+
+    The `further` routes come before the files, under the same content policy. `sender` is the name at the top of every
+    page; by default it is the consortium's name.
+    """
     reach = reach or PagesReach()
     named = {f"{one.organisation.hex()}-{one.did.hex()}": one for one in names}
 
@@ -84,6 +89,7 @@ def pages_app(
     ledger = {
         "chain": founding.chain.hex(),
         "genesis": encode(founding.signed).hex(),
+        "sender": sender or founding.genesis.name,
         "nodes": [node.key.hex() for node in nodes],
         **reach.described(),
     }

@@ -11,7 +11,7 @@ import type { Recovering } from './patient/recovering'
 
 export interface Kept {
   /** The ledger that this browser met first. */
-  ledger: { chain: string; genesis: string; nodes: string[]; vaults?: string[]; servers?: Record<string, string> }
+  ledger: { chain: string; genesis: string; sender?: string; nodes: string[]; vaults?: string[]; servers?: Record<string, string> }
   charters: Charter[]
   /** The wallet's file, sealed by the password or by what the passkey gives. */
   wallet: string
@@ -22,6 +22,8 @@ export interface Kept {
   guarded: { name: string; card: Card }[]
   officer: DeviceKey
   [house: `key/${string}`]: DeviceKey
+  /** Members that said that they do not know this person. They are asked again after the next unlock. */
+  [member: `unregistered/${string}`]: true
   [account: `view/${string}`]: View
   [erasure: `letter/${string}`]: Uint8Array
   /** The box keys of a lost wallet, until they are fetched. */

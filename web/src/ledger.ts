@@ -70,6 +70,10 @@ export class Ledger {
     return this.places.servers?.[hex(organisation)] !== undefined
   }
 
+  membersWithServer(): Bytes[] {
+    return Object.keys(this.places.servers ?? {}).map(unhex)
+  }
+
   /** Of another server only trying tells. */
   hasVault(organisation: Bytes): boolean {
     const node = this.nodeOf(hex(organisation))

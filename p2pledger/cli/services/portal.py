@@ -59,6 +59,9 @@ def portal() -> None:
     metavar="URL",
     help="Offer e-mail notices, using the 'portal notices serve' process at this URL.",
 )
+@click.option(
+    "--title", help="The name at the top of every page. [default: the home's organisation, or else the consortium]"
+)
 @with_connection
 def serve(
     connection: Connection,
@@ -69,6 +72,7 @@ def serve(
     vaults: tuple[str, ...],
     servers: tuple[str, ...],
     sender: str | None,
+    title: str | None,
 ) -> None:
     """Serve the portal for patients and privacy officers until you press Ctrl-C.
 
@@ -97,7 +101,10 @@ def serve(
     console = OperatorConsole(lambda: examine(connection)) if operator else None
     visitor, reach = forwarded_visitor_of if proxied else None, _reach(connection, vaults, servers)
     further = [] if sender is None else [forwarding_route(sender, visitor or visitor_of)]
-    app = pages_app(connection.founding(), connection.nodes(), names, console, visitor, reach=reach, further=further)
+    title = title or (None if connection.genesis_file else connection.home().card.name)
+    app = pages_app(
+        connection.founding(), connection.nodes(), names, console, visitor, reach=reach, further=further, sender=title
+    )
 
     async def main() -> None:
         async with trio.open_nursery() as nursery:

@@ -127,7 +127,9 @@ def serve(
             flow, doctor = CodeFlow(party, http), partial(examine, connection, watched)
             routes = staff_routes(employer, flow, operators, custodians, vault, doctor)
             visitor = forwarded_visitor_of if proxied else None
-            app = pages_app(connection.founding(), nodes, names, visitor=visitor, further=routes.all())
+            app = pages_app(
+                connection.founding(), nodes, names, visitor=visitor, further=routes.all(), sender=home.card.name
+            )
             await nursery.start(serve_pages, app, listen)
             say(f"staff: {party.base}/?staff")
             await routes.devices.check_always()

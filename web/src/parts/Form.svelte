@@ -3,7 +3,7 @@
   import Progress from './Progress.svelte'
   import { Task } from './task.svelte'
 
-  const { action, work, children }: { action: string; work: () => unknown; children?: Snippet } = $props()
+  const { action, work, tone, children }: { action: string; work: () => unknown; tone?: 'danger' | 'plain'; children?: Snippet } = $props()
   const task = new Task()
 
   function onsubmit(event: Event) {
@@ -14,6 +14,6 @@
 
 <form {onsubmit}>
   {@render children?.()}
-  <p class="actions"><button class="solid" aria-disabled={task.isBusy}>{action}</button></p>
+  <p class="actions"><button class:solid={tone !== 'plain'} class:danger={tone === 'danger'} aria-disabled={task.isBusy}>{action}</button></p>
   <Progress {task} />
 </form>

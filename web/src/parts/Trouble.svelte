@@ -2,7 +2,7 @@
   import { Code, NoPasskey, ProofError, Refused, TooMuch, Unavailable, WrongFile } from '../core/errors'
   import { words } from '../words'
 
-  const { error, again }: { error: unknown; again?: () => void } = $props()
+  const { error, again, about = '' }: { error: unknown; about?: string; again?: () => void } = $props()
   const told = words.errors
   const refusals: Record<number, string> = { [Code.late]: told.clock, [Code.notOwner]: told.key, [Code.suspended]: told.key, [Code.frozen]: told.frozen }
 
@@ -18,7 +18,7 @@
   }
 </script>
 
-<div class="note" class:alarm={error instanceof ProofError} role="alert">
-  <p>{sentence()}</p>
+<div class="note {error instanceof ProofError ? 'alarm' : 'error'}" role="alert">
+  <p>{about}{sentence()}</p>
   {#if again}<p class="actions"><button onclick={again}>{told.again}</button></p>{/if}
 </div>

@@ -7,6 +7,7 @@
   import { keep, kept } from '../keep'
   import { Ledger } from '../ledger'
   import { memberOf } from '../names'
+  import Header from '../parts/Header.svelte'
   import Slip from '../parts/Slip.svelte'
   import Title from '../parts/Title.svelte'
   import Trouble from '../parts/Trouble.svelte'
@@ -56,14 +57,17 @@
 <svelte:window onhashchange={() => (place = location.hash.slice(1))} />
 
 {#await finding}
+  <Header />
   <main><p class="lead" role="status">{words.working}</p></main>
 {:then found}
   {@const { ledger } = found}
   {#if found.step === 'home'}
     <Home patient={found.patient} {place} {next} />
   {:else if found.step === 'start'}
+    <Header />
     <main><Start {ledger} way={way ?? 'fresh'} {next} /></main>
   {:else}
+    <Header />
     <main>
       {#if place === 'help'}
         <Help {ledger} />
@@ -74,7 +78,7 @@
       {:else if place === 'claim'}
         <Claim {ledger} {next} />
       {:else if found.step === 'houses'}
-        <Houses houses={found.houses} wallet={found.wallet} {next} />
+        <Houses {ledger} houses={found.houses} wallet={found.wallet} {next} />
       {:else}
         <Title text={words.start.slip} lead={words.start.slipWhy(found.house.name)} />
         <Slip {ledger} persona={found.persona} house={found.house} kind="patient" />
@@ -91,6 +95,7 @@
     </main>
   {/if}
 {:catch error}
+  <Header />
   <main>
     {#if place === 'device'}
       <Device {next} />

@@ -1,59 +1,58 @@
-<!-- Around each screen of a registered patient: where to go, and what must be known wherever they are. -->
+<!-- The frame around a registered patient's screens: navigation, alerts, and the choice of a hospital. -->
 <script lang="ts">
-  import { veto } from '../core/operations'
-  import Form from '../parts/Form.svelte'
-  import Trouble from '../parts/Trouble.svelte'
-  import { shown, words } from '../words'
+  import { type Component } from 'svelte'
+  import Header from '../parts/Header.svelte'
+  import { words } from '../words'
+  import Alerts from './Alerts.svelte'
   import Allow from './Allow.svelte'
   import Claim from './Claim.svelte'
   import Device from './Device.svelte'
-  import Earlier from './Earlier.svelte'
   import Emergency from './Emergency.svelte'
   import Help from './Help.svelte'
   import Looked from './Looked.svelte'
   import May from './May.svelte'
   import { type Patient } from './patient.svelte'
+  import { Person } from './person.svelte'
   import Proxy from './Proxy.svelte'
   import Records from './Records.svelte'
-  import Servers from './Servers.svelte'
   import Trust from './Trust.svelte'
 
-  const { patient, place, next }: { patient: Patient; place: string; next: () => void } = $props()
-  const [OLD_MS, AHEAD_MS] = [600_000, 300_000]
-  const screens = new Map(Object.entries({ may: May, allow: Allow, proxy: Proxy, records: Records, emergency: Emergency, trust: Trust }))
-  const Screen = $derived(screens.get(place) ?? Looked)
-  const { pid, provenMs, recovery, guardianship } = $derived(patient.view)
-  const ageMs = $derived(patient.checkedMs - provenMs)
-  const isDoubtful = $derived(patient.isLate || ageMs > OLD_MS || patient.trouble !== null)
+  type Screen = Component<{ person: Person; patient: Patient; next: () => void }>
+
+  const { patient: first, place, next }: { patient: Patient; place: string; next: () => void } = $props()
+  const acrossHospitals = new Map<string, Screen>(Object.entries({ looked: Looked, may: May, records: Records }))
+  const atOneHospital = new Map<string, Screen>(Object.entries({ allow: Allow, proxy: Proxy, emergency: Emergency, trust: Trust, device: Device }))
+  const Current: Screen = $derived(acrossHospitals.get(place) ?? atOneHospital.get(place) ?? Looked)
+  const person = $derived(new Person(first))
+  let patient = $derived(first)
+
+  $effect(() => void person.findHospitals())
 </script>
 
-<svelte:window ononline={patient.renew} />
-<svelte:document onvisibilitychange={() => document.hidden || patient.renew()} />
+<svelte:window ononline={person.renew} />
+<svelte:document onvisibilitychange={() => document.hidden || person.renew()} />
 
-<header>
-  <strong>{patient.house.name}</strong>
-  <nav>
-    {#each Object.entries(words.nav) as [one, name] (one)}<a href="#{one}" aria-current={(place || 'looked') === one ? 'page' : undefined}>{name}</a>{/each}
-  </nav>
-</header>
-<main>
+<Header links={words.nav} current={place || 'looked'} />
+<main class:wide={place === 'records'}>
   <div class="notices">
-    <p class="soft" role="status">{patient.isChecking ? words.looked.checking : ''}</p>
-    {#if patient.trouble}<Trouble error={patient.trouble} again={patient.renew} />{/if}
-    {#if patient.trouble || ageMs > OLD_MS}
-      <p class="note">{words.errors.old(shown.moment(provenMs))}</p>
-    {:else if ageMs < -AHEAD_MS}
-      <p class="note">{words.errors.clock}</p>
-    {/if}
-    {#if isDoubtful}<Servers ledger={patient.ledger} members={patient.view.members} own={patient.persona.organisation} again={patient.renew} />{/if}
-    {#if guardianship?.frozenMs}<p class="note alarm">{words.errors.frozen} {words.may.until(shown.day(guardianship.frozenMs))}</p>{/if}
-    <Earlier {patient} />
-    {#if recovery}
-      <div class="note alarm" role="alert">
-        <p>{words.trust.moving(shown.moment(recovery.dueMs))}</p>
-        {#if !recovery.isBeyondVeto}<Form action={words.trust.veto} work={() => patient.sign(veto(pid, recovery.id))} />{/if}
+    <p class="soft" role="status">{person.patients.some((one) => one.isChecking) ? words.looked.checking : ''}</p>
+    {#each person.patients as one (one.id)}<Alerts patient={one} isNamed={person.hasSeveral} />{/each}
+    {#if person.hasSeveral && atOneHospital.has(place)}
+      <div class="row" role="group" aria-label={words.hospitals.choose}>
+        {words.hospitals.choose}
+        {#each person.patients as one (one.id)}<button class="quiet" aria-pressed={one === patient} onclick={() => (patient = one)}>{one.house.name}</button>{/each}
       </div>
     {/if}
   </div>
-  {#if place === 'help'}<Help ledger={patient.ledger} />{:else if place === 'claim'}<Claim ledger={patient.ledger} {next} />{:else if place === 'device'}<Device {patient} {next} />{:else}<Screen {patient} />{/if}
+  {#if place === 'help'}
+    <Help ledger={patient.ledger} />
+  {:else if place === 'claim'}
+    <Claim ledger={patient.ledger} {next} />
+  {:else}
+    {#key patient}<Current {person} {patient} {next} />{/key}
+  {/if}
 </main>
+
+<style>
+  .row { margin: 0.5rem 0 1.25rem; }
+</style>

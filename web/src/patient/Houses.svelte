@@ -4,20 +4,25 @@
   import { type Wallet } from '../core/keyring'
   import { keepKey } from '../device'
   import { keep, kept } from '../keep'
+  import { type Ledger } from '../ledger'
   import Choice from '../parts/Choice.svelte'
   import Form from '../parts/Form.svelte'
   import Title from '../parts/Title.svelte'
   import { words } from '../words'
+  import { keepKeys } from './person.svelte'
   import Unlock from './Unlock.svelte'
 
-  const { houses, wallet, next }: { houses: readonly Member[]; wallet: Wallet | undefined; next: () => void } = $props()
+  const { ledger, houses, wallet, next }: { ledger: Ledger; houses: readonly Member[]; wallet: Wallet | undefined; next: () => void } = $props()
   const answers = $derived(Object.fromEntries(houses.map((one) => [hex(one.organisation), one.name])))
   /** A hospital's invitation is the address with `?at=ITS NAME`. */
   let chosen = $derived(Object.keys(answers).find((id) => answers[id] === new URLSearchParams(location.search).get('at')))
   let isLocked = $state(false)
 
   async function enter(open: Wallet | undefined) {
-    if (open) await keepKey(open.secret, unhex(chosen!))
+    if (open) {
+      await keepKey(open.secret, unhex(chosen!))
+      await keepKeys(ledger, open)
+    }
     isLocked = !(await kept(`key/${chosen}`))
     if (isLocked) return
     await keep('house', chosen!)

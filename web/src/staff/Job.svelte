@@ -4,7 +4,7 @@
   import Form from '../parts/Form.svelte'
   import { Declined, SIGNED_OUT } from './server'
 
-  const { action, work, children }: { action: string; work: () => unknown; children?: Snippet } = $props()
+  const { action, work, tone, children }: { action: string; work: () => unknown; tone?: 'danger' | 'plain'; children?: Snippet } = $props()
   let declined = $state.raw<Declined>()
 
   async function tried() {
@@ -18,9 +18,9 @@
   }
 </script>
 
-<Form {action} work={tried} {children} />
+<Form {action} {tone} work={tried} {children} />
 {#if declined}
-  <p class="note" role="alert">
+  <p class="note error" role="alert">
     {declined.message}
     {#if declined.status === SIGNED_OUT}<a href="./staff/sign-in">Sign in</a>{/if}
   </p>

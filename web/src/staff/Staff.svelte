@@ -2,6 +2,7 @@
 <script lang="ts">
   import { hex } from '../core/bytes'
   import { Ledger } from '../ledger'
+  import Header from '../parts/Header.svelte'
   import Title from '../parts/Title.svelte'
   import Trouble from '../parts/Trouble.svelte'
   import { words } from '../words'
@@ -62,16 +63,11 @@
   {@const { me, ledger, device } = found}
   {@const screens = screensOf(me)}
   {@const screen = Object.keys(screens).find((one) => one === place) ?? Object.keys(screens)[0]}
-  <header>
+  <Header links={screens} current={screen}>
     <strong>{me.name}</strong>
-    <button onclick={() => post('sign-out').finally(find)}>Sign out</button>
-    <nav>
-      {#each Object.entries(screens) as [key, name] (key)}
-        <a href="#{key}" aria-current={key === screen ? 'page' : undefined}>{name}</a>
-      {/each}
-    </nav>
-  </header>
-  <main class:wide={screen === 'consortium'}>
+    <button class="quiet" onclick={() => post('sign-out').finally(find)}>Sign out</button>
+  </Header>
+  <main class="wide">
     {#key `${me.subject} ${screen}`}
       {#if !screen}
         <Title text="No role" lead={REFUSALS.get('role')} />
@@ -99,10 +95,11 @@
     {/key}
   </main>
 {:else if found === null}
+  <Header />
   <main>
     <Title text="Staff" lead="For practitioners, privacy officers and operators, with your organisation's account." />
     {#if trouble instanceof Declined || refusal}
-      <p class="note" role="alert">{trouble instanceof Declined ? trouble.message : refusal}</p>
+      <p class="note error" role="alert">{trouble instanceof Declined ? trouble.message : refusal}</p>
     {:else if trouble}
       <Trouble error={trouble} again={find} />
     {/if}

@@ -1,0 +1,33 @@
+<!-- What a patient must know about one hospital, whichever screen is open. -->
+<script lang="ts">
+  import { veto } from '../core/operations'
+  import Form from '../parts/Form.svelte'
+  import Trouble from '../parts/Trouble.svelte'
+  import { shown, words } from '../words'
+  import Earlier from './Earlier.svelte'
+  import { type Patient } from './patient.svelte'
+  import Servers from './Servers.svelte'
+
+  const { patient, isNamed }: { patient: Patient; isNamed: boolean } = $props()
+  const [OLD_MS, AHEAD_MS] = [600_000, 300_000]
+  const { pid, provenMs, recovery, guardianship } = $derived(patient.view)
+  const ageMs = $derived(patient.checkedMs - provenMs)
+  const isDoubtful = $derived(patient.isLate || ageMs > OLD_MS || patient.trouble !== null)
+  const about = $derived(isNamed ? `${patient.house.name}: ` : '')
+</script>
+
+{#if patient.trouble}<Trouble error={patient.trouble} again={patient.renew} {about} />{/if}
+{#if patient.trouble || ageMs > OLD_MS}
+  <p class="note warning">{about}{words.errors.old(shown.moment(provenMs))}</p>
+{:else if ageMs < -AHEAD_MS}
+  <p class="note warning">{words.errors.clock}</p>
+{/if}
+{#if isDoubtful}<Servers ledger={patient.ledger} members={patient.view.members} own={patient.persona.organisation} again={patient.renew} />{/if}
+{#if guardianship?.frozenMs}<p class="note alarm">{about}{words.errors.frozen} {words.may.until(shown.day(guardianship.frozenMs))}</p>{/if}
+<Earlier {patient} />
+{#if recovery}
+  <div class="note alarm" role="alert">
+    <p>{about}{words.trust.moving(shown.moment(recovery.dueMs))}</p>
+    {#if !recovery.isBeyondVeto}<Form action={words.trust.veto} tone="danger" work={() => patient.sign(veto(pid, recovery.id))} />{/if}
+  </div>
+{/if}
