@@ -280,6 +280,12 @@ class ForwardAnswer(Record, frozen=True, tag=19):
     refusals: Annotated[tuple[ForwardRefusal, ...], Meta(max_length=limits.BATCH_TRANSACTIONS_MAX)]
 
 
+class SealRequest(Record, frozen=True, tag=20):
+    """A request for the empty blocks that make this height provable (P15). It is sent from protocol version 3 on."""
+
+    height: Height
+
+
 PeerMessage: TypeAlias = (
     Agreement
     | Certified
@@ -300,9 +306,10 @@ PeerMessage: TypeAlias = (
     | Transfer
     | ForwardRequest
     | ForwardAnswer
+    | SealRequest
 )
 
-ObserverQuestion: TypeAlias = Status | HeaderRequest | RangeRequest | Transfer | ForwardRequest
+ObserverQuestion: TypeAlias = Status | HeaderRequest | RangeRequest | Transfer | ForwardRequest | SealRequest
 """The messages that an observer may send to the node that serves it."""
 
 _MESSAGE: Shape[PeerMessage] = Shape(PeerMessage)

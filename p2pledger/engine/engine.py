@@ -47,6 +47,7 @@ from p2pledger.engine.primary_watch import PrimaryWatch
 from p2pledger.engine.proposer import Proposer
 from p2pledger.engine.rate_limit import RateLimit
 from p2pledger.engine.restart_queries import RestartQueries
+from p2pledger.engine.sealing import SealPolicy
 from p2pledger.engine.signature_checks import SignatureChecker
 from p2pledger.engine.statesync.transfers import Transfers
 from p2pledger.engine.timers import Timers
@@ -126,6 +127,7 @@ class Engine:
         self.syncer = catchup.syncer
         self.syncer.follows = self._is_observer and seat is None
         self._heads = PeerHeights(self.charters, replica, router, self._ledger, catchup, self._following, self._tell)
+        self.sealing = SealPolicy(replica, executor, self._batches, router, timers)
         self._proposing = Proposer(
             replica, executor, self._batches, timers, self._tell, catchup.known_header, self.peer_activity
         )
@@ -220,6 +222,9 @@ class Engine:
                 return iter((self.admission.answer(event, now),))
             case on.DutiesDue():
                 return self._account.on_duties_due(event)
+            case on.ProofWanted():
+                self.sealing.want(event.height)
+                return iter(())
             case on.WakeUpFired():
                 return self._on_woke()
             case on.LinkUp():
@@ -241,7 +246,7 @@ class Engine:
         done = [] if entered is None else list(self._enter(entered))
         if self._stopped:
             return done
-        done += [*self._batches.seal_due(), *self._proposing.build_due()]
+        done += [*self._batches.seal_due(), *self.sealing.update(), *self._proposing.build_due()]
         done += self._update_work()
         done += self._catchup.ask_range()
         done += self.flushing.due()
@@ -385,8 +390,7 @@ class Engine:
                 if self._limit.allows_request(origin, message):
                     yield from self._heads.on_status(origin, message)
             case wire.Inquiry():
-                answer = self._inquiries.answer(origin, message)
-                if answer is not None:
+                if (answer := self._inquiries.answer(origin, message)) is not None:
                     yield from transmit(self.router.send(origin, answer))
             case wire.InquiryAnswer():
                 heard = self._inquiries.heard(origin, message)
@@ -410,6 +414,8 @@ class Engine:
                 yield from self._on_range(origin, message)
             case wire.Transfer():
                 yield from self._transfers.hear(origin, message)
+            case wire.SealRequest():
+                self.sealing.hear(origin, message)
             case wire.LiveLinks():
                 self.router.learn_links(link, message)
             case wire.ConditionRequest() | wire.ConditionAnswer() | wire.ForwardRequest() | wire.ForwardAnswer():

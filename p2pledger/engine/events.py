@@ -109,6 +109,12 @@ class DutiesDue(Value, frozen=True):
     """Other keys of this node that must also sign."""
 
 
+class ProofWanted(Value, frozen=True):
+    """A client wants a proof of the receipts or the state at an executed height."""
+
+    height: Height
+
+
 class WakeUpFired(Value, frozen=True):
     """The engine's wake-up timer has fired, so one of its deadlines may have passed."""
 
@@ -137,6 +143,7 @@ EngineEvent: TypeAlias = (
     | OwnSigned
     | Submitted
     | DutiesDue
+    | ProofWanted
     | WakeUpFired
     | Flushed
     | Archived

@@ -20,6 +20,7 @@ from p2pledger.engine.events import (
     FromPeer,
     LinkDown,
     LinkUp,
+    ProofWanted,
     Submitted,
 )
 from p2pledger.engine.retention import Retention
@@ -79,6 +80,8 @@ class World:
     """The protocol version of the genesis. By default it is the newest, unless the workload needs an earlier one."""
     script: Sequence[Instruction] = ()
     """Faults and submissions at chosen moments (`p2pledger.sim.script`)."""
+    wants_proof: Callable[[TransactionId], bool] = field(default=lambda transaction: transaction[0] % 2 == 0)
+    """Tells whether a transaction's client asks for a proof of its receipt (P15). By default half of them do."""
 
     def __post_init__(self) -> None:
         self.rules = first_rules_of(self.workload) if self.rules is None else self.rules
@@ -448,6 +451,8 @@ class World:
             if (node.index, transaction) in self._asked:
                 self.observer.answered(node.index, transaction, data)
                 self.history.answered(executed, self.now)
+                if self.wants_proof(transaction) and node.engine.sealing.needs_request(effect.height):
+                    self.deliver(0, node, ProofWanted(effect.height))
         try:
             self.workload.check(state)
         except Exception as error:

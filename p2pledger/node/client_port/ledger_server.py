@@ -62,6 +62,7 @@ class LedgerServer:
             case ledger_api.GetBlock():
                 return self._block(session, request)
             case ledger_api.GetState():
+                await self.receipts.seal_state()
                 return self._state(session, request)
             case ledger_api.GetCurrent():
                 self._demand_state(session, request.key)

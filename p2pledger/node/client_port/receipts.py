@@ -15,7 +15,7 @@ from p2pledger.chain.receipt import Executed, ReceiptProof
 from p2pledger.chain.transaction import Transaction
 from p2pledger.consensus.anchor import ANCHOR_BYTES_MAX, ANCHOR_HEADERS_MAX, Anchor, ReceiptEvidence
 from p2pledger.engine.engine import Engine
-from p2pledger.engine.events import BlockExecuted, Now
+from p2pledger.engine.events import BlockExecuted, Now, ProofWanted
 from p2pledger.engine.ports import LedgerStore
 from p2pledger.execution import keys
 from p2pledger.execution.execute import NOT_INDEXED
@@ -37,6 +37,9 @@ WAIT_MS_MAX = 60_000
 REMEMBERED_MAX = 20_000
 LULL_S = 0.2
 """The shortest time that `Receipts.news` waits."""
+SEAL_WAIT_S = 2.0
+"""The longest that a request for proven state waits for an idle chain to be sealed: two blocks, even across regions."""
+_SEAL_POLL_S = 0.01
 HEIGHTS_MAX = 32
 """The number of heights for which receipt proofs are cached. Clients usually ask for a receipt soon after its block is
 executed.
@@ -102,6 +105,10 @@ class Receipts:
         self.unindexed: OrderedDict[tuple[AccountKey, Nonce], Executed] = OrderedDict()
         """Receipts of transactions submitted here that used no nonce, such as a refused registration."""
         self.old_blocks = ArchivedBlocks(engine, ledger)
+        self.post: Callable[[ProofWanted], None] = _discard
+        """Hands an event to the engine's driver."""
+        self._given_up = Height(0)
+        """The last height for whose seal a request has waited in vain."""
         self._engine = engine
         self._ledger = ledger
         self._submitted: OrderedDict[TransactionId, tuple[AccountKey, Nonce]] = OrderedDict()
@@ -260,12 +267,34 @@ class Receipts:
     def sealed(self, height: Height) -> Anchor | None:
         """Return the certified chain of headers that proves a height's effects root.
 
-        Return None until a committed header lists that root.
+        Return None until a committed header lists that root. An idle chain is asked for such a header.
         """
+        self._ask_for_seal(height)
         anchor = self._anchors.get(height) or self.anchor(height, lambda header_executed: header_executed >= height)
         if anchor is not None:
             remember(self._anchors, height, anchor, HEIGHTS_MAX)
         return anchor
+
+    async def seal_state(self) -> None:
+        """Ask for the newest state to be made provable, and wait if an idle chain has put that off (P15).
+
+        Clients thus get state that is as fresh as on a chain that always seals. Without a quorum only the first
+        requests wait, and all get the last checkpoint that can be proven.
+        """
+        self._ask_for_seal(self._engine.executor.executed)
+        height = self._engine.sealing.put_off(self.now().monotonic_ms)
+        with trio.move_on_after(SEAL_WAIT_S):
+            while height > self._given_up and not self._is_state_provable(height):
+                await trio.sleep(_SEAL_POLL_S)
+            return
+        self._given_up = max(self._given_up, height)
+
+    def _is_state_provable(self, height: Height) -> bool:
+        return any(one.height >= height and self.sealed(one.height) for one in self._engine.executor.checkpoints())
+
+    def _ask_for_seal(self, height: Height) -> None:
+        if self._engine.sealing.needs_request(height):
+            self.post(ProofWanted(height))
 
     def proof(self, executed: Executed) -> ReceiptProof:
         """Return the Merkle proof that links a receipt to the effects root of its height."""
@@ -312,4 +341,4 @@ def _sets(event: trio.Event) -> Decided:
 
 
 def _discard(_: object) -> None:
-    """Discard a reply to a client that has disconnected."""
+    """Discard a message that has no receiver, such as a reply to a client that has disconnected."""

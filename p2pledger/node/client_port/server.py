@@ -69,10 +69,13 @@ class Server(LedgerServer):
         """Answer one request. Raises Rejected or Unavailable, which the client port turns into a failure reply."""
         match request:
             case bulk_read_api.GetAffairs() | bulk_read_api.GetValues() | bulk_read_api.GetDuties():
+                await self.receipts.seal_state()
                 return await self.affairs.answer(session.account, request)
             case api.GetLog():
+                await self.receipts.seal_state()
                 return self._log(session, request)
             case api.GetLine():
+                await self.receipts.seal_state()
                 return self._line(session, request)
             case api.GetConsents():
                 return self._consents(session, request)

@@ -16,6 +16,7 @@ PRE_PREPARE, PREPARE, COMMIT, VIEW_CHANGE, NEW_VIEW = 1, 2, 3, 4, 5
 """The wire tags of the kinds of statement."""
 AGREEMENT, CERTIFIED, STATUS, INQUIRY, INQUIRY_ANSWER, HEADER_REPLY, RANGE_REPLY, RELAY = 1, 2, 3, 4, 5, 10, 12, 14
 """The wire tags of the messages that carry statements, blocks or a node's status."""
+SEAL_REQUEST = 20
 EVIDENCE_OPERATION = 100
 """The tag of the operation with which a validator's node submits evidence of equivocation (P14)."""
 OTHER_DUTIES = frozenset((*range(40, 48), 103))
@@ -247,7 +248,7 @@ class Reader:
                 return ParsedWireMessage(kind, votes, headers=(*sent, *(header_of(each) for each in listed(tail))))
             case 14:
                 return self._relayed(array(value, 6))
-            case _ if 1 <= kind <= 17:
+            case _ if 1 <= kind <= 17 or kind == SEAL_REQUEST:
                 return ParsedWireMessage(kind)
             case _:
                 raise Unreadable(f"unknown kind of message: {kind}")
