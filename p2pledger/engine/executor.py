@@ -117,6 +117,12 @@ class Executor:
             self._adopted = self.executed, adopted
         return adopted if adopted is not None and adopted.epoch > self._past.charter.epoch else None
 
+    @property
+    def is_migrating(self) -> bool:
+        """Whether the application needs more blocks to finish a migration of its state (P15)."""
+        application = self.application
+        return hasattr(application, "is_migrating") and application.is_migrating(self._overlay)
+
     def recover(self, tip: Height) -> None:
         """Re-execute the ledger's blocks above the state store's height, without sending anything.
 

@@ -213,6 +213,9 @@ class Proposer:
                 return
         elif self._executor.next_charter is not None:
             pass  # Propose empty blocks until the epoch ends (P15).
+        elif self._executor.is_migrating:
+            if parent.height != executed:  # One block at a time, so that new transactions do not queue behind them.
+                return
         elif self._executor.has_unpublished_roots(parent.executed_height):
             quiet_ms = self._batches.ordered_ms + self._quiet_for_ms()
             if now_ms < quiet_ms:  # A block with new transactions would carry the roots and save a checkpoint.
@@ -250,6 +253,8 @@ class Proposer:
         """Tell whether an empty block is needed to end an epoch, to publish roots or as a heartbeat (P15)."""
         last = self._executor.last
         is_ending = self._executor.next_charter is not None
+        if self._executor.is_migrating:
+            return True
         return is_ending or self._executor.has_unpublished_roots(last.executed_height) or self._is_heartbeat_due(last)
 
     def _is_heartbeat_due(self, parent: Header) -> bool:

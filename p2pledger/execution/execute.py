@@ -72,6 +72,8 @@ def execute_block(
         run.use_sequence(batch)
         for transaction in transactions:
             run.execute(transaction)
+    if hasattr(application, "closing_writes"):  # An application need not inherit from `Application`.
+        run.state.apply(application.closing_writes(header, run.state.writes(), run.state))
     return run.effects()
 
 
