@@ -8,7 +8,7 @@ from msgspec import inspect as shapes
 
 from docs.generate import source
 from docs.generate.markdown import one_line, paragraphs, table
-from p2pledger.chain.genesis import Parameters
+from p2pledger.chain.genesis import EXTENDED_NAMES, ExtendedParameters
 from p2pledger.gateway.config import GatewayConfig
 from p2pledger.node.config import Config
 
@@ -45,7 +45,8 @@ def genesis_page() -> list[str]:
         "The founders sign these values as part of the genesis, and no local setting overrides them. From protocol "
         "version 2 on, members can vote on new values with `p2pledger proposal parameters`. Names that end in `_ms` "
         "are milliseconds.",
-        *_section(_shape(Parameters), ()),
+        f"These need protocol version 3: {', '.join(f'`{name}`' for name in EXTENDED_NAMES)}.",
+        *_section(_shape(ExtendedParameters), ()),
     ]
 
 

@@ -7,7 +7,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.genesis import Parameters, VerifiedGenesis
+from p2pledger.chain.genesis import AnyParameters, Parameters, VerifiedGenesis
 from p2pledger.chain.validators import Validator, ValidatorSet
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, encode
@@ -41,7 +41,7 @@ class NextEpochConfig(Record, frozen=True):
     epoch: Epoch
     first: Height
     validators: Annotated[tuple[Validator, ...], Meta(max_length=limits.VALIDATORS_MAX)]
-    parameters: Parameters
+    parameters: AnyParameters
 
     @property
     def hash(self) -> bytes:

@@ -8,15 +8,16 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import pairwise
-from typing import Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from msgspec import Meta
+from msgspec.structs import astuple
 
 from p2pledger.chain.block import FINAL_VERSION, PROTOCOL_VERSION, Header
 from p2pledger.chain.validators import Validator, ValidatorSet
 from p2pledger.moved import names_of
 from p2pledger.primitives import limits, merkle
-from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.codec import Record, by_length, decode, encode
 from p2pledger.primitives.crypto import Domain, SigningKey, is_public_key, sha256, tagged_hash, verify
 from p2pledger.primitives.errors import InvalidInput, UnknownRules
 from p2pledger.primitives.ids import (
@@ -94,6 +95,39 @@ class Parameters(Record, frozen=True):
     def hash(self) -> bytes:
         return sha256(encode(self))
 
+    @property
+    def extended(self) -> "ExtendedParameters":
+        """These parameters with those of protocol version 3, which have their defaults unless they were set."""
+        return self if isinstance(self, ExtendedParameters) else ExtendedParameters(*astuple(self))
+
+
+class ExtendedParameters(Parameters, frozen=True):
+    """The chain parameters with those that protocol version 3 adds. A chain that sets none of them has `Parameters`."""
+
+    notice_ms: Annotated[int, Meta(ge=0, le=limits.SPAN_MS_MAX)] = limits.PROPOSAL_NOTICE_MS
+    """The time between the vote for a new validator, new parameters or a new protocol version and the change. If it is
+    less than a day, a member may also change its own validator that often. Use less than a day only to rehearse.
+    """
+
+
+EXTENDED_RULES_FIRST = 3
+"""The first protocol version that has `ExtendedParameters`."""
+EXTENDED_NAMES = ExtendedParameters.__struct_fields__[len(Parameters.__struct_fields__) :]
+
+if TYPE_CHECKING:
+    AnyParameters = Parameters
+else:
+    AnyParameters = by_length(Parameters, ExtendedParameters)
+
+
+def check_parameters_exist(parameters: Parameters, rules: int) -> None:
+    """Raise InvalidInput if this protocol version lacks some of the parameters."""
+    if isinstance(parameters, ExtendedParameters) and rules < EXTENDED_RULES_FIRST:
+        raise InvalidInput(
+            f"setting {' or '.join(EXTENDED_NAMES)} needs protocol version {EXTENDED_RULES_FIRST}, not {rules}: found "
+            f"the chain with --rules {EXTENDED_RULES_FIRST}, or upgrade it with 'p2pledger chain upgrade propose'"
+        )
+
 
 class Card(Record, frozen=True):
     """A member card: the public keys and name that an organisation publishes in order to found or join a chain."""
@@ -124,7 +158,7 @@ class Genesis(Record, frozen=True):
     version: int
     name: PublicName
     created_ms: Millis
-    parameters: Parameters
+    parameters: AnyParameters
     cards: tuple[Card, ...]
     """The founders' member cards, sorted by organisation."""
 
@@ -141,6 +175,7 @@ class Genesis(Record, frozen=True):
     def check(self) -> None:
         """Raise InvalidInput if the members or parameters break a rule."""
         _check_members(self)
+        check_parameters_exist(self.parameters, self.version)
 
 
 class ApplicationGenesis(Genesis, frozen=True):

@@ -12,6 +12,8 @@ from p2pledger.execution import epoch_configs, keys, proposals
 from p2pledger.execution.governance import Periods
 from p2pledger.execution.proposals import Change, Proposal, SeatsChange, following
 from p2pledger.health import state_keys as health_keys
+from p2pledger.health.identity import organisation_proposals
+from p2pledger.health.identity.organisation_proposals import OrganisationProposal
 from p2pledger.health.key_release import deposit_usage, lost_shares
 from p2pledger.health.key_release.lost_shares import LostShares
 from p2pledger.moved import names_of
@@ -35,6 +37,8 @@ class Membership:
     """For each proposal, the threshold keys that must be reshared and the records that must be re-encrypted before the
     change, because too few of their key shares would remain.
     """
+    about_organisations: tuple[OrganisationProposal, ...] = ()
+    """The open proposals to register, suspend, resume or rekey an organisation."""
 
     def name(self, organisation: bytes) -> str:
         """Return an organisation's name, or its id in hexadecimal if the name is unknown."""
@@ -96,7 +100,14 @@ async def membership(ledger: LedgerClient) -> Membership:
         if isinstance(proposal.change, SeatsChange):
             names |= {newcomer.organisation: newcomer.name for newcomer in proposal.change.coming}
     known = Membership(height, present, None if has_begun else adopted, tuple(found), names)
-    return replace(known, lost={one.number: await _lost_by(ledger, known, one) for one in found})
+    lost = {one.number: await _lost_by(ledger, known, one) for one in found}
+    return replace(known, lost=lost, about_organisations=await _organisation_proposals(ledger))
+
+
+async def _organisation_proposals(ledger: LedgerClient) -> tuple[OrganisationProposal, ...]:
+    numbers = organisation_proposals.decode_numbers((await ledger.state(health_keys.ORGANISATION_PROPOSALS))[1])
+    values = [(await ledger.state(health_keys.organisation_proposal(number)))[1] for number in numbers]
+    return tuple(organisation_proposals.decode_proposal(data) for data in values if data is not None)
 
 
 async def _lost_by(ledger: LedgerClient, found: Membership, proposal: Proposal) -> LostShares:

@@ -13,11 +13,12 @@ from typing import Protocol, TypeAlias
 from msgspec.structs import replace
 
 from p2pledger.chain.epoch_config import NextEpochConfig
+from p2pledger.chain.genesis import ExtendedParameters
 from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.chain.validators import ValidatorSet, quorum
 from p2pledger.execution import epoch_configs, keys, proposals, validator_set
 from p2pledger.execution.contract import Call, Contracts, Duty, Outcome
-from p2pledger.execution.proposals import Change, Proposal, ProposalBoard, SeatsChange
+from p2pledger.execution.proposals import Change, ExtendedParametersChange, Proposal, ProposalBoard, SeatsChange
 from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, encode
@@ -34,6 +35,12 @@ class Propose(Record, frozen=True, tag=101):
     """
 
     change: Change
+
+
+class ProposeParameters(Record, frozen=True, tag=200):
+    """Propose new chain parameters, including those of protocol version 3. Otherwise this is the same as `Propose`."""
+
+    parameters: ExtendedParameters
 
 
 class CastVote(Record, frozen=True, tag=102):
@@ -82,7 +89,7 @@ class ProposalWithdrawn(Record, frozen=True, tag=104):
     number: U64
 
 
-Operation: TypeAlias = Propose | CastVote | Ready
+Operation: TypeAlias = Propose | ProposeParameters | CastVote | Ready
 Event: TypeAlias = ProposalMade | Voted | CharterAdopted | ProposalWithdrawn
 
 
@@ -111,6 +118,7 @@ class Periods:
 
     vote_ms: int = limits.PROPOSAL_VOTE_MS
     notice_ms: int = limits.PROPOSAL_NOTICE_MS
+    """Any value but the default overrides the chain parameter `notice_ms`."""
     ready_ms: int = limits.PROPOSAL_READY_MS
     own_ms: int = limits.OWN_SEAT_CHANGE_MS
 
@@ -118,8 +126,11 @@ class Periods:
         """Return the time from which nodes may report ready for a proposal, or None if it has too few votes."""
         if proposal.agreed_ms is None:
             return None
-        notice_ms = self.notice_ms if proposals.needs_notice(proposal, present) else 0
+        notice_ms = self._notice_ms(present) if proposals.needs_notice(proposal, present) else 0
         return Millis(proposal.agreed_ms + notice_ms)
+
+    def _notice_ms(self, present: NextEpochConfig) -> int:
+        return present.parameters.extended.notice_ms if self.notice_ms == limits.PROPOSAL_NOTICE_MS else self.notice_ms
 
     def until_ms(self, proposal: Proposal, present: NextEpochConfig) -> Millis:
         """Return the last block time at which a proposal is open."""
@@ -161,6 +172,10 @@ class Governance:
         changed.apply({keys.BOARD: encode(ProposalBoard(number, (*board.open, number)))})
         changed.apply(self._kept(self._counted(made, present, call, state), changed))
         return Outcome(changed.freeze(), [encode(ProposalMade(number, organisation))])
+
+    def propose_parameters(self, operation: ProposeParameters, call: Call, state: StateView) -> Outcome:
+        """Open a proposal for new parameters, like `propose`. Protocol version 2 does not have this contract."""
+        return self.propose(Propose(ExtendedParametersChange(operation.parameters)), call, state)
 
     def vote(self, operation: CastVote, call: Call, state: StateView) -> Outcome:
         """Count a vote. A member can change its vote until the proposal is adopted.
@@ -282,7 +297,8 @@ class Governance:
 
     def _own_change(self, organisation: Bytes16, call: Call, state: StateView) -> Writes:
         last = state.get(keys.own_change(organisation))
-        if last is not None and call.time_ms < int.from_bytes(last, "big") + self.periods.own_ms:
+        pause_ms = min(self.periods.own_ms, epoch_configs.present(call.height, state).parameters.extended.notice_ms)
+        if last is not None and call.time_ms < int.from_bytes(last, "big") + pause_ms:
             raise Refused(Code.E_QUOTA)
         return {keys.own_change(organisation): call.time_ms.to_bytes(8, "big")}
 

@@ -7,10 +7,10 @@ from collections.abc import Iterable, Iterator
 from typing import Annotated, TypeAlias
 
 from msgspec import Meta
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from p2pledger.chain.epoch_config import NextEpochConfig
-from p2pledger.chain.genesis import Parameters
+from p2pledger.chain.genesis import ExtendedParameters, Parameters, check_parameters_exist
 from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.execution import epoch_configs, keys
@@ -37,6 +37,18 @@ class ParametersChange(Record, frozen=True, tag=2):
 
     parameters: Parameters
 
+    def applied_to(self, present: Parameters) -> Parameters:
+        """Return the new parameters. Those of protocol version 3 keep their values unless this change has them."""
+        if isinstance(present, ExtendedParameters):
+            return replace(present, **asdict(self.parameters))
+        return self.parameters
+
+
+class ExtendedParametersChange(ParametersChange, frozen=True, tag=4):
+    """A change that includes the parameters of protocol version 3. Only `ProposeParameters` can propose it."""
+
+    parameters: ExtendedParameters
+
 
 class RulesChange(Record, frozen=True, tag=3):
     """An upgrade to the next protocol version."""
@@ -55,7 +67,7 @@ class Proposal(Record, frozen=True, tag=1):
     number: U64
     organisation: Bytes16
     """The proposer."""
-    change: Change
+    change: Change | ExtendedParametersChange
     time_ms: Millis
     """The block time at which the proposal was made."""
     agree: Organisations
@@ -121,7 +133,8 @@ def following(change: Change, present: NextEpochConfig, first: Height) -> NextEp
             stay = [seat for seat in validators if seat.id not in gone]
             validators = ValidatorSet.of([*stay, *(newcomer.seat for newcomer in change.coming)]).members
         case ParametersChange():
-            parameters = change.parameters
+            parameters = change.applied_to(parameters)
+            check_parameters_exist(parameters, rules)
             if parameters.timeout_cap_ms < parameters.timeout_ms:
                 raise InvalidInput(
                     f"timeout cap {parameters.timeout_cap_ms} ms is below the timeout {parameters.timeout_ms} ms"
@@ -141,7 +154,7 @@ def is_present(change: Change, present: NextEpochConfig) -> bool:
         case SeatsChange():
             return not change.leaving and not change.coming
         case ParametersChange():
-            return change.parameters == present.parameters
+            return change.applied_to(present.parameters).extended == present.parameters.extended
         case RulesChange():
             return change.rules <= present.rules
 

@@ -19,6 +19,8 @@ from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView, Writes
 
 _ENDED = (
+    state_keys.ORGANISATION_PROPOSALS,
+    state_keys.ORGANISATION_PROPOSAL,
     state_keys.CEREMONY,
     state_keys.DEAL,
     state_keys.SHOWN_SHARE,

@@ -29,6 +29,7 @@ from p2pledger.health.identity import (
     guardian_state,
     guardians,
     membership,
+    organisation_proposals,
     recovery,
     stolen_keys,
 )
@@ -55,6 +56,7 @@ Operation: TypeAlias = (
     | membership.OrganisationResume
     | membership.OrganisationKeyRotate
     | membership.OrganisationRekey
+    | organisation_proposals.OrganisationPropose
     | batches.RecordBatch
     | consent_contracts.ConsentGrant
     | consent_contracts.ConsentRevoke
@@ -131,6 +133,7 @@ Event: TypeAlias = (
     | membership.OrganisationSuspended
     | membership.OrganisationResumed
     | membership.OrganisationKeyChanged
+    | organisation_proposals.OrganisationProposalAdopted
     | batches.BatchRecorded
     | consent_contracts.ConsentGranted
     | consent_contracts.ConsentRevoked

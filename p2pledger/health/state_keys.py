@@ -16,6 +16,8 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x18   | pid (16) ‖ number (8, BE)         | HistoryEntry, from 1                              |
 | 0x19   | a claim code's key (32)           | IssuedCode                                        |
 | 0x1A   | –                                 | PaperPolicy: how far paper consents reach         |
+| 0x1B   | –                                 | the numbers of the proposals under 0x1C           |
+| 0x1C   | number (8, BE)                    | OrganisationProposal                              |
 | 0x20   | batch (16)                        | RecordedBatch                                     |
 | 0x22   | pid (16) ‖ batch (16) ‖ index (8, BE) ‖ account key (32) | Alert: a report of an altered record |
 | 0x23   | batch (16) ‖ index (8, BE)        | Version: only if there are several                |
@@ -86,6 +88,8 @@ PATIENT_STATUS = b"\x17"
 PATIENT_HISTORY = b"\x18"
 CLAIM_CODE = b"\x19"
 PAPER_POLICY = b"\x1a"
+ORGANISATION_PROPOSALS = b"\x1b"
+ORGANISATION_PROPOSAL = b"\x1c"
 BATCH = b"\x20"
 INTEGRITY_ALERT = b"\x22"
 VERSION = b"\x23"
@@ -165,6 +169,11 @@ def credentials(did: bytes) -> bytes:
 
 def credential(did: bytes, role: str) -> bytes:
     return credentials(did) + role.encode().ljust(16, b"\0")
+
+
+def organisation_proposal(number: int) -> bytes:
+    """Return the key of an open proposal about an organisation."""
+    return ORGANISATION_PROPOSAL + number.to_bytes(8, "big")
 
 
 def key_periods(identifier: bytes) -> bytes:

@@ -5,6 +5,7 @@ again and rejecting the input if the bytes differ. A hash or signature over the 
 signature over the value.
 """
 
+from abc import ABCMeta
 from collections.abc import Callable
 from functools import lru_cache
 from threading import RLock
@@ -28,6 +29,31 @@ class Value(msgspec.Struct, frozen=True, gc=False):
 
 class Record(Value, frozen=True, array_like=True, forbid_unknown_fields=True):
     """The base class of everything that is encoded. A record is immutable and is written as an array of its fields."""
+
+
+class ByLength(ABCMeta):
+    """The type of a field that holds one of several untagged records, which differ in their number of fields.
+
+    This lets a released record be extended by a subclass. msgspec cannot express such a union itself.
+    """
+
+    kinds: tuple[type[Record], ...]
+
+
+def by_length(*kinds: type[Record]) -> ByLength:
+    """Return a field type that decodes to whichever of these records has as many fields as the encoded array."""
+    union = ByLength(kinds[0].__name__, (), {"kinds": kinds})
+    for kind in kinds:
+        union.register(prepared(kind))
+    return union
+
+
+def decode_by_length(union: type, value: Any) -> Record:
+    """Convert a decoded array for a `by_length` field. This is a `dec_hook` for msgspec."""
+    for kind in union.kinds if isinstance(union, ByLength) else ():
+        if isinstance(value, list) and len(value) == len(kind.__struct_fields__):
+            return msgspec.convert(value, kind)
+    raise ValueError(f"Expected the fields of {union.__name__}")
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -63,7 +89,9 @@ class Shape(Generic[T]):
 
 def _decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
     with _preparing:
-        decoder = _decoders[kind] = msgspec.msgpack.Decoder(kind.kind if isinstance(kind, Shape) else kind)
+        decoder = _decoders[kind] = msgspec.msgpack.Decoder(
+            kind.kind if isinstance(kind, Shape) else kind, dec_hook=decode_by_length
+        )
     return decoder
 
 

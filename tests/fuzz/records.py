@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 import p2pledger
-from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.codec import ByLength, Record, decode, decode_by_length, encode
 from p2pledger.primitives.errors import InvalidInput
 
 LIMIT = 1 << 20
@@ -69,7 +69,9 @@ def write_any(values: list[Record]) -> bytes:
 
 def sample_of(kind: Any) -> Any:
     """A value of every field, found from the types themselves."""
-    return msgspec.convert(_sample(msgspec.inspect.type_info(kind)), kind, builtin_types=(bytes,))
+    return msgspec.convert(
+        _sample(msgspec.inspect.type_info(kind)), kind, builtin_types=(bytes,), dec_hook=decode_by_length
+    )
 
 
 def _sample(info: Any) -> Any:
@@ -102,6 +104,8 @@ def _sample(info: Any) -> Any:
             return [_sample(info.item_type)] * max(1, info.min_length or 0)
         case msgspec.inspect.TupleType():
             return [_sample(item) for item in info.item_types]
+        case msgspec.inspect.CustomType(ByLength() as union):
+            return _sample(msgspec.inspect.type_info(union.kinds[0]))
         case msgspec.inspect.CustomType() | msgspec.inspect.AnyType():
             return None
         case _:

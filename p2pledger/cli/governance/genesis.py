@@ -10,7 +10,14 @@ from typing import Any
 
 import click
 
-from p2pledger.chain.genesis import GENESIS_BYTES_MAX, ApplicationGenesis, Genesis, SignedGenesis, parse_genesis
+from p2pledger.chain.genesis import (
+    EXTENDED_RULES_FIRST,
+    GENESIS_BYTES_MAX,
+    ApplicationGenesis,
+    Genesis,
+    SignedGenesis,
+    parse_genesis,
+)
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.governance.consortium import create_local
@@ -162,7 +169,8 @@ def show(session: CommandContext, file: Path | None) -> None:
         }
         for card in made.cards
     ]
-    parameters = {name: getattr(made.parameters, name) for name in made.parameters.__struct_fields__}
+    values = made.parameters.extended if made.version >= EXTENDED_RULES_FIRST else made.parameters
+    parameters = {name: getattr(values, name) for name in values.__struct_fields__}
     if session.form == "table":
         session.show({**_summary(session, made), "signed": is_signed, **parameters})
         click.echo()

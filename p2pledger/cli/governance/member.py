@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from p2pledger.chain.validators import Validator
     from p2pledger.client.members import Membership
     from p2pledger.execution.proposals import Change
-    from p2pledger.primitives.codec import Record
+    from p2pledger.health.identity.organisation_proposals import Action
     from p2pledger.primitives.ids import ValidatorId
 
 _GIVE_UP = click.option(
@@ -34,9 +34,8 @@ _WITH = click.option(
     "--with",
     "others",
     multiple=True,
-    required=True,
     metavar="NAME",
-    help="A member that agrees and will sign the draft. Can be repeated.",
+    help="Write a draft for this member to sign, instead of making a proposal. Can be repeated.",
 )
 
 _VALID_FOR = click.option(
@@ -47,7 +46,7 @@ _VALID_FOR = click.option(
     show_default=True,
     help="How long the draft stays valid; less than 24h.",
 )
-_TO = click.option("--to", "target", type=FILE, help="Write the draft to this file. [default: stdout]")
+_TO = click.option("--to", "target", type=FILE, help="Write a draft to this file. [default with --with: stdout]")
 
 
 @click.group(cls=CommandGroup, commands=[backup, drill, restore, publish, list_addresses])
@@ -106,22 +105,19 @@ def admit(connection: Connection, cards: tuple[Path, ...]) -> None:
 
 @member.command("register")
 @click.argument("card", type=FILE)
-@click.option(
-    "--with", "others", multiple=True, metavar="NAME", help="A member that will sign the draft. Can be repeated."
-)
+@_WITH
 @_TO
 @_VALID_FOR
 @with_connection
 def register(connection: Connection, card: Path, others: tuple[str, ...], target: Path | None, valid_ms: int) -> None:
-    """Draft the admission of the organisation on CARD without a validator.
+    """Propose to admit the organisation on CARD without a validator.
 
     It can then keep records and register patients and staff. More than half of the active organisations, counting
-    yours, and the new one must sign the draft with 'tx sign'.
+    yours, must agree. A draft (--with, --to) needs the new organisation's signature too.
 
     \b
     Example:
-      p2pledger member register clinic.json --with "Lakeside Hospital" \\
-          --to clinic.draft
+      p2pledger member register clinic.json
     """
     from p2pledger.chain.member_names import check_names_differ
     from p2pledger.health.identity.directory import OrganisationRegister
@@ -129,7 +125,7 @@ def register(connection: Connection, card: Path, others: tuple[str, ...], target
     new = _newcomer(card)
     check_names_differ([*(one.name for one in connection.members()), new.name])
     operation = OrganisationRegister(new.organisation, new.name, new.kind, new.account, new.box)
-    _draft(connection, operation, others, (new.account,), target, valid_ms)
+    _propose_or_draft(connection, operation, others, (new.account,), target, valid_ms)
 
 
 @member.command("remove")
@@ -217,19 +213,18 @@ def replace(connection: Connection, card: Path, validator: str | None, give_up_r
 @_VALID_FOR
 @with_connection
 def suspend(connection: Connection, name: str, others: tuple[str, ...], target: Path | None, valid_ms: int) -> None:
-    """Draft the suspension of the organisation NAME and all its people.
+    """Propose to suspend the organisation NAME and all its people.
 
-    More than half of the other members, and at least two, must sign the draft with 'tx sign'. The member's validators
-    stay in place; use 'member remove' to remove them.
+    More than half of the other members, and at least two, must agree with 'proposal agree'. Before protocol version 3
+    they sign a draft instead (--with). The member's validators stay in place; use 'member remove' to remove them.
 
     \b
     Example:
-      p2pledger member suspend "Corner Clinic" --with "Lakeside Hospital" \\
-          --to suspend.draft
+      p2pledger member suspend "Corner Clinic"
     """
     from p2pledger.health.identity.membership import OrganisationSuspend
 
-    _draft(connection, OrganisationSuspend(connection.organisation_id(name)), others, (), target, valid_ms)
+    _propose_or_draft(connection, OrganisationSuspend(connection.organisation_id(name)), others, (), target, valid_ms)
 
 
 @member.command("resume")
@@ -239,18 +234,18 @@ def suspend(connection: Connection, name: str, others: tuple[str, ...], target: 
 @_VALID_FOR
 @with_connection
 def resume(connection: Connection, name: str, others: tuple[str, ...], target: Path | None, valid_ms: int) -> None:
-    """Draft the end of NAME's suspension.
+    """Propose to end NAME's suspension.
 
-    It needs the same signatures as 'member suspend'.
+    It needs the same votes as 'member suspend'.
     """
     from p2pledger.health.identity.membership import OrganisationResume
 
-    _draft(connection, OrganisationResume(connection.organisation_id(name)), others, (), target, valid_ms)
+    _propose_or_draft(connection, OrganisationResume(connection.organisation_id(name)), others, (), target, valid_ms)
 
 
 @member.command("rekey")
 @click.argument("name")
-@click.option("--account", required=True, type=Hex(32), help="The new account key, which must also sign the draft.")
+@click.option("--account", required=True, type=Hex(32), help="The new account key. A draft also needs its signature.")
 @click.option("--box", required=True, type=Hex(32), help="The new box (encryption) key.")
 @_WITH
 @_TO
@@ -265,28 +260,33 @@ def rekey(
     target: Path | None,
     valid_ms: int,
 ) -> None:
-    """Draft the replacement of the keys of the suspended organisation NAME.
+    """Propose to replace the keys of the suspended organisation NAME.
 
-    It needs the same signatures as 'member suspend'. The suspended organisation gets its new keys from 'keys next'.
+    It needs the same votes as 'member suspend'. The suspended organisation gets its new keys from 'keys next'. Before
+    voting, each member should confirm with it that 'proposal list' shows those keys.
     """
     from p2pledger.health.identity.membership import OrganisationRekey
     from p2pledger.primitives.ids import AccountKey
 
     operation = OrganisationRekey(connection.organisation_id(name), AccountKey(account), box)
-    _draft(connection, operation, others, (account,), target, valid_ms)
+    _propose_or_draft(connection, operation, others, (account,), target, valid_ms)
 
 
-def _draft(
+def _propose_or_draft(
     connection: Connection,
-    operation: "Record",
+    operation: "Action",
     others: tuple[str, ...],
     more: tuple[bytes, ...],
     target: Path | None,
     valid_ms: int,
 ) -> None:
-    """Write a draft signed by this home's organisation, for the others to cosign."""
+    """Propose an operation or, if the options ask for one, write a draft of it for the others to cosign."""
+    from p2pledger.cli.governance.organisation_proposals import propose_action
     from p2pledger.cli.governance.tx import make_draft
 
+    if not others and target is None:
+        propose_action(connection, operation)
+        return
     cosigners: list[bytes | NamedMember] = [*(connection.member(other) for other in others), *more]
     make_draft(connection, connection.organisation().account, operation, cosigners, target, valid_ms)
 

@@ -38,7 +38,7 @@ _VOTE_ADVICE = {
 def proposal_group() -> None:
     """List proposals, vote on them and propose new parameters.
 
-    'member admit', 'member remove', 'member replace' and 'chain upgrade propose' also make proposals.
+    'chain upgrade propose' and the 'member' commands, such as 'admit' and 'suspend', also make proposals.
     """
 
 
@@ -92,14 +92,18 @@ def parameters(connection: Connection, settings: tuple[str, ...]) -> None:
     """
     from msgspec.structs import asdict
 
-    from p2pledger.execution.proposals import ParametersChange
+    from p2pledger.chain.genesis import EXTENDED_NAMES, ExtendedParameters
+    from p2pledger.execution.proposals import ExtendedParametersChange, ParametersChange
     from p2pledger.node.genesis.ceremony import parse_parameters
 
     given = dict(_setting(text) for text in settings)
 
     def change(found: "Membership") -> "Change":
         present = {key: str(value) for key, value in asdict(found.present.parameters).items()}
-        return ParametersChange(parse_parameters(present | given))
+        if given.keys().isdisjoint(EXTENDED_NAMES):
+            present = {key: value for key, value in present.items() if key not in EXTENDED_NAMES}
+        wanted = parse_parameters(present | given)
+        return ExtendedParametersChange(wanted) if isinstance(wanted, ExtendedParameters) else ParametersChange(wanted)
 
     propose(connection, change)
 
@@ -130,8 +134,8 @@ async def _membership(ledger: "LedgerClient") -> "Membership":
 def propose(connection: Connection, change: "Callable[[Membership], Change]") -> None:
     """Propose a change on behalf of this home's organisation, and tell the user what happens next."""
     from p2pledger.client.members import lost_by
-    from p2pledger.execution.governance import ProposalMade, Propose
-    from p2pledger.execution.proposals import following, is_own
+    from p2pledger.execution.governance import ProposalMade, Propose, ProposeParameters
+    from p2pledger.execution.proposals import ExtendedParametersChange, following, is_own
     from p2pledger.wallet.consents import events_of
 
     own = connection.home().card.organisation
@@ -143,7 +147,11 @@ def propose(connection: Connection, change: "Callable[[Membership], Change]") ->
         following(wanted, found.present, found.present.first)
         lost = await lost_by(ledger, found, wanted)
         try:
-            receipt = await ledger.submit(Propose(wanted))
+            receipt = await ledger.submit(
+                ProposeParameters(wanted.parameters)
+                if isinstance(wanted, ExtendedParametersChange)
+                else Propose(wanted)
+            )
         except Refused as refusal:
             if refusal.code is Code.E_QUOTA:
                 refusal.add_note(_why_no_more_proposals(found, own))
@@ -226,7 +234,11 @@ def _vote(connection: Connection, number: int, agrees: bool) -> None:
 
 def open_proposals(found: "Membership", time_ms: int) -> list[dict[str, Any]]:
     """Return a row for each open proposal."""
-    return [_row(found, proposal, time_ms) for proposal in found.open]
+    from p2pledger.cli.governance.organisation_proposals import proposal_row
+
+    rows = [_row(found, proposal, time_ms) for proposal in found.open]
+    rows += [proposal_row(found, proposal, time_ms) for proposal in found.about_organisations]
+    return sorted(rows, key=lambda row: row["number"])
 
 
 def _row(found: "Membership", proposal: "Proposal", time_ms: int) -> dict[str, Any]:
@@ -271,7 +283,7 @@ def describe_change(found: "Membership", change: "Change") -> str:
         case SeatsChange():
             return _describe_validator_change(found, change)
         case ParametersChange():
-            before, after = asdict(found.present.parameters), asdict(change.parameters)
+            before, after = asdict(found.present.parameters.extended), asdict(change.parameters)
             return ", ".join(f"{key} {before[key]} -> {value}" for key, value in after.items() if value != before[key])
         case RulesChange():
             return f"rules {change.rules}"

@@ -19,7 +19,9 @@ import msgspec
 
 from p2pledger.chain.block import FINAL_VERSION
 from p2pledger.chain.genesis import (
+    EXTENDED_NAMES,
     Card,
+    ExtendedParameters,
     Genesis,
     OrganisationKind,
     Parameters,
@@ -27,6 +29,7 @@ from p2pledger.chain.genesis import (
     SignedGenesis,
     VerifiedGenesis,
     assemble,
+    check_parameters_exist,
     combine,
     sign_card,
     sign_genesis,
@@ -205,7 +208,7 @@ def assemble_genesis(
 
 def parse_parameters(given: Mapping[str, str]) -> Parameters:
     """Return the default parameters, overridden by `given`. Raises InvalidInput with the key, value and rule."""
-    fields = {field.name: field for field in msgspec.structs.fields(Parameters)}
+    fields = {field.name: field for field in msgspec.structs.fields(ExtendedParameters)}
     changed: dict[str, Any] = {}
     for key, text in given.items():
         if key not in fields:
@@ -214,7 +217,7 @@ def parse_parameters(given: Mapping[str, str]) -> Parameters:
             changed[key] = msgspec.convert(text, fields[key].type, strict=False)
         except msgspec.ValidationError as error:
             raise InvalidInput(f"parameter {key} = {text!r}: {error}") from error
-    return msgspec.structs.replace(Parameters(), **changed)
+    return Parameters(**changed) if changed.keys().isdisjoint(EXTENDED_NAMES) else ExtendedParameters(**changed)
 
 
 def sign_as_member(root: Path, genesis: Genesis, organisation_keys: Path | None = None) -> MemberSignature:
@@ -331,6 +334,7 @@ def create_consortium(
         raise InvalidInput(f"{folder} is not empty; a consortium needs a new folder")
     check_names_differ([member for member, _ in members])
     settings = parse_parameters(parameters or {})
+    check_parameters_exist(settings, rules)
     application = application and absolute(application)
     application_name = application and name_of(load_application(application))
     addresses = _addresses(len(members), base_port)

@@ -63,7 +63,9 @@ class KnownEpochs:
         if epoch < len(self._known):
             return self._known[epoch]
         seats = tuple(sorted((_seat(one) for one in listed(validators)), key=lambda seat: seat.key))
-        window, _, timeout_cap_ms, drift_ms, heartbeat_ms, _, checkpoint_interval, *_ = array(parameters, 18)
+        window, _, timeout_cap_ms, drift_ms, heartbeat_ms, _, checkpoint_interval, *_ = array(
+            listed(parameters)[:18], 18
+        )
         founding = replace(
             self._known[0].founding,
             rules=number(rules),

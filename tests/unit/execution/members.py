@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from p2pledger.chain.epoch_config import EpochStart, NextEpochConfig
-from p2pledger.chain.genesis import Card, sign_card
+from p2pledger.chain.genesis import Card, Parameters, sign_card
 from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.execution import epoch_configs, proposals
 from p2pledger.execution.execute import execute_block
@@ -12,7 +12,7 @@ from p2pledger.execution.proposals import Change, Proposal, SeatsChange
 from p2pledger.network.certificates import make_certificate
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Epoch, Height, NodeId, ValidatorId
-from p2pledger.rules import two
+from p2pledger.rules import KNOWN
 from tests.unit.execution.ledger import Ledger, founding_of, hash32, id16, key
 
 NAMES = ("Berg", "Tal", "See", "Wald", "Feld", "Moor", "Heide")
@@ -55,8 +55,9 @@ def new_key(name: str, number: int = 2) -> SeatsChange:
 class Members(Ledger):
     """They propose, vote, and are ready; every call is a block of its own."""
 
-    def __init__(self, *names: str) -> None:
-        super().__init__(two.RULES, founding_of(names))
+    def __init__(self, *names: str, parameters: Parameters | None = None, rules: int = 2) -> None:
+        founding = founding_of(names, parameters) if rules == 2 else founding_of(names, parameters, rules)
+        super().__init__(KNOWN[rules], founding)
 
     @property
     def present(self) -> NextEpochConfig:
