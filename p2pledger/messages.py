@@ -17,7 +17,8 @@ from p2pledger.primitives.codec import Record, Shape, decode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import U64, BatchId, BlockHash, Epoch, Height, NodeId, Signature, View
-from p2pledger.state.tree import PARTS
+from p2pledger.state.tree import PARTS, ROW
+from p2pledger.state.tree_shape import TreeShape
 
 BatchIds = Annotated[tuple[BatchId, ...], Meta(max_length=limits.BLOCK_BATCHES_MAX)]
 
@@ -228,6 +229,30 @@ class PairsReply(Record, frozen=True, tag=5):
     pairs: Annotated[tuple[bytes, ...], Meta(min_length=1, max_length=PARTS)]
 
 
+class GroupsRequest(Record, frozen=True, tag=160):
+    """A request for the rest of a part's key and value hashes, after a `GroupsReply` that had only some of them."""
+
+    checkpoint: Height
+    part: Annotated[int, Meta(ge=0, lt=PARTS)]
+    group: Annotated[int, Meta(ge=0, lt=ROW)]
+    """The first group that is wanted. A part has 64 groups of eight buckets."""
+
+
+class GroupsReply(Record, frozen=True, tag=161):
+    """The (key hash ‖ value hash) pairs of consecutive groups of buckets in one part.
+
+    It also answers a `PairsRequest` if the state tree has been deepened, or the part is too large for one message.
+    Release 0.2.0 does not know this message, and cannot download either kind of state.
+    """
+
+    request: PairsRequest | GroupsRequest
+    shape: TreeShape
+    """The depth at which the pairs are hashed."""
+    hashes: Annotated[bytes, Meta(min_length=32 * ROW, max_length=32 * ROW)]
+    """The hashes of all the part's groups, so that each reply can be verified by itself."""
+    pairs: Annotated[tuple[bytes, ...], Meta(min_length=1, max_length=ROW)]
+
+
 class RowsRequest(Record, frozen=True, tag=6):
     """A request for the rows of some parts of the state, with keys above `after`."""
 
@@ -246,7 +271,17 @@ class RowsReply(Record, frozen=True, tag=7):
     """The last key that the sender scanned, or None if it reached the end of the state."""
 
 
-TransferPart: TypeAlias = StateShown | PastRequest | PastReply | PairsRequest | PairsReply | RowsRequest | RowsReply
+TransferPart: TypeAlias = (
+    StateShown
+    | PastRequest
+    | PastReply
+    | PairsRequest
+    | PairsReply
+    | GroupsRequest
+    | GroupsReply
+    | RowsRequest
+    | RowsReply
+)
 
 
 class Transfer(Record, frozen=True, tag=17):

@@ -1,20 +1,21 @@
 """The state's Merkle tree: one root for the whole state, with proofs that a key is present or absent.
 
 Keys go into 2^18 buckets by the first 18 bits of their hash. Above the buckets is a full tree of six levels, with eight
-children per node. Hashing spreads the keys evenly, so a proof is always one bucket and 42 sibling hashes, and a
-complete bucket without the key proves its absence. The tree's records are stored by whoever stores the state.
+children per node. Hashing spreads the keys evenly, so a proof is one bucket and 42 sibling hashes, and a complete
+bucket without the key proves its absence. When the members raise the depth (`tree_shape.py`), each bucket becomes a
+subtree (`buckets.py`), and a proof holds only one leaf of it. Whoever stores the state also stores the tree's records.
 
-There are two kinds of record. `b"b" ‖ bucket` holds a bucket's sorted (key hash ‖ value hash) pairs.
+There are three kinds of record. `b"b" ‖ bucket` starts the keys of a bucket's records. `b"d"` is a copy of the shape.
 `b"n" ‖ level ‖ row` holds 64 neighbouring nodes of level 1, 3 or 5. Level 0 is the bucket hashes and level 6 is the
 root. The other levels are computed from these. Empty buckets and rows have no record, so equal states have equal
 records whatever their history. docs/reference/formats.md defines the hashes.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
 from hashlib import sha256
-from itertools import pairwise
-from typing import Annotated, Any, Protocol, TypeAlias
+from itertools import groupby, pairwise
+from typing import Annotated, Any, Protocol
 
 from msgspec import Meta
 
@@ -24,21 +25,30 @@ from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import Domain, hash_prefix
 from p2pledger.primitives.errors import ProofError
 from p2pledger.primitives.ids import Bytes32
+from p2pledger.state.buckets import (
+    NODE,
+    PAIR_BYTES,
+    BucketWriter,
+    Read,
+    as_dict,
+    bucket_hash,
+    bucket_key,
+    bucket_of,
+    descend,
+    pairs_under,
+    rebuilt_hash,
+)
+from p2pledger.state.tree_shape import BUCKETS, DEPTH_MAX, DEPTH_MIN, SHAPE_KEY, TreeShape
 
-LEVELS = 6
+LEVELS = DEPTH_MIN
 """The levels above the buckets. With eight children per node, a checkpoint needs a quarter of a binary
 tree's hashes.
 """
 _WIDTH = 8
 SIBLINGS = LEVELS * (_WIDTH - 1)
-BUCKETS = _WIDTH**LEVELS
-"""The number of buckets over which the state keys are spread. With ten million keys, each bucket holds 38 keys in 2.4
-KB. After two million transactions a bucket fills a quarter of a database page, so changing a key changes only one page
-of the tree.
-"""
-PAIR_BYTES = 64
-_UNUSED_BITS = 6
-"""The bits in the first three bytes of a key hash that are not part of the bucket number."""
+PATH_LENGTHS = tuple(depth * (_WIDTH - 1) for depth in range(DEPTH_MIN, DEPTH_MAX + 1))
+SHAPE_RECORD = b"d"
+_UNRAISED = TreeShape()
 STORED = (1, 3, 5)
 """The levels that are stored. Bucket hashes are not: they are most of the nodes and change with every bucket, so a
 proof computes them from eight buckets. The other unstored levels cost a proof 16 hashes.
@@ -53,9 +63,8 @@ PARTS = BUCKETS >> 3 * PART_LEVEL
 """The number of subtrees, called parts, in which state sync transfers a state. Each part is proven separately. With ten
 million keys, a part holds 20,000.
 """
-
-Read: TypeAlias = Callable[[bytes], bytes | None]
-"""A function that reads a record of the tree."""
+GROUP = _WIDTH
+"""The number of buckets below one node of level 1. A part consists of ROW such groups."""
 
 
 class StateProof(Record, frozen=True):
@@ -63,11 +72,13 @@ class StateProof(Record, frozen=True):
 
     leaves: tuple[tuple[Bytes32, Bytes32], ...]
     """The (key hash, value hash) of every key in the bucket, ascending. This proves absence as well as presence."""
-    path: Annotated[tuple[Bytes32, ...], Meta(min_length=SIBLINGS, max_length=SIBLINGS)]
-    """The 42 sibling hashes: seven for each level from the bucket up, from left to right."""
+    path: Annotated[tuple[Bytes32, ...], Meta(min_length=SIBLINGS, max_length=PATH_LENGTHS[-1])]
+    """The sibling hashes: seven for each level from the bucket up, from left to right. There are 42 at depth 6."""
 
-
-_NODE = b"\x01"
+    @property
+    def depth(self) -> int:
+        """The number of levels between the listed keys and the root."""
+        return len(self.path) // (_WIDTH - 1)
 
 
 def _empty_hashes() -> tuple[bytes, ...]:
@@ -78,7 +89,7 @@ def _empty_hashes() -> tuple[bytes, ...]:
 
 
 def _node_hash(children: bytes) -> bytes:
-    return sha256(_NODE + children).digest()
+    return sha256(NODE + children).digest()
 
 
 EMPTY = _empty_hashes()
@@ -98,20 +109,21 @@ def value_hash(value: bytes) -> bytes:
     return sha256(value).digest()
 
 
-def bucket_hash(record: bytes) -> bytes:
-    """Return a bucket's hash. The record is hashed as a whole, because every proof includes all of it."""
-    return merkle.leaf_hash(record) if record else merkle.EMPTY_ROOT
+def shape_of(read: Read) -> TreeShape:
+    """Return the shape of the stored tree."""
+    return TreeShape.from_bytes(read(SHAPE_RECORD))
 
 
 def update(read: Read, changes: Mapping[bytes, bytes | None]) -> tuple[bytes, dict[bytes, bytes | None]]:
     """Apply state changes, where None deletes a key, and return the new root and the tree records that changed."""
+    TreeShape.from_bytes(changes.get(SHAPE_KEY))  # The rows may come from a file that is not verified yet.
     nodes = inner_nodes(read)
     nodes.note(changes)
     return nodes.settle(read)
 
 
 class InnerNodes(Protocol):
-    """All inner nodes of one tree, kept in memory (at most 11 MB) so that many changes can be hashed together."""
+    """The nodes above a tree's buckets, kept in memory (at most 11 MB) so that many changes can be hashed together."""
 
     def note(self, changes: Mapping[bytes, bytes | None]) -> None:
         """Record changed state keys and their new values, with None for a deleted key.
@@ -147,7 +159,7 @@ def _native_code() -> Any:
         return None
     found = []
     for nodes in (PythonNodes(_nothing), Native(_nothing, _KEY_PREFIX)):
-        nodes.note({b"one": b"1", b"two": b"2", b"gone": None})
+        nodes.note({b"one": b"1", b"two": b"2", b"gone": None, SHAPE_KEY: TreeShape(6, 8, BUCKETS // 2).to_bytes()})
         found.append(nodes.settle(_nothing))
     return Native if found[0] == found[1] else None
 
@@ -162,7 +174,7 @@ class PythonNodes(InnerNodes):
 
     def __init__(self, read: Read) -> None:
         """Load the stored tree through `read`."""
-        self._nodes = [[_NODE + EMPTY[level] * _WIDTH] * (BUCKETS >> 3 * level + 3) for level in range(LEVELS)]
+        self._nodes = [[NODE + EMPTY[level] * _WIDTH] * (BUCKETS >> 3 * level + 3) for level in range(LEVELS)]
         """The hash input of each node, indexed by its children's level. Empty if its buckets are not loaded yet."""
         self._noted: dict[bytes, bytes | None] = {}
         """The changes since the last `settle`."""
@@ -185,31 +197,53 @@ class PythonNodes(InnerNodes):
 
     def settle(self, read: Read) -> tuple[bytes, dict[bytes, bytes | None]]:
         noted, self._noted = self._noted, {}
-        parents = self._nodes[0]
-        records: dict[int, bytes] = {}
-        for key, value in noted.items():
-            hashed = sha256(_KEY_PREFIX + key).digest()
-            bucket = int.from_bytes(hashed[:3], "big") >> _UNUSED_BITS
-            record = records.get(bucket)
-            if record is None:
-                if not parents[bucket >> 3]:
-                    self._learn(read, bucket >> 3)
-                record = read(b"b" + bucket.to_bytes(3, "big")) or b""
-            records[bucket] = _changed(record, hashed, None if value is None else sha256(value).digest())
-        return self._written(records, self._put(0, _hashed(records)))
+        shape = before = shape_of(read)
+        writes: dict[bytes, bytes | None] = {}
+        if SHAPE_KEY in noted:
+            shape, writes[SHAPE_RECORD] = TreeShape.from_bytes(noted[SHAPE_KEY]), noted[SHAPE_KEY]
+        pairs = sorted([(key_hash(key), None if value is None else value_hash(value)) for key, value in noted.items()])
+        changes = {bucket: list(own) for bucket, own in groupby(pairs, lambda pair: bucket_of(pair[0]))}
+        deepened = {bucket for span in shape.differences(before) for bucket in self._used(span)}
+        changed: list[int] = []
+        for bucket in sorted(changes.keys() | deepened):
+            if not self._nodes[0][bucket >> 3]:
+                self._learn(read, bucket >> 3)
+            writer = BucketWriter(read, bucket, shape.depth_of(bucket))
+            digest = writer.deepen(changes.get(bucket, ())) if bucket in deepened else writer.change(changes[bucket])
+            if self._put(0, [(bucket, digest)]):
+                changed.append(bucket)
+                writes.update(writer.writes)
+        return self._written(writes, changed)
 
-    def replace(self, records: Mapping[int, bytes]) -> tuple[bytes, dict[bytes, bytes | None]]:
-        """Replace buckets, and return the new root and the tree records that changed.
+    def _used(self, span: range) -> Iterator[int]:
+        """Yield the buckets of a range, except those whose whole group is empty."""
+        empty = NODE + EMPTY[0] * _WIDTH
+        for group in range(span.start // GROUP, -(-span.stop // GROUP)):
+            if self._nodes[0][group] != empty:
+                yield from range(max(span.start, GROUP * group), min(span.stop, GROUP * (group + 1)))
 
-        The buckets are given by number, in whole groups of eight siblings.
+    def replace(
+        self, records: Mapping[int, bytes], shape: TreeShape = _UNRAISED, read: Read = _nothing
+    ) -> tuple[bytes, dict[bytes, bytes | None]]:
+        """Replace the pairs of buckets, and return the new root and the tree records that changed.
+
+        The buckets are given by number, in whole groups of eight siblings. `read` must see the records from before.
         """
         for parent in {bucket >> 3 for bucket in records}:
-            self._nodes[0][parent] = _NODE + EMPTY[0] * _WIDTH
-        self._put(0, _hashed(records))
-        return self._written(records, sorted(records))
+            self._nodes[0][parent] = NODE + EMPTY[0] * _WIDTH
+        writes: dict[bytes, bytes | None] = {}
+        for bucket, pairs in records.items():
+            if pairs or read(bucket_key(bucket)) is not None:
+                writer = BucketWriter(read, bucket, shape.depth_of(bucket))
+                self._put(0, [(bucket, writer.replace(pairs))])
+                writes.update(writer.writes)
+            else:
+                writes[bucket_key(bucket)] = None
+        return self._written(writes, sorted(records))
 
-    def _written(self, records: Mapping[int, bytes], changed: list[int]) -> tuple[bytes, dict[bytes, bytes | None]]:
-        writes: dict[bytes, bytes | None] = {_bucket_key(bucket): records[bucket] or None for bucket in changed}
+    def _written(
+        self, writes: dict[bytes, bytes | None], changed: list[int]
+    ) -> tuple[bytes, dict[bytes, bytes | None]]:
         for level, nodes in enumerate(self._rise(1, changed), 1):
             if level in STORED:
                 rows = dict.fromkeys([index // ROW for index in nodes])
@@ -251,26 +285,7 @@ class PythonNodes(InnerNodes):
     def _learn(self, read: Read, parent: int) -> None:
         """Compute the hashes of a node's buckets, which are not stored."""
         buckets = range(_WIDTH * parent, _WIDTH * (parent + 1))
-        self._nodes[0][parent] = b"".join(
-            [_NODE, *(bucket_hash(read(_bucket_key(bucket)) or b"") for bucket in buckets)]
-        )
-
-
-def _hashed(records: Mapping[int, bytes]) -> list[tuple[int, bytes]]:
-    return [(bucket, bucket_hash(records[bucket])) for bucket in sorted(records)]
-
-
-def _changed(record: bytes, hashed: bytes, value: bytes | None) -> bytes:
-    """Return a bucket record with one key's pair of hashes set, or removed if `value` is None."""
-    place, end = 0, len(record)
-    while place < end:  # bisect would need a function call for each comparison
-        middle = (place + end) // (2 * PAIR_BYTES) * PAIR_BYTES
-        if record[middle : middle + 32] < hashed:
-            place = middle + PAIR_BYTES
-        else:
-            end = middle
-    after = place + PAIR_BYTES if record[place : place + 32] == hashed else place
-    return record[:place] + (b"" if value is None else hashed + value) + record[after:]
+        self._nodes[0][parent] = b"".join([NODE, *(bucket_hash(read(bucket_key(bucket)) or b"") for bucket in buckets)])
 
 
 def root(read: Read) -> bytes:
@@ -280,12 +295,18 @@ def root(read: Read) -> bytes:
 
 def bucket_pairs(read: Read, bucket: int) -> dict[bytes, bytes]:
     """Return a bucket's contents, as a mapping from key hash to value hash."""
-    return _as_dict(read(_bucket_key(bucket)) or b"")
+    return as_dict(pairs_under(read, bucket_key(bucket)))
+
+
+def stored_hash(read: Read, key: bytes) -> bytes | None:
+    """Return the value hash that the tree has for a state key, or None."""
+    hashed = key_hash(key)
+    return as_dict(descend(read, hashed)[-1]).get(hashed)
 
 
 def rebuilt_root(read: Read) -> bytes:
     """Recompute the root from the buckets alone, ignoring the stored inner nodes. This is for audits."""
-    return _above(b"".join([bucket_hash(read(_bucket_key(bucket)) or b"") for bucket in range(BUCKETS)]), LEVELS)
+    return _above(b"".join([rebuilt_hash(read, bucket_key(bucket)) for bucket in range(BUCKETS)]), LEVELS)
 
 
 def part_of(hashed: bytes) -> int:
@@ -300,8 +321,7 @@ def part_hashes(read: Read) -> bytes:
 
 def part_pairs(read: Read, part: int) -> bytes:
     """Return the concatenated (key hash ‖ value hash) pairs of one state sync part, in ascending order."""
-    buckets = BUCKETS // PARTS
-    return b"".join([read(_bucket_key(bucket)) or b"" for bucket in range(part * buckets, (part + 1) * buckets)])
+    return b"".join([pairs_under(read, bucket_key(bucket)) for bucket in buckets_of(part)])
 
 
 def part_records(pairs: Iterable[bytes], part: int) -> dict[int, bytes]:
@@ -324,9 +344,34 @@ def part_records(pairs: Iterable[bytes], part: int) -> dict[int, bytes]:
     return {part * buckets + place: b"".join(record) for place, record in enumerate(records)}
 
 
-def part_hash(records: Mapping[int, bytes]) -> bytes:
-    """Return the hash of the state sync part that consists of these buckets."""
-    return _above(b"".join([bucket_hash(records[bucket]) for bucket in sorted(records)]), PART_LEVEL)
+def part_hash(records: Mapping[int, bytes], shape: TreeShape = _UNRAISED) -> bytes:
+    """Return the hash of the state sync part whose buckets have these pairs."""
+    return hash_of_groups(group_hashes(records, shape))
+
+
+def group_hashes(records: Mapping[int, bytes], shape: TreeShape) -> bytes:
+    """Return the concatenated hashes of the whole groups whose buckets have these pairs."""
+    hashes = [
+        BucketWriter(_nothing, bucket, shape.depth_of(bucket)).replace(pairs) if pairs else EMPTY[0]
+        for bucket, pairs in sorted(records.items())
+    ]
+    return _level_above(b"".join(hashes))
+
+
+def stored_group_hashes(read: Read, part: int) -> bytes:
+    """Return the concatenated hashes of the groups of a stored part."""
+    return _row(read, 1, part)
+
+
+def group_pairs(read: Read, part: int, group: int) -> bytes:
+    """Return the concatenated pairs of one group of a part, in ascending order."""
+    buckets = buckets_of(part)[GROUP * group : GROUP * (group + 1)]
+    return b"".join([pairs_under(read, bucket_key(bucket)) for bucket in buckets])
+
+
+def hash_of_groups(hashes: bytes) -> bytes:
+    """Compute a part's hash from the concatenated hashes of its groups."""
+    return _above(hashes, PART_LEVEL - 1)
 
 
 def buckets_of(part: int) -> range:
@@ -347,13 +392,16 @@ def _above(nodes: bytes, levels: int) -> bytes:
 
 def prove(read: Read, key: bytes) -> StateProof:
     """Build the proof of a key's value, or of its absence, from the stored tree."""
-    index = bucket_of(key_hash(key))
-    leaves = tuple(
-        (Bytes32(pair[:32]), Bytes32(pair[32:])) for pair in _split(read(_bucket_key(index)) or b"", PAIR_BYTES)
-    )
+    hashed = key_hash(key)
+    *inner, leaf = descend(read, hashed)
+    leaves = tuple((Bytes32(pair[:32]), Bytes32(pair[32:])) for pair in _split(leaf, PAIR_BYTES))
+    path: list[Bytes32] = []
+    for depth, node in enumerate(inner, LEVELS + 1):
+        path[:0] = _siblings(node[1:], bucket_of(hashed, depth) % _WIDTH)
+    index = bucket_of(hashed)
     first = index - index % _WIDTH
-    nodes = b"".join([bucket_hash(read(_bucket_key(bucket)) or b"") for bucket in range(first, first + _WIDTH)])
-    path = _siblings(nodes, index - first)
+    nodes = b"".join([bucket_hash(read(bucket_key(bucket)) or b"") for bucket in range(first, first + _WIDTH)])
+    path += _siblings(nodes, index - first)
     for level in STORED:
         row, place = divmod(index // _WIDTH**level, ROW)
         nodes = _row(read, level, row)
@@ -366,17 +414,18 @@ def prove(read: Read, key: bytes) -> StateProof:
 def check_state_proof(proof: StateProof, key: bytes, value: bytes | None, root: bytes) -> None:
     """Raise ProofError unless the state with this root has `value` at `key`. Pass None to check for absence.
 
-    The path is derived from the key's own hash, so another key's bucket proves nothing about this key.
+    The path is derived from the key's own hash, so another key's bucket proves nothing about this key. The caller
+    need not know the tree's depth: leaves and nodes hash differently, so a path of any other length has another root.
     """
     hashed = key_hash(key)
-    index = bucket_of(hashed)
-    if len(proof.path) != SIBLINGS:
-        raise ProofError(f"state proof with a path of {len(proof.path)} hashes instead of {SIBLINGS}")
+    if len(proof.path) not in PATH_LENGTHS:
+        raise ProofError(f"state proof with a path of {len(proof.path)} hashes instead of one of {PATH_LENGTHS}")
+    index = bucket_of(hashed, proof.depth)
     # Strict order makes the proof unique, and rules out a key that occurs twice in its bucket.
     if any(left[0] >= right[0] for left, right in pairwise(proof.leaves)):
         raise ProofError("the leaves of the state proof are not in strictly ascending order")
     for leaf in proof.leaves:
-        if len(leaf[0]) != 32 or len(leaf[1]) != 32 or bucket_of(leaf[0]) != index:
+        if len(leaf[0]) != 32 or len(leaf[1]) != 32 or bucket_of(leaf[0], proof.depth) != index:
             raise ProofError(f"a leaf of the state proof does not belong in bucket {index}")
     if proof_root(proof, index) != root:
         raise ProofError(f"the state proof does not lead to root {root.hex()}")
@@ -390,7 +439,8 @@ def check_state_proof(proof: StateProof, key: bytes, value: bytes | None, root: 
 
 def proof_root(proof: StateProof, index: int) -> bytes:
     """Compute the state root that a proof leads to, assuming that its bucket has the number `index`."""
-    value = bucket_hash(b"".join(hashed + digest for hashed, digest in proof.leaves))
+    pairs = b"".join(hashed + digest for hashed, digest in proof.leaves)
+    value = merkle.leaf_hash(pairs) if pairs else EMPTY[0]
     for start in range(0, len(proof.path), _WIDTH - 1):
         siblings, place = proof.path[start : start + _WIDTH - 1], index % _WIDTH
         index //= _WIDTH
@@ -398,13 +448,17 @@ def proof_root(proof: StateProof, index: int) -> bytes:
     return value
 
 
-def bucket_of(hashed: bytes) -> int:
-    """Return the bucket of a key hash, which is its first 18 bits."""
-    return int.from_bytes(hashed[:3], "big") >> _UNUSED_BITS
+def estimate_keys(proof: StateProof) -> int:
+    """Estimate the number of keys in the state from the proof of an absent key, to within a small factor.
 
-
-def _bucket_key(bucket: int) -> bytes:
-    return b"b" + bucket.to_bytes(3, "big")
+    Keys are spread evenly, so the proof's leaf and the used siblings on each level are samples of the whole tree.
+    """
+    estimates: list[int] = [len(proof.leaves) * _WIDTH**proof.depth]
+    for level in range(proof.depth):
+        siblings = proof.path[(_WIDTH - 1) * level : (_WIDTH - 1) * (level + 1)]
+        used = sum(sibling not in EMPTY for sibling in siblings)
+        estimates.append(used * _WIDTH ** (proof.depth - level) // (_WIDTH - 1))
+    return max(estimates)
 
 
 def _row_key(level: int, row: int) -> bytes:
@@ -434,7 +488,3 @@ def _siblings(nodes: bytes, index: int) -> list[Bytes32]:
 
 def _split(data: bytes, size: int) -> list[bytes]:
     return [data[start : start + size] for start in range(0, len(data), size)]
-
-
-def _as_dict(record: bytes) -> dict[bytes, bytes]:
-    return {pair[:32]: pair[32:] for pair in _split(record, PAIR_BYTES)}

@@ -7,7 +7,8 @@ It is therefore run on an operator's request, not at every start.
 
 from p2pledger.engine.ports import StateSnapshot
 from p2pledger.primitives.errors import UnusableStore
-from p2pledger.state.tree import BUCKETS, bucket_of, bucket_pairs, key_hash, rebuilt_root, value_hash
+from p2pledger.state.tree import SHAPE_RECORD, bucket_pairs, rebuilt_root, stored_hash, value_hash
+from p2pledger.state.tree_shape import BUCKETS, SHAPE_KEY
 
 
 def audit_state(snapshot: StateSnapshot, root: bytes) -> int:
@@ -18,11 +19,12 @@ def audit_state(snapshot: StateSnapshot, root: bytes) -> int:
     found = rebuilt_root(snapshot.tree)
     if found != root:
         raise UnusableStore(f"the tree of height {snapshot.height} has root {found.hex()}, not {root.hex()}")
+    if snapshot.tree(SHAPE_RECORD) != snapshot.get(SHAPE_KEY):
+        raise UnusableStore(f"the tree of height {snapshot.height} does not have the depth that the state names")
     keys = 0
     for key, value in snapshot.scan(b""):
         keys += 1
-        hashed = key_hash(key)
-        if bucket_pairs(snapshot.tree, bucket_of(hashed)).get(hashed) != value_hash(value):
+        if stored_hash(snapshot.tree, key) != value_hash(value):
             raise UnusableStore(
                 f"the value at state key {key.hex()} is damaged: it does not match its hash in the tree"
             )

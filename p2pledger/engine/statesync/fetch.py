@@ -31,6 +31,8 @@ from p2pledger.engine.timers import Timers
 from p2pledger.gossip import Router
 from p2pledger.messages import (
     STATE_WANTED,
+    GroupsReply,
+    GroupsRequest,
     HeaderRequest,
     PairsReply,
     PairsRequest,
@@ -61,7 +63,7 @@ EMPTY_ANSWERS_MAX = 200
 _SHOW = HeaderRequest(Height(2**63 - 1), STATE_WANTED)
 """The request for a peer's checkpoint. A 0.1.0 node looks for a block at this height and does not reply."""
 
-_Request = HeaderRequest | PastRequest | PairsRequest | RowsRequest
+_Request = HeaderRequest | PastRequest | PairsRequest | GroupsRequest | RowsRequest
 
 
 @dataclass(slots=True)
@@ -190,7 +192,7 @@ class StateFetcher:
 
     def _release(self, peer: _Peer) -> None:
         asked = peer.more or peer.request
-        if self._wanted is not None and isinstance(asked, PairsRequest | RowsRequest):
+        if self._wanted is not None and isinstance(asked, PairsRequest | GroupsRequest | RowsRequest):
             self._wanted.release(asked)
         peer.request = peer.more = None
 
@@ -268,7 +270,9 @@ class StateFetcher:
 
     # Answers
 
-    def hear(self, node: NodeId, part: StateShown | PastReply | PairsReply | RowsReply) -> Iterator[EngineEffect]:
+    def hear(
+        self, node: NodeId, part: StateShown | PastReply | PairsReply | GroupsReply | RowsReply
+    ) -> Iterator[EngineEffect]:
         """Verify and stage a peer's reply. Ignore a reply that we did not ask for."""
         peer = self._peers.get(node)
         if peer is None or peer.request is None or peer.is_faulty:
@@ -285,7 +289,7 @@ class StateFetcher:
                 case PastReply():
                     peer.request = None
                     yield from self._take_past(peer, part)
-                case PairsReply() if self._wanted is not None:
+                case PairsReply() | GroupsReply() if self._wanted is not None:
                     peer.request = None
                     yield from self._take_pairs(self._wanted, part)
                 case RowsReply() if self._wanted is not None:
@@ -311,8 +315,8 @@ class StateFetcher:
         self._bare = self._bare if is_whole else last
         yield WriteStagingRows(staging_rows(reply))
 
-    def _take_pairs(self, wanted: MissingState, reply: PairsReply) -> Iterator[EngineEffect]:
-        rows = wanted.take_pairs(reply)
+    def _take_pairs(self, wanted: MissingState, reply: PairsReply | GroupsReply) -> Iterator[EngineEffect]:
+        rows = wanted.take_pairs(reply) if isinstance(reply, PairsReply) else wanted.take_groups(reply)
         if rows:
             yield WriteStagingRows(rows)
 

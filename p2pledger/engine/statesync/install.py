@@ -42,6 +42,8 @@ from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import UnusableStore
 from p2pledger.primitives.ids import BatchId, Height
 from p2pledger.state import tree
+from p2pledger.state.buckets import PAIR_BYTES, bucket_of
+from p2pledger.state.tree_shape import SHAPE_KEY, TreeShape
 
 BLOCK, CERTIFICATE, CHARTER, ROOT, BARE, TARGET = b"b", b"c", b"e", b"r", b"g", b"t"
 ROWS_EACH = 50_000
@@ -162,6 +164,7 @@ class _Taken:
         self._parts = [part for part in range(tree.PARTS) if mine[32 * part : 32 * part + 32] != self._hash_of(part)]
         """The parts that are in the staging store."""
         self._is_shelved = [part in set(self._parts) for part in range(tree.PARTS)]
+        self._shape = TreeShape.from_bytes(self.get(SHAPE_KEY))
 
     def _hash_of(self, part: int) -> bytes:
         return self._target.parts[32 * part : 32 * part + 32]
@@ -171,9 +174,9 @@ class _Taken:
         rows = 0
         for part in self._parts:
             buckets = buckets_on(self._shelf, part)
-            if tree.part_hash(buckets) != self._hash_of(part):
+            if tree.part_hash(buckets, self._shape) != self._hash_of(part):
                 return False
-            rows += sum(map(len, buckets.values())) // tree.PAIR_BYTES
+            rows += sum(map(len, buckets.values())) // PAIR_BYTES
         return rows == sum(1 for _ in self._rows())
 
     def _rows(self) -> Iterator[tuple[bytes, bytes]]:
@@ -184,7 +187,7 @@ class _Taken:
         hashed = tree.key_hash(key)
         if not self._is_shelved[tree.part_of(hashed)]:
             return False
-        bucket = self._shelf.get(bucket_key(tree.bucket_of(hashed))) or b""
+        bucket = self._shelf.get(bucket_key(bucket_of(hashed))) or b""
         return place_in(bucket, hashed + tree.value_hash(value)) is not None
 
     def get(self, key: bytes) -> bytes | None:
@@ -204,18 +207,22 @@ class _Taken:
         """
         yield from (self._piece(writes=writes) for writes in _together(self._changes()))
         yield from self._outcomes()
-        yield from (self._piece(records=records) for records in _together(self._tree()))
+        yield from (self._piece(records=records) for records in self._tree())
         listed = ((at(ROOT, int.from_bytes(key, "big")), root) for key, root in self._shelf.scan(ROOT))
         yield self._piece(records={key: root for key, root in listed if key <= at(ROOT, self._target.checkpoint)})
 
-    def _tree(self) -> Iterator[tuple[bytes, bytes | None]]:
-        """Yield the tree records that change, part by part."""
+    def _tree(self) -> Iterator[dict[bytes, bytes | None]]:
+        """Yield the tree records that change, in chunks of whole parts, so that a crash leaves no part half written."""
         nodes, root = tree.PythonNodes(self._own.tree), b""
+        chunk, size = {tree.SHAPE_RECORD: self.get(SHAPE_KEY)}, 0
         for part in self._parts:
-            root, records = nodes.replace(buckets_on(self._shelf, part))
-            for key, record in records.items():
-                if record is not None or self._own.tree(key) is not None:
-                    yield key, record
+            root, records = nodes.replace(buckets_on(self._shelf, part), self._shape, self._own.tree)
+            chunk |= {key: one for key, one in records.items() if one is not None or self._own.tree(key) is not None}
+            size += sum(len(record or b"") for record in records.values())
+            if len(chunk) >= ROWS_EACH or size > BYTES_EACH:
+                yield chunk
+                chunk, size = {}, 0
+        yield chunk
         if self._parts and root != tree.root_of_parts(self._target.parts):
             raise UnusableStore("the parts of the state that this node has kept are damaged")
 

@@ -10,14 +10,26 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 
 from p2pledger.engine.statesync.received import ROW, ReceivedState
-from p2pledger.messages import PairsReply, PairsRequest, RowsReply, RowsRequest, StateShown
+from p2pledger.messages import GroupsReply, GroupsRequest, PairsReply, PairsRequest, RowsReply, RowsRequest, StateShown
 from p2pledger.primitives.errors import InvalidInput, ProofError
-from p2pledger.state.tree import PAIR_BYTES, PARTS, key_hash, part_hash, part_of, part_records, value_hash
+from p2pledger.state.buckets import PAIR_BYTES
+from p2pledger.state.tree import (
+    GROUP,
+    PARTS,
+    buckets_of,
+    group_hashes,
+    hash_of_groups,
+    key_hash,
+    part_hash,
+    part_of,
+    part_records,
+    value_hash,
+)
 
 PAIRS_EACH = 16
 """The number of state parts whose (key hash, value hash) pairs one request asks for."""
 
-Question = PairsRequest | RowsRequest
+Question = PairsRequest | GroupsRequest | RowsRequest
 
 
 @dataclass(slots=True)
@@ -33,6 +45,8 @@ class MissingState:
     _asked: set[int] = field(default_factory=set)
     _began: dict[bytes, bytes] = field(default_factory=dict)
     """The key at which each request's scan began, by its parts. The scan wraps around and ends at that key."""
+    _partial: dict[int, dict[int, bytes]] = field(default_factory=dict)
+    """The verified buckets of the parts that are arriving in several replies."""
 
     @classmethod
     def beyond(cls, target: StateShown, own: bytes, held: ReceivedState) -> "MissingState":
@@ -55,6 +69,10 @@ class MissingState:
         """
         checkpoint = self.target.checkpoint
         free = sorted(self.unknown - self._asked)
+        for part in free:
+            if part in self._partial:  # Finish these first, because they take memory.
+                self._asked.add(part)
+                return GroupsRequest(checkpoint, part, len(self._partial[part]) // GROUP)
         if free:
             first = free[0]
             self._asked.update(part for part in free if part < first + PAIRS_EACH)
@@ -81,11 +99,25 @@ class MissingState:
         for part, data in enumerate(reply.pairs[:PAIRS_EACH], reply.request.part):
             if part not in self.unknown:
                 continue
-            digest = _hash_of(self.target.parts, part)
-            rows |= self.held.learn(part, _checked_part(data, part, digest), digest)
-            self.unknown.discard(part)
-            if self.held.missing[part]:
-                self.missing.add(part)
+            rows |= self._learn(part, _checked_part(data, part, _hash_of(self.target.parts, part)))
+        return rows
+
+    def take_groups(self, reply: GroupsReply) -> dict[bytes, bytes | None]:
+        """Verify some of a part's pairs, like `take_pairs`. There are no rows to write until the part is complete."""
+        self.release(reply.request)
+        part = reply.request.part
+        if part not in self.unknown:
+            return {}
+        records = self._partial.get(part, {}) | _checked_groups(reply, _hash_of(self.target.parts, part))
+        self._partial[part] = records
+        return self._learn(part, records) if len(records) == len(buckets_of(part)) else {}
+
+    def _learn(self, part: int, records: dict[int, bytes]) -> dict[bytes, bytes | None]:
+        rows = self.held.learn(part, records, _hash_of(self.target.parts, part))
+        self._partial.pop(part, None)
+        self.unknown.discard(part)
+        if self.held.missing[part]:
+            self.missing.add(part)
         return rows
 
     def take_rows(self, reply: RowsReply) -> tuple[dict[bytes, bytes | None], RowsRequest | None]:
@@ -137,14 +169,36 @@ class MissingState:
 
 def _checked_part(data: bytes, part: int, digest: bytes) -> dict[int, bytes]:
     """Verify a part's pairs against its hash, and return its buckets."""
-    pairs = [data[start : start + PAIR_BYTES] for start in range(0, len(data), PAIR_BYTES)]
-    try:
-        records = part_records(pairs, part)
-    except ProofError as error:
-        raise InvalidInput(str(error)) from error
+    records = _buckets(data, part)
     if part_hash(records) != digest:
         raise InvalidInput(f"the key and value hashes of part {part} of the state do not match the state root")
     return records
+
+
+def _checked_groups(reply: GroupsReply, digest: bytes) -> dict[int, bytes]:
+    """Verify a reply's groups against their part's hash, and return their buckets.
+
+    The shape need not be trusted, because no shape gives the right hashes for the wrong pairs.
+    """
+    part = reply.request.part
+    first = reply.request.group if isinstance(reply.request, GroupsRequest) else 0
+    end = first + len(reply.pairs)
+    others = _buckets(b"".join(reply.pairs), part)
+    records = {bucket: others.pop(bucket) for bucket in buckets_of(part)[GROUP * first : GROUP * end]}
+    if (
+        any(others.values())
+        or hash_of_groups(reply.hashes) != digest
+        or group_hashes(records, reply.shape) != reply.hashes[32 * first : 32 * end]
+    ):
+        raise InvalidInput(f"the key and value hashes of part {part} of the state do not match the state root")
+    return records
+
+
+def _buckets(data: bytes, part: int) -> dict[int, bytes]:
+    try:
+        return part_records([data[start : start + PAIR_BYTES] for start in range(0, len(data), PAIR_BYTES)], part)
+    except ProofError as error:
+        raise InvalidInput(str(error)) from error
 
 
 def _hash_of(hashes: bytes, part: int) -> bytes:
@@ -154,5 +208,7 @@ def _hash_of(hashes: bytes, part: int) -> bytes:
 def _parts(question: Question) -> Iterator[int]:
     if isinstance(question, PairsRequest):
         return iter(range(question.part, question.part + PAIRS_EACH))
+    if isinstance(question, GroupsRequest):
+        return iter((question.part,))
     bits = int.from_bytes(question.parts, "little")
     return (part for part in range(PARTS) if bits >> part & 1)

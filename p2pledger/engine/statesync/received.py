@@ -3,7 +3,7 @@
 | staging key      | value                                                      |
 |------------------|------------------------------------------------------------|
 | `s` key          | value of the state                                         |
-| `k` bucket (3)   | the bucket's (key hash ‖ value hash) pairs, as in the tree |
+| `k` bucket (3)   | the bucket's (key hash ‖ value hash) pairs, at any depth   |
 | `p` part (2)     | the hash of a part, all of whose buckets are here          |
 
 The target checkpoint can change during a download, so some staged rows may be obsolete. Only rows in a bucket count.
@@ -13,7 +13,8 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from p2pledger.engine.ports import StagingStore
-from p2pledger.state.tree import PAIR_BYTES, bucket_of, buckets_of, key_hash, part_of, value_hash
+from p2pledger.state.buckets import PAIR_BYTES, bucket_of
+from p2pledger.state.tree import buckets_of, key_hash, part_of, value_hash
 
 ROW, BUCKET, PART = b"s", b"k", b"p"
 SLICE = 1_000

@@ -5,7 +5,7 @@ while. A peer that asks about a closed checkpoint is told about the current one.
 and `RateLimit` controls how often a node gets one.
 """
 
-from collections.abc import Container
+from collections.abc import Container, Iterable
 
 from p2pledger.engine.executor import Executor
 from p2pledger.engine.ports import LedgerStore, StateSnapshot
@@ -13,6 +13,8 @@ from p2pledger.engine.rate_limit import RateLimit
 from p2pledger.engine.statesync.pruned_blocks import past_reply
 from p2pledger.engine.timers import Timers
 from p2pledger.messages import (
+    GroupsReply,
+    GroupsRequest,
     PairsReply,
     PairsRequest,
     PastReply,
@@ -21,8 +23,20 @@ from p2pledger.messages import (
     RowsRequest,
     StateShown,
 )
+from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Height, NodeId
-from p2pledger.state.tree import PARTS, key_hash, part_hashes, part_of, part_pairs
+from p2pledger.state.tree import (
+    PARTS,
+    ROW,
+    group_pairs,
+    key_hash,
+    part_hashes,
+    part_of,
+    part_pairs,
+    shape_of,
+    stored_group_hashes,
+)
+from p2pledger.state.tree_shape import TreeShape
 
 VIEW_MS = 600_000
 """The snapshot served for state sync is closed after this time, even if it is in use."""
@@ -32,6 +46,8 @@ IDLE_MS = 30_000
 """The served snapshot is closed after this long without a request."""
 BYTES_MAX = 256 * 1024
 """The target size of one state sync reply. The last item in a reply may take it over this size."""
+PAIRS_BYTES_MAX = limits.FRAME_BYTES_MAX - 1024
+"""The most pairs that fit into one message. A part outgrows this at about 33 million keys."""
 ROWS_SEEN = 1_000
 """The number of rows scanned for one reply, which takes three milliseconds."""
 PARTS_EACH = 16
@@ -120,8 +136,8 @@ class StateServer:
         return self._shown
 
     def answer(
-        self, node: NodeId, request: PastRequest | PairsRequest | RowsRequest
-    ) -> StateShown | PastReply | PairsReply | RowsReply | None:
+        self, node: NodeId, request: PastRequest | PairsRequest | GroupsRequest | RowsRequest
+    ) -> StateShown | PastReply | PairsReply | GroupsReply | RowsReply | None:
         """Answer a request, or describe our checkpoint if it asks about a different one. Return None if we
         cannot help.
         """
@@ -132,6 +148,8 @@ class StateServer:
             return shown
         if isinstance(request, PairsRequest):
             return _pairs(view, request)
+        if isinstance(request, GroupsRequest):
+            return _groups(view, request, request.group)
         return self._rows(view, node, request)
 
     def _rows(self, view: StateSnapshot, node: NodeId, request: RowsRequest) -> RowsReply | None:
@@ -148,12 +166,28 @@ class StateServer:
         return scan.answer(request)
 
 
-def _pairs(view: StateSnapshot, request: PairsRequest) -> PairsReply | None:
-    pairs: list[bytes] = []
+def _pairs(view: StateSnapshot, request: PairsRequest) -> PairsReply | GroupsReply | None:
+    """Answer with whole parts, as release 0.2.0 expects, unless the tree is too deep or too large for that."""
+    if request.part >= PARTS:
+        return None
+    if shape_of(view.tree) != TreeShape():
+        return _groups(view, request, 0)
+    pairs = _one_reply(part_pairs(view.tree, part) for part in range(request.part, PARTS)[:PARTS_EACH])
+    return PairsReply(request, pairs) if sum(map(len, pairs)) <= PAIRS_BYTES_MAX else _groups(view, request, 0)
+
+
+def _groups(view: StateSnapshot, request: PairsRequest | GroupsRequest, first: int) -> GroupsReply:
+    pairs = _one_reply(group_pairs(view.tree, request.part, group) for group in range(first, ROW))
+    return GroupsReply(request, shape_of(view.tree), stored_group_hashes(view.tree, request.part), pairs)
+
+
+def _one_reply(items: Iterable[bytes]) -> tuple[bytes, ...]:
+    """Take items until they exceed the target size of a reply."""
+    taken: list[bytes] = []
     size = 0
-    for part in range(request.part, PARTS):
-        pairs.append(part_pairs(view.tree, part))
-        size += len(pairs[-1])
-        if size > BYTES_MAX or len(pairs) == PARTS_EACH:
+    for item in items:
+        taken.append(item)
+        size += len(item)
+        if size > BYTES_MAX:
             break
-    return PairsReply(request, tuple(pairs)) if pairs else None
+    return tuple(taken)

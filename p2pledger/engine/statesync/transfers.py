@@ -13,6 +13,7 @@ from p2pledger.engine.statesync.serve import SCANS_MAX, StateServer
 from p2pledger.engine.timers import Timers
 from p2pledger.gossip import Router
 from p2pledger.messages import (
+    GroupsRequest,
     HeaderRequest,
     PairsRequest,
     PastRequest,
@@ -61,20 +62,22 @@ class Transfers:
             case HeaderRequest():
                 if self._limit.allows_request(node, message):
                     yield from self._answer(node, None)
-            case Transfer(part=PastRequest() | PairsRequest() | RowsRequest() as request):
+            case Transfer(part=PastRequest() | PairsRequest() | GroupsRequest() | RowsRequest() as request):
                 if self._limit.allows_request(node, message) and self._has_room(node, request):
                     yield from self._limit.paid(node, self._answer(node, request))
             case Transfer(part=answer) if self._taking is not None:
                 yield from self._taking.hear(node, answer)  # type: ignore[arg-type]
 
-    def _has_room(self, node: NodeId, request: PastRequest | PairsRequest | RowsRequest) -> bool:
+    def _has_room(self, node: NodeId, request: PastRequest | PairsRequest | GroupsRequest | RowsRequest) -> bool:
         """Tell whether a node may download rows. Observers get half the slots, because members need a state to vote."""
         observers = self._router.served.keys()
         if node not in observers or not isinstance(request, RowsRequest):
             return True
         return self._showing.count_downloading(observers - {node}) < SCANS_MAX // 2
 
-    def _answer(self, node: NodeId, request: PastRequest | PairsRequest | RowsRequest | None) -> Iterator[EngineEffect]:
+    def _answer(
+        self, node: NodeId, request: PastRequest | PairsRequest | GroupsRequest | RowsRequest | None
+    ) -> Iterator[EngineEffect]:
         answer = self._showing.shown() if request is None else self._showing.answer(node, request)
         if answer is not None:
             yield from transmit(self._router.send(node, Transfer(answer)))

@@ -126,13 +126,27 @@ def _levels() -> list[bytes]:
 _EMPTY = _levels()
 
 
+def _subtree(pairs: list[bytes], depth: int, leaf_depth: int) -> bytes:
+    """Hash the (key hash ‖ value hash) pairs that share their first `depth` octal digits."""
+    if not pairs:
+        return NOTHING
+    if depth == leaf_depth:
+        return leaf(b"".join(sorted(pairs)))
+    children: list[list[bytes]] = [[] for _ in range(8)]
+    for pair in pairs:
+        children[int(f"{int.from_bytes(pair[:6], 'big'):016o}"[depth])].append(pair)
+    return sha256(b"\x01" + b"".join([_subtree(child, depth + 1, leaf_depth) for child in children])).digest()
+
+
 def state_root(state: dict[bytes, bytes]) -> bytes:
     """Compute the Merkle root of a whole state from scratch (docs/reference/formats.md)."""
     buckets: dict[int, list[bytes]] = {}
     for key, value in state.items():
         key_hash = tagged_hash(b"p2pl/state-key/1", key)
         buckets.setdefault(int.from_bytes(key_hash[:3], "big") >> 6, []).append(key_hash + sha256(value).digest())
-    level = {bucket: leaf(b"".join(sorted(pairs))) for bucket, pairs in buckets.items()}
+    shape = state.get(b"\x00tree", b"\x06\x06")
+    done = int.from_bytes(shape[2:], "big")
+    level = {at: _subtree(pairs, 6, shape[1] if at < done else shape[0]) for at, pairs in buckets.items()}
     for height in range(6):
         empty = _EMPTY[height]
         level = {

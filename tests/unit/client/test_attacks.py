@@ -252,10 +252,10 @@ def test_a_key_stands_in_its_bucket_once(without: Without) -> None:
 def test_a_path_leads_from_a_bucket_to_the_root(without: Without) -> None:
     """Stopped early, an inner node passes for a root."""
     proof = Tree(FULL).prove(b"other")
-    index = state_tree.bucket_of(state_tree.key_hash(b"other"))
+    index = state_tree.bucket_of(state_tree.key_hash(b"other"), 5)
     short = StateProof(proof.leaves, proof.path[:35])
     root = proof_root(short, index)
-    with without(check_state_proof, "if len(proof.path) != SIBLINGS"):
+    with without(check_state_proof, "if len(proof.path) not in PATH_LENGTHS"):
         check_state_proof(short, b"other", b"1", root)
     assert is_refused(lambda: check_state_proof(short, b"other", b"1", root))
 
@@ -266,7 +266,7 @@ def test_a_leaf_belongs_into_its_bucket(without: Without) -> None:
     elsewhere = Tree(FULL).prove(NEIGHBOURS[0])
     index = state_tree.bucket_of(state_tree.key_hash(b"other"))
     root = proof_root(elsewhere, index)
-    with without(check_state_proof, "bucket_of(leaf[0]) != index"):
+    with without(check_state_proof, "bucket_of(leaf[0], proof.depth) != index"):
         check_state_proof(elsewhere, b"other", None, root)
     assert is_refused(lambda: check_state_proof(elsewhere, b"other", None, root))
 

@@ -315,19 +315,20 @@ def test_one_bucket_has_one_order() -> None:
             check_state_proof(bent, NEIGHBOURS[0], FULL[NEIGHBOURS[0]], proof_root(bent, index))
 
 
-@pytest.mark.parametrize("length", [0, 35, 41, 43])
-def test_a_path_has_42_siblings(length: int) -> None:
+@pytest.mark.parametrize("length", [0, 35, 41, 43, 50, 70])
+def test_a_path_has_seven_siblings_on_six_to_nine_levels(length: int) -> None:
     """The attack: stop early and offer an inner node as root, or begin below a bucket.
 
-    The computed root fits by construction; what refuses it is the length, and on the wire the type already does.
+    The computed root fits by construction; what refuses it is the length, which the wire type also bounds.
     """
     proof = Tree(FULL).prove(b"other")
-    bent = StateProof(proof.leaves, (*proof.path, bytes(32))[:length])
+    bent = StateProof(proof.leaves, (2 * proof.path)[:length])
     index = bucket_of(key_hash(b"other"))
     with pytest.raises(ProofError, match=f"path of {length} hashes"):
         check_state_proof(bent, b"other", b"1", proof_root(bent, index))
-    with pytest.raises(InvalidInput):
-        decode(StateProof, encode(bent), 100_000)
+    if not 42 <= length <= 63:
+        with pytest.raises(InvalidInput):
+            decode(StateProof, encode(bent), 100_000)
 
 
 def test_an_inner_node_does_not_pass_for_a_leaf() -> None:

@@ -15,15 +15,17 @@ export function checkValue(proof: Row, key: Bytes, value: Bytes | null, root: By
   const leaves = row(proof[0]).map((leaf) => row(leaf).map(bytes))
   const path = row(proof[1]).map(bytes)
   const hashed = tagged('p2pl/state-key/1', key)
-  const bucketOf = (name: Bytes) => ((name[0]! << 16) | (name[1]! << 8) | name[2]!) >> 6
+  // The members can raise the depth. Leaves and nodes hash differently, so only the true depth leads to the root.
+  const depth = path.length / 7
+  demand([6, 7, 8, 9].includes(depth) && path.every((one) => one.length === 32), 'a state proof of another length')
+  const bucketOf = (name: Bytes) => ((name[0]! << 24) | (name[1]! << 16) | (name[2]! << 8) | name[3]!) >>> (32 - 3 * depth)
   const bucket = bucketOf(hashed)
-  demand(path.length === 42 && path.every((one) => one.length === 32), 'a state proof of another length')
   leaves.forEach((leaf, at) => {
     demand(leaf.length === 2 && leaf.every((part) => part.length === 32) && bucketOf(leaf[0]!) === bucket, 'a leaf in the wrong bucket')
     demand(at === 0 || compare(leaves[at - 1]![0]!, leaf[0]!) < 0, 'leaves out of order')
   })
   let reached = leaves.length ? sha256(concat(new Uint8Array([0]), ...leaves.flat())) : sha256(new Uint8Array())
-  for (let level = 0; level < 6; level++) {
+  for (let level = 0; level < depth; level++) {
     const place = (bucket >> (3 * level)) & 7
     const siblings = path.slice(7 * level, 7 * level + 7)
     reached = sha256(concat(new Uint8Array([1]), ...siblings.slice(0, place), reached, ...siblings.slice(place)))
