@@ -28,6 +28,8 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x33   | pid (16) ‖ did (16)               | Proxy                                             |
 | 0x34   | did (16) ‖ pid (16)               | empty: index of the patients of a proxy           |
 | 0x35   | pid (16)                          | Deceased                                          |
+| 0x36   | pid (16)                          | empty: the patient has blocked a reader           |
+| 0x37   | code key (32)                     | RecoveryCode: a pending code from the desk        |
 | 0x40   | access (16)                       | Access: the request with its decision             |
 | 0x41   | access (16)                       | EmergencyAccess: an emergency access and its review   |
 | 0x42   | due (8, BE) ‖ access (16)         | empty: index of open reviews                      |
@@ -54,6 +56,7 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x7B   | custodian (16)                    | TableUse: how many of its records need each table |
 | 0x80   | pid (16)                          | Guardianship: a patient's guardians               |
 | 0x81   | recovery (16)                     | PatientRecovery                                   |
+| 0x82   | pid (16)                          | DeskRecovery: present if the patient allows it    |
 | 0x88   | erasure (16)                      | Erasure: request, decision and certificates       |
 | 0x89   | due (8, BE) ‖ erasure (16)        | empty: index of unfinished requests               |
 | 0x8A   | batch (16)                        | ErasedOf: its records that are erased             |
@@ -100,6 +103,8 @@ CONSENT_COUNT = b"\x32"
 PROXY = b"\x33"
 PROXY_FOR = b"\x34"
 DECEASED = b"\x35"
+HAS_BLOCKS = b"\x36"
+RECOVERY_CODE = b"\x37"
 ACCESS = b"\x40"
 BROKEN_GLASS = b"\x41"
 REVIEW_DUE = b"\x42"
@@ -126,6 +131,7 @@ DEPOSITED = b"\x7a"
 TABLE_USE = b"\x7b"
 GUARDIANSHIP = b"\x80"
 RECOVERY = b"\x81"
+DESK_RECOVERY = b"\x82"
 ERASURE = b"\x88"
 ERASURE_DUE = b"\x89"
 ERASED = b"\x8a"
@@ -197,6 +203,19 @@ def patient_history(pid: bytes, number: int) -> bytes:
 def claim_code(code_key: bytes) -> bytes:
     """Return the state key of an issued claim code, given the public key that is derived from the code."""
     return CLAIM_CODE + code_key
+
+
+def recovery_code(code_key: bytes) -> bytes:
+    """Return the state key of a pending recovery code, given the public key that is derived from the code."""
+    return RECOVERY_CODE + code_key
+
+
+def desk_recovery(pid: bytes) -> bytes:
+    return DESK_RECOVERY + pid
+
+
+def has_blocks(pid: bytes) -> bytes:
+    return HAS_BLOCKS + pid
 
 
 def batch(identifier: bytes) -> bytes:
