@@ -129,7 +129,7 @@ class Engine:
         self._heads = PeerHeights(self.charters, replica, router, self._ledger, catchup, self._following, self._tell)
         self.sealing = SealPolicy(replica, executor, self._batches, router, timers)
         self._proposing = Proposer(
-            replica, executor, self._batches, timers, self._tell, catchup.known_header, self.peer_activity
+            replica, executor, self._batches, timers, self._tell, catchup.known_header, self.peer_activity, self.sealing
         )
         self._inquiries = RestartQueries(self.charters, replica, (self._life + charter.epoch) % 2**64)
         self.speech = MessageSender(replica, router, self._inquiries, lambda: self._stopped)

@@ -21,6 +21,7 @@ from p2pledger.engine.proposals import (
     select,
     structure_fault,
 )
+from p2pledger.engine.sealing import SealPolicy
 from p2pledger.engine.timers import Timers
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import BlockHash, Height
@@ -82,6 +83,7 @@ class Proposer:
         tell: Tell,
         find_header: FindHeader,
         peer_activity: PeerActivity,
+        sealing: SealPolicy,
     ) -> None:
         self._replica = replica
         self._executor = executor
@@ -89,6 +91,7 @@ class Proposer:
         self._timers = timers
         self._tell = tell
         self._find_header = find_header
+        self._sealing = sealing
         self._awaited = EmptyBlockAllowance(peer_activity, timers)
         self._build: do.BuildProposal | None = None
         self._checks: dict[BlockHash, do.CheckProposal] = {}
@@ -216,8 +219,8 @@ class Proposer:
         elif self._executor.is_migrating:
             if parent.height != executed:  # One block at a time, so that new transactions do not queue behind them.
                 return
-        elif self._executor.has_unpublished_roots(parent.executed_height):
-            quiet_ms = self._batches.ordered_ms + self._quiet_for_ms()
+        elif self._sealing.is_due(parent.executed_height):
+            quiet_ms = self._sealing.earliest_ms()
             if now_ms < quiet_ms:  # A block with new transactions would carry the roots and save a checkpoint.
                 self._timers.at("build", quiet_ms)
                 return
@@ -228,14 +231,6 @@ class Proposer:
         header = build(parent, chosen, self._executor, self._replica.charter, self._timers.now.wall_ms)
         self._pace.built(header.height, chosen.transactions, now_ms)
         yield from self._tell(replica_event.ProposalBuilt(request.epoch, request.view, header))
-
-    def _quiet_for_ms(self) -> int:
-        """Return how long the chain must be idle before we propose an empty block to publish the roots.
-
-        We wait as long as the last transactions took, because their clients send the next ones only then. The wait
-        stays well below the view change timeout (P8).
-        """
-        return max(limits.QUIET_MS, min(self._batches.waited_ms, self._replica.parameters.timeout_ms // 4))
 
     def _select(self, parent: Header) -> Selection | None:
         """Choose the batches for a block on top of `parent`, or return None if an ancestor's body is missing."""
@@ -255,7 +250,7 @@ class Proposer:
         is_ending = self._executor.next_charter is not None
         if self._executor.is_migrating:
             return True
-        return is_ending or self._executor.has_unpublished_roots(last.executed_height) or self._is_heartbeat_due(last)
+        return is_ending or self._sealing.is_due(last.executed_height) or self._is_heartbeat_due(last)
 
     def _is_heartbeat_due(self, parent: Header) -> bool:
         """Tell whether a heartbeat block is due (P15). This uses the monotonic clock, because wall clocks differ."""
