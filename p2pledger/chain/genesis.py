@@ -108,6 +108,10 @@ class ExtendedParameters(Parameters, frozen=True):
     """The time between the vote for a new validator, new parameters or a new protocol version and the change. If it is
     less than a day, a member may also change its own validator that often. Use less than a day only to rehearse.
     """
+    lease_ms: Annotated[int, Meta(ge=0, le=300_000)] = 300_000
+    """The longest time for which a gateway may answer a reader under one logged decision. 0 makes every gateway send a
+    transaction for each read.
+    """
 
 
 EXTENDED_RULES_FIRST = 3
