@@ -20,6 +20,7 @@ from p2pledger.network.bulk_read_api import AffairsQuery, ValuesReply
 from p2pledger.network.dry_run_api import ForeseeReply, JudgeQuery
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.network.feed_api import FeedReply, Subscribe
+from p2pledger.network.lease_api import LeaseQuery, LeasesChanged, LeasesReply
 from p2pledger.network.ledger_api import DETAIL_CHARS_MAX as DETAIL_CHARS_MAX
 from p2pledger.network.ledger_api import Accepted as Accepted
 from p2pledger.network.ledger_api import AccountReply as AccountReply
@@ -190,6 +191,7 @@ Query: TypeAlias = (
     | GetAlerts
     | GetPassages
     | JudgeQuery
+    | LeaseQuery
     | MedicineQuery
     | Reload
     | Compact
@@ -334,6 +336,8 @@ Reply: TypeAlias = (
     | GuardiansReply
     | SharesReply
     | JudgeReply
+    | LeasesChanged
+    | LeasesReply
     | DepositReply
     | ErasuresReply
     | AlertsReply

@@ -159,10 +159,11 @@ def rate_of(key: bytes, time_ms: int, state: StateView) -> AccessCounts:
 
     `key` comes from `state_keys.organisation_rate` or `state_keys.person_rate`.
     """
-    return _rate_in(parameters.of(state).break_glass_window(time_ms), state.get(key))
+    return counts_in(parameters.of(state).break_glass_window(time_ms), state.get(key))
 
 
-def _rate_in(window: int, data: bytes | None) -> AccessCounts:
+def counts_in(window: int, data: bytes | None) -> AccessCounts:
+    """Decode stored counts, or start anew if they belong to another window."""
     stored = None if data is None else decode(AccessCounts, data, 64)
     return stored if stored is not None and stored.window == window else AccessCounts(window)
 
@@ -194,7 +195,7 @@ def allowed(use: AllowedAccess, call: Call, state: StateView) -> Outcome:
 
 
 def _counted(window: int, data: bytes | None, is_broken: bool) -> AccessCounts:
-    rate = _rate_in(window, data)
+    rate = counts_in(window, data)
     return AccessCounts(window, rate.accesses + 1, rate.broken + is_broken, rate.is_reported)
 
 

@@ -7,18 +7,19 @@ from p2pledger.health import queries
 from p2pledger.health.access.log import decode_line
 from p2pledger.health.medicines import stock
 from p2pledger.health.records import integrity
-from p2pledger.network import api, bulk_read_api, dry_run_api, medicine_api, patient_api
+from p2pledger.network import api, bulk_read_api, dry_run_api, lease_api, medicine_api, patient_api
 from p2pledger.network.clients import Session
 from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.node.client_port.bulk_reads import BulkReadHandler
 from p2pledger.node.client_port.feed import Feed
+from p2pledger.node.client_port.lease_watch import LeaseWatch
 from p2pledger.node.client_port.ledger_server import LedgerServer
 from p2pledger.node.client_port.merged_consents import merged_consents
 from p2pledger.node.keys.deposits import DepositHandler
 from p2pledger.node.keys.share_release import ShareReleaseHandler
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
-from p2pledger.primitives.ids import AccountKey, Bytes16, Height
+from p2pledger.primitives.ids import AccountKey, Bytes16, Height, Millis
 from p2pledger.state import tree
 
 
@@ -29,6 +30,7 @@ class Server(LedgerServer):
     releasing: ShareReleaseHandler
     depositing: DepositHandler
     feed: Feed = field(init=False)
+    leases: LeaseWatch = field(init=False)
     affairs: BulkReadHandler = field(init=False)
     log_page_bytes: int = limits.LOG_PAGE_BYTES_MAX
     """The maximum total size of the access log entries in one reply, in bytes."""
@@ -46,6 +48,14 @@ class Server(LedgerServer):
             first,
             receipts.old_blocks.demand,
         )
+        self.leases = LeaseWatch(self.engine.executor, receipts.next_block, self._is_fresh, self._time_of)
+
+    def _is_fresh(self) -> bool:
+        return self.releasing.is_fresh()
+
+    def _time_of(self, height: Height) -> Millis | None:
+        record = self.ledger.block(height)
+        return None if record is None else record.header.time_ms
 
     def role_of(self, account: AccountKey) -> str:
         """Return the role that this key has on the chain."""
@@ -98,6 +108,8 @@ class Server(LedgerServer):
             case dry_run_api.JudgeAccess():
                 await self._demand_reader(session, request.access_id)
                 return self.releasing.judge_access(request)
+            case lease_api.WatchLeases() | lease_api.GetLeases():
+                return await self.leases.answer(session.account, request)
             case dry_run_api.Foresee():
                 if not self._is_member(session):
                     raise Rejected(

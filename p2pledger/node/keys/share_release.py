@@ -175,6 +175,10 @@ class ShareReleaseHandler:
             return Code.E_STALE
         return recovery_release.may_share(self.engine.executor.state, self.engine.chain, request, self._moment())
 
+    def is_fresh(self) -> bool:
+        """Return whether this node is recent enough to judge an access."""
+        return self._is_current and not self._moment().is_stale
+
     @property
     def _is_current(self) -> bool:
         return is_current(self.engine, self.started_at)
