@@ -227,24 +227,29 @@ class Founding:
         """Step 4: verify that the state at a checkpoint has this value for this key."""
         roots = dict(self.header(anchor)[14])
         demand(height in roots, f"the header carries no state root of height {height}")
-        leaves, path = unpack(proof)
-        hashed = tagged(b"p2pl/state-key/1", key)
-        demand(len(path) in (42, 49, 56, 63), "a state proof of another length")
-        demand(all(len(sibling) == 32 for sibling in path), "a hash of another length in a state proof")
-        depth = len(path) // 7  # Leaves and nodes hash differently, so only the true depth leads to the root.
-        bucket = int.from_bytes(hashed[:4], "big") >> 32 - 3 * depth
-        demand(all(left[0] < right[0] for left, right in pairwise(leaves)), "leaves of a state proof out of order")
-        demand(all(len(part) == 32 for leaf in leaves for part in leaf), "a leaf of a state proof of another length")
-        there = [int.from_bytes(leaf[0][:4], "big") >> 32 - 3 * depth for leaf in leaves]
-        demand(all(other == bucket for other in there), "a leaf of a state proof in the wrong bucket")
-        record = b"".join(leaf[0] + leaf[1] for leaf in leaves)
-        reached = sha256(b"\x00" + record) if record else sha256(b"")
-        for level in range(depth):
-            place, siblings = bucket >> 3 * level & 7, path[7 * level : 7 * level + 7]
-            reached = sha256(b"\x01" + b"".join([*siblings[:place], reached, *siblings[place:]]))
-        demand(reached == roots[height], "a state proof leads to another root")
-        found = dict(leaves).get(hashed)
-        demand(found == (None if value is None else sha256(value)), "the proven state has a different value")
+        check_state(key, value, proof, roots[height])
+
+
+def check_state(key: bytes, value: bytes | None, proof: bytes, root: bytes) -> None:
+    """Verify that the state with this root has this value for this key, or lacks the key if the value is None."""
+    leaves, path = unpack(proof)
+    hashed = tagged(b"p2pl/state-key/1", key)
+    demand(len(path) in (42, 49, 56, 63), "a state proof of another length")
+    demand(all(len(sibling) == 32 for sibling in path), "a hash of another length in a state proof")
+    depth = len(path) // 7  # Leaves and nodes hash differently, so only the true depth leads to the root.
+    bucket = int.from_bytes(hashed[:4], "big") >> 32 - 3 * depth
+    demand(all(left[0] < right[0] for left, right in pairwise(leaves)), "leaves of a state proof out of order")
+    demand(all(len(part) == 32 for leaf in leaves for part in leaf), "a leaf of a state proof of another length")
+    there = [int.from_bytes(leaf[0][:4], "big") >> 32 - 3 * depth for leaf in leaves]
+    demand(all(other == bucket for other in there), "a leaf of a state proof in the wrong bucket")
+    record = b"".join(leaf[0] + leaf[1] for leaf in leaves)
+    reached = sha256(b"\x00" + record) if record else sha256(b"")
+    for level in range(depth):
+        place, siblings = bucket >> 3 * level & 7, path[7 * level : 7 * level + 7]
+        reached = sha256(b"\x01" + b"".join([*siblings[:place], reached, *siblings[place:]]))
+    demand(reached == root, "a state proof leads to another root")
+    found = dict(leaves).get(hashed)
+    demand(found == (None if value is None else sha256(value)), "the proven state has a different value")
 
 
 # The export
