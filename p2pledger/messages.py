@@ -321,6 +321,27 @@ class SealRequest(Record, frozen=True, tag=20):
     height: Height
 
 
+class LinesRequest(Record, frozen=True, tag=150):
+    """A request for log lines that the sender lacks. It is sent only under protocol version 3 or later."""
+
+    chunks: Annotated[tuple[tuple[StateKey, U64], ...], Meta(max_length=limits.LOG_CHUNKS_MAX)]
+    """Each is a log's name and a line's number, and asks for that line's chunk up to that line."""
+
+
+class LogChunk(Record, frozen=True):
+    """Consecutive lines of a log, from the first line of a chunk (1, 65, 129 and so on) up to line `last`."""
+
+    log: StateKey
+    last: U64
+    lines: Annotated[tuple[bytes, ...], Meta(min_length=1, max_length=limits.LOG_CHUNK_LINES)]
+
+
+class LinesReply(Record, frozen=True, tag=151):
+    """Those of the requested chunks that the sender has, or the first few of them."""
+
+    chunks: Annotated[tuple[LogChunk, ...], Meta(max_length=limits.LOG_CHUNKS_MAX)]
+
+
 PeerMessage: TypeAlias = (
     Agreement
     | Certified
@@ -341,10 +362,14 @@ PeerMessage: TypeAlias = (
     | Transfer
     | ForwardRequest
     | ForwardAnswer
+    | LinesRequest
+    | LinesReply
     | SealRequest
 )
 
-ObserverQuestion: TypeAlias = Status | HeaderRequest | RangeRequest | Transfer | ForwardRequest | SealRequest
+ObserverQuestion: TypeAlias = (
+    Status | HeaderRequest | RangeRequest | Transfer | ForwardRequest | LinesRequest | SealRequest
+)
 """The messages that an observer may send to the node that serves it."""
 
 _MESSAGE: Shape[PeerMessage] = Shape(PeerMessage)

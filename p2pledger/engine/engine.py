@@ -28,6 +28,7 @@ from p2pledger.engine.evidence import DEADLINE as EVIDENCE
 from p2pledger.engine.evidence import Evidence
 from p2pledger.engine.executor import Executor, RootMismatch
 from p2pledger.engine.flush_policy import FlushPolicy
+from p2pledger.engine.lines.keeper import LineKeeper
 from p2pledger.engine.message_sender import MessageSender
 from p2pledger.engine.node_account import NodeAccount
 from p2pledger.engine.observer_feed import DEADLINE as OBSERVERS
@@ -109,6 +110,7 @@ class Engine:
         self._serving = ObserverFeed(self.router, ledger, timers, self._limit)
         self._transfers = Transfers(founding, executor, ledger, staging, self.router, timers, self._limit)
         self.flushing = FlushPolicy(executor, ledger, timers, self._transfers.shown)
+        self.lines = LineKeeper(executor, self.router, timers, self._limit)
         self._set_up_epoch(charter)
 
     def _set_up_epoch(self, charter: EpochConfig) -> None:
@@ -235,6 +237,9 @@ class Engine:
                 return transmit(self.router.link_down(event.node))
             case on.Flushed() | on.Archived():
                 return self.flushing.hear(event)
+            case on.LinesWritten():
+                self.executor.lines_written()
+                return iter(())
             case on.ObserverLinked():
                 return self._serving.link(event)
             case _:
@@ -250,6 +255,7 @@ class Engine:
         done += self._update_work()
         done += self._catchup.ask_range()
         done += self.flushing.due()
+        done += self.lines.due()
         serial = self.router.reserve()
         return done if serial is None else [*done, Write(ReserveSerials(serial))]
 
@@ -416,17 +422,22 @@ class Engine:
                 yield from self._transfers.hear(origin, message)
             case wire.SealRequest():
                 self.sealing.hear(origin, message)
+            case wire.LinesRequest() | wire.LinesReply():
+                yield from self.lines.hear(origin, message)
             case wire.LiveLinks():
                 self.router.learn_links(link, message)
             case wire.ConditionRequest() | wire.ConditionAnswer() | wire.ForwardRequest() | wire.ForwardAnswer():
                 yield on.HandOver(origin, message)
             case wire.Relay():
-                inner, carried = self.router.on_relay(link, message)
-                yield from transmit(carried)
-                if inner is not None:
-                    yield from self._on_relayed(link, message.origin, inner)
+                yield from self._on_relay(link, message)
             case _:
                 assert_never(message)
+
+    def _on_relay(self, link: NodeId, relay: wire.Relay) -> Iterator[EngineEffect]:
+        inner, carried = self.router.on_relay(link, relay)
+        yield from transmit(carried)
+        if inner is not None:
+            yield from self._on_relayed(link, relay.origin, inner)
 
     def _on_relayed(self, link: NodeId, origin: NodeId, body: bytes) -> Iterator[EngineEffect]:
         """Handle a relayed message. Any fault in it is blamed on its origin, never on the node that relayed it."""

@@ -17,6 +17,7 @@ from p2pledger.primitives.codec import Value
 from p2pledger.primitives.crypto import Ed25519Signer
 from p2pledger.primitives.errors import ConfigError, Rejected
 from p2pledger.primitives.ids import BatchId, Epoch, Height, NodeId
+from p2pledger.state.view import Writes
 
 
 class Now(Value, frozen=True):
@@ -125,6 +126,10 @@ class Flushed(Value, frozen=True):
     height: Height
 
 
+class LinesWritten(Value, frozen=True):
+    """The reply to `WriteLines`."""
+
+
 class Archived(Value, frozen=True):
     """The reply to `Archive`: the attempt to archive old blocks has finished."""
 
@@ -146,6 +151,7 @@ EngineEvent: TypeAlias = (
     | ProofWanted
     | WakeUpFired
     | Flushed
+    | LinesWritten
     | Archived
 )
 
@@ -222,6 +228,12 @@ class Flush(Value, frozen=True):
     flush: StateFlush
 
 
+class WriteLines(Value, frozen=True):
+    """Write fetched or packed lines to the line store in the background, and reply with `LinesWritten`."""
+
+    rows: Writes
+
+
 class Archive(Value, frozen=True):
     """Archive these blocks durably, drop their receipts from the state store, and reply with `Archived`."""
 
@@ -272,6 +284,7 @@ EngineEffect: TypeAlias = (
     | Answer
     | BlockExecuted
     | Flush
+    | WriteLines
     | Archive
     | HandOver
     | WriteStagingRows

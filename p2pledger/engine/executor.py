@@ -7,7 +7,7 @@ from the ledger after a restart.
 
 from bisect import bisect_left, bisect_right
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from p2pledger.chain.batch import Batch, parse_batch
@@ -17,12 +17,15 @@ from p2pledger.chain.epoch_config import EpochConfigs, NextEpochConfig, first_ep
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.receipt import Executed, effects_root
 from p2pledger.chain.transaction import Transaction, parse
+from p2pledger.engine.lines.store import LineSource, LineStore, loose_rows, verified_row
+from p2pledger.engine.lines.view import StateWithLines
 from p2pledger.engine.ports import LedgerStore, PruningStep, StateFlush, StateSnapshot, StateStore
 from p2pledger.engine.signer_lookup import SignerLookup
 from p2pledger.execution import validator_set
 from p2pledger.execution.chain_recovery import take_over
 from p2pledger.execution.contract import Application, Rulebook
 from p2pledger.execution.execute import BlockEffects, execute_block
+from p2pledger.execution.logs import LogFormat, log_format_of
 from p2pledger.primitives.errors import Divergence, InvalidInput, UnknownRules, UnusableStore
 from p2pledger.primitives.ids import Epoch, Height
 from p2pledger.state import tree
@@ -56,6 +59,7 @@ class _Since:
     leaves: dict[Height, list[bytes]] = field(default_factory=dict)
     index: dict[tuple[int, int], Executed] = field(default_factory=dict)
     """The receipts by (account number, nonce)."""
+    lines: dict[bytes, bytes] = field(default_factory=dict)
 
 
 class Executor:
@@ -84,6 +88,12 @@ class Executor:
         self._since = _Since()
         self._frozen = _Since()
         self._flushing: Height | None = None
+        self.is_writing_lines = False
+        """Whether a `WriteLines` is in progress, or is not yet visible in our snapshot."""
+        self._has_new_lines = False
+        """Whether that write is durable, so that the next snapshot will show it."""
+        self.on_line_missing: Callable[[bytes], None] = lambda log: None
+        """Called with a log's name when a reader needs one of its lines that this node lacks."""
         self.executed: Height = charters.founding.header.height
         self.checkpoint = self.executed
         self.last: Header = charters.founding.header
@@ -239,6 +249,7 @@ class Executor:
         self._tree_nodes().note(effects.writes)
         self._since.receipts += effects.receipts
         self._since.keys += effects.receipt_keys
+        self._since.lines |= effects.lines
         self._since.leaves[header.height] = effects.leaves
         self._since.index.update(zip(effects.receipt_keys, effects.receipts, strict=True))
         self.effects_roots[header.height] = effects.root
@@ -361,17 +372,23 @@ class Executor:
             tree=self._tree_frozen,
             effects=[(height, b"".join(leaves)) for height, leaves in self._frozen.leaves.items()],
             forgetting=forgetting,
+            lines=loose_rows(self._frozen.lines),
         )
 
     def flushed(self, height: Height) -> None:
         """Finish a flush, and read from a new snapshot that includes it."""
         assert self._flushing == height
         self._flushing = None
-        self._snapshot = self._store.snapshot()
-        self._shown.append(self._snapshot)
+        self._open_snapshot()
         self._overlay.thaw(self._snapshot)
         self._tree_frozen = {}
         self._frozen = _Since()
+
+    def _open_snapshot(self) -> None:
+        self._snapshot = self._store.snapshot()
+        self._shown.append(self._snapshot)
+        if self._has_new_lines:
+            self.is_writing_lines = self._has_new_lines = False
 
     def _close_superseded(self) -> None:
         """Close old snapshots before the next flush, because they stop the store from reusing pages."""
@@ -379,6 +396,48 @@ class Executor:
             old = self._shown.popleft()
             if old is not self._lent:
                 old.close()
+
+    # The line store
+
+    @property
+    def logs(self) -> LogFormat | None:
+        """The format of the logs in the line store, or None if this protocol version keeps everything in the state."""
+        return log_format_of(self.application)
+
+    @property
+    def line_rows(self) -> StateView:
+        """The durable rows of the line store."""
+        return self._snapshot.lines
+
+    def line_source(self) -> LineSource:
+        """Return a function that finds a line wherever this node has it. It is valid until the next event."""
+        logs, state = self.logs, self._overlay.read
+        if logs is None:
+            return state
+        newest, flushing, store = self._since.lines, self._frozen.lines, LineStore(logs, self.line_rows)
+        return lambda key: newest.get(key) or flushing.get(key) or store.get(key) or state(key)
+
+    def with_lines(self, state: StateView) -> StateView:
+        """Add the lines of its logs to the current state or to a checkpoint. The view is valid until the next event."""
+        logs = self.logs
+        return state if logs is None else StateWithLines(logs, state, self.line_source(), self.on_line_missing)
+
+    def begin_line_write(self) -> None:
+        """Record that a `WriteLines` was issued."""
+        assert not self.is_writing_lines, "each write builds on the rows that the last one left"
+        self.is_writing_lines = True
+
+    def lines_written(self) -> None:
+        """Finish a `WriteLines`: read from a new snapshot now or, if a flush is in progress, when that is done."""
+        self._has_new_lines = True
+        if self._flushing is not None:
+            return
+        replaced = self._shown.pop()
+        self._open_snapshot()
+        self._overlay.base = self._snapshot
+        if replaced is not self._lent:
+            replaced.close()
+        self._close_superseded()
 
     # Reading for clients
 
@@ -473,7 +532,8 @@ def genesis_flush(rules: Rulebook, founding: VerifiedGenesis, inherited: StateRo
     height = founding.header.height
     if height:
         tree_writes = {**tree_writes, _root_key(height): root}
-    return StateFlush(height, dict(writes), (), (), tree_writes, ())
+    has_empty_logs = log_format_of(application) is not None and not inherited
+    return StateFlush(height, dict(writes), (), (), tree_writes, (), lines=verified_row() if has_empty_logs else {})
 
 
 def _height(executed: Executed) -> Height:

@@ -189,6 +189,8 @@ class StateFlush(Value, frozen=True):
     effects: Sequence[tuple[Height, bytes]]
     """Per height: the concatenated 32-byte leaf hashes of its effects tree."""
     forgetting: PruningStep | None = None
+    lines: Mapping[bytes, bytes | None] = {}
+    """Changed rows of the line store (`lines/store.py`)."""
 
 
 class StateStore(Protocol):
@@ -200,11 +202,15 @@ class StateStore(Protocol):
     def flush(self, flush: StateFlush) -> None:
         """Write a flush atomically. Existing snapshots are not affected."""
 
+    def write_lines(self, rows: Writes) -> None:
+        """Change rows of the line store atomically, between two flushes. Existing snapshots are not affected."""
+
     def install(self, pieces: Iterable[StateFlush], gone: Height) -> None:
         """Replace the state with a downloaded state of a later height, given as pieces that all have that height.
 
         The pieces are written one by one. Receipts may be missing up to the height `gone`. A crash during the
-        installation leaves the store inconsistent, and only installing the same state again repairs it.
+        installation leaves the store inconsistent, and only installing the same state again repairs it. The line store
+        keeps its lines, but no longer counts as verified unless the pieces say so.
         """
 
     def snapshot(self) -> "StateSnapshot":
@@ -226,6 +232,10 @@ class StateSnapshot(StateView, Protocol):
     @property
     def height(self) -> Height:
         """The height this snapshot shows."""
+
+    @property
+    def lines(self) -> StateView:
+        """The rows of the line store, which the state root does not cover."""
 
     def tree(self, key: bytes) -> bytes | None:
         """Return a record of the Merkle tree, or None."""

@@ -16,6 +16,7 @@ from p2pledger.chain.transaction import Transaction
 from p2pledger.execution import evidence, keys, validator_set
 from p2pledger.execution.contract import Application, Call, Duty, Outcome
 from p2pledger.execution.evidence import ValidatorEvidence
+from p2pledger.execution.logs import log_format_of
 from p2pledger.execution.windows import EMPTY, UsedNumbers
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
@@ -47,6 +48,8 @@ class BlockEffects:
     """Unexpected errors raised by contracts. They go to the log and a metric, never onto the chain."""
     memory: StateCache | None = field(default=None, compare=False)
     """The read cache, which returns to the overlay together with the writes (`Overlay.apply`)."""
+    lines: dict[bytes, bytes] = field(default_factory=dict)
+    """The log lines for the line store. They are not among the writes, where their logs' heads vouch for them."""
 
 
 def execute_block(
@@ -72,8 +75,7 @@ def execute_block(
         run.use_sequence(batch)
         for transaction in transactions:
             run.execute(transaction)
-    if hasattr(application, "closing_writes"):  # An application need not inherit from `Application`.
-        run.state.apply(application.closing_writes(header, run.state.writes(), run.state))
+    run.close()
     return run.effects()
 
 
@@ -89,6 +91,7 @@ class _Run:
     alarms: list[str] = field(default_factory=list)
     windows: dict[int, UsedNumbers] = field(default_factory=dict)
     """The senders' nonce windows. Contracts never read them, so they are written once, at the end of the block."""
+    lines: dict[bytes, bytes] = field(default_factory=dict)
 
     def use_sequence(self, batch: Batch) -> None:
         """Mark a batch's sequence number as used. Validators refuse to prepare a block that would reuse one."""
@@ -225,6 +228,27 @@ class _Run:
         self.outcomes.append((transaction, code, events))
         self.receipt_keys.append(key)
 
+    def close(self) -> None:
+        """Take the block's log lines out of its writes, and apply the application's housekeeping.
+
+        A line that the housekeeping deletes from the state moves to the line store too, so it cannot be lost.
+        """
+        if not hasattr(self.application, "closing_writes"):  # An application need not inherit from `Application`.
+            return
+        self.state.withdraw(self._keep_lines(self.state.writes()))
+        writes = self.application.closing_writes(self.header, self.state.writes(), self.state)
+        self._keep_lines(writes)
+        self.state.apply(writes)
+
+    def _keep_lines(self, written: Writes) -> list[bytes]:
+        """Copy the lines that the draft has under any of these keys for the line store, and return their keys."""
+        logs = log_format_of(self.application)
+        if logs is None:
+            return []
+        found = {key: line for key in written if key.startswith(logs.prefixes) and (line := self.state.get(key))}
+        self.lines |= found
+        return list(found)
+
     def effects(self) -> BlockEffects:
         """Finish the block and return its effects."""
         self.state.apply({keys.nonces(number): window.encode() for number, window in self.windows.items()})
@@ -232,7 +256,9 @@ class _Run:
         receipts = all_executed(self.header.height, self.outcomes)
         leaves = effects_leaves([done.receipt for done in receipts], writes)
         root = effects_root(self.header, leaves)
-        return BlockEffects(receipts, self.receipt_keys, writes, leaves, root, self.alarms, self.state.memory)
+        return BlockEffects(
+            receipts, self.receipt_keys, writes, leaves, root, self.alarms, self.state.memory, self.lines
+        )
 
 
 def _check_writes(writes: Writes) -> None:

@@ -38,8 +38,11 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x45   | account key (32)                  | Refusals in a window                              |
 | 0x46   | organisation (16)                 | OfflineHead: its anchored emergency openings      |
 | 0x50   | pid (16)                          | LogHead: counts and hashes of the last lines      |
-| 0x51   | pid (16) ‖ sequence (8, BE)       | LogLine, as hashed                                |
-| 0x52   | pid (16) ‖ sequence (8, BE)       | ReleaseLine, as hashed                            |
+| 0x51   | pid (16) ‖ sequence (8, BE)       | LogLine; in the line store from version 3 on      |
+| 0x52   | pid (16) ‖ sequence (8, BE)       | ReleaseLine; likewise                             |
+| 0x53   | due (8, BE) ‖ access (16)         | the ids of accesses to delete then                |
+| 0x54   | –                                 | the earliest of those times (8, BE)               |
+| 0x55   | –                                 | MigrationCursor, while old lines are being moved  |
 | 0x60   | number (8, BE)                    | ApprovedPruning                                   |
 | 0x61   | –                                 | how many prunings were approved                   |
 | 0x70   | key epoch (8) ‖ share epoch (8)   | Ceremony: the newest attempt at this sharing      |
@@ -115,6 +118,9 @@ OFFLINE_HEAD = b"\x46"
 LOG_HEAD = b"\x50"
 LOG_LINE = b"\x51"
 RELEASE_LINE = b"\x52"
+ACCESS_EXPIRY = b"\x53"
+NEXT_EXPIRY = b"\x54"
+LOG_MIGRATION = b"\x55"
 PRUNING = b"\x60"
 PRUNING_COUNT = b"\x61"
 CEREMONY = b"\x70"
@@ -284,6 +290,11 @@ def deceased(pid: bytes) -> bytes:
 
 def access(identifier: bytes) -> bytes:
     return ACCESS + identifier
+
+
+def access_expiry(due_ms: int, access_id: bytes) -> bytes:
+    """Return the state key of an entry in the queue of accesses to delete, given the first access in that entry."""
+    return ACCESS_EXPIRY + due_ms.to_bytes(8, "big") + access_id
 
 
 def broken_glass(access_id: bytes) -> bytes:

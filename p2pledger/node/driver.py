@@ -32,6 +32,7 @@ from p2pledger.engine.events import (
     Flushed,
     FromPeer,
     HandOver,
+    LinesWritten,
     LinkDown,
     LinkUp,
     Note,
@@ -46,6 +47,7 @@ from p2pledger.engine.events import (
     VerifyMessage,
     WakeUpFired,
     Write,
+    WriteLines,
     WriteStagingRows,
     skips_write_barrier,
 )
@@ -77,6 +79,8 @@ LEVELS = {
     "rollback_seen": logging.ERROR,
     "duties_not_offered": logging.WARNING,
     "evidence_not_offered": logging.WARNING,
+    "lines_missing": logging.WARNING,
+    "lines_refused": logging.WARNING,
     "message_rejected": logging.WARNING,
     "primary_unfair": logging.WARNING,
     "proposal_refused": logging.WARNING,
@@ -150,7 +154,7 @@ class Driver:
     _floor_at: int = 0
     _block_at: float = 0.0
     """When the last block was executed; 0 before the first."""
-    _flushes: deque[Flush] = field(default_factory=deque)
+    _flushes: deque[Flush | WriteLines] = field(default_factory=deque)
     _flush_wake: trio.Event = field(default_factory=trio.Event)
 
     def __post_init__(self) -> None:
@@ -356,7 +360,7 @@ class Driver:
             case BlockExecuted():
                 self._note_block(effect)
                 self.on_executed(effect)
-            case Flush():
+            case Flush() | WriteLines():
                 self._flushes.append(effect)
                 self._flush_wake.set()
             case Archive():
@@ -383,13 +387,18 @@ class Driver:
     async def _flush_in_background(self) -> None:
         while True:
             while self._flushes:
-                flush = self._flushes.popleft()
                 async with self.state_writes:
-                    await self._disk("flush", partial(self.state.flush, flush.flush))
-                log.debug("state_flushed", height=flush.flush.height, keys=len(flush.flush.writes))
-                self.post(Flushed(flush.flush.height))
+                    self.post(await self._write_state(self._flushes.popleft()))
             self._flush_wake = trio.Event()
             await self._flush_wake.wait()
+
+    async def _write_state(self, effect: Flush | WriteLines) -> Flushed | LinesWritten:
+        if isinstance(effect, WriteLines):
+            await self._disk("flush", partial(self.state.write_lines, effect.rows))
+            return LinesWritten()
+        await self._disk("flush", partial(self.state.flush, effect.flush))
+        log.debug("state_flushed", height=effect.flush.height, keys=len(effect.flush.writes))
+        return Flushed(effect.flush.height)
 
     def hear(self, event: link_event.LinkEvent) -> None:
         """Turn an event on a peer link into an event for the engine."""

@@ -59,6 +59,16 @@ CLIENT_REPLY_BYTES_MAX = 8 * 1024 * 1024
 LOG_PAGE_BYTES_MAX = 4 * 1024 * 1024
 """The size of the access log entries in one reply, about 15,000 entries. The proof's 64 headers add at most 2 MiB."""
 
+LOG_CHUNK_LINES = 64
+"""The number of log lines that are packed, and sent to a peer, together. Reading one line unpacks all of them."""
+LOG_CHUNKS_MAX = 128
+"""The number of chunks in one request for log lines. Most logs are far shorter than a chunk."""
+
+ACCESS_MS_MAX = 30 * 86_400_000
+"""The longest that one access lasts from protocol version 3 on. A consent may last longer; the reader asks again."""
+ACCESS_KEPT_MS = 7 * 86_400_000
+"""How long an access stays in the state after it has ended, so that late reports can still refer to it."""
+
 SYNC_RANGE_BLOCKS_MAX = 64
 SYNC_RANGE_BYTES_MAX = 2 * 1024 * 1024
 SYNC_TAIL_HEADERS_MAX = 16_384

@@ -73,7 +73,7 @@ def _last_to_break(world: "World", node: "SimNode", error: Exception) -> tuple[S
     """
     earliest = error
     assert node.engine is not None
-    state = Overlay(node.engine.executor.state)
+    state = Overlay(node.engine.executor.with_lines(node.engine.executor.state))
     unchecked = [execution for execution in node.instance.executions if execution.height > node.checked]
     for _, group in groupby(reversed(unchecked), lambda execution: execution.transaction):
         executions = list(group)

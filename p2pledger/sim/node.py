@@ -22,6 +22,7 @@ from p2pledger.engine.events import (
     Flush,
     Flushed,
     FromPeer,
+    LinesWritten,
     Note,
     Now,
     OwnSigned,
@@ -33,6 +34,7 @@ from p2pledger.engine.events import (
     VerifyMessage,
     WakeUpFired,
     Write,
+    WriteLines,
     WriteStagingRows,
     skips_write_barrier,
 )
@@ -50,6 +52,7 @@ from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.home import FLOOR_EVERY_HEIGHTS, Copy, SignFloorState, last_in, make_archive
 from p2pledger.sim.instances import Instance
 from p2pledger.sim.situations import Situations
+from p2pledger.state.view import Writes
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore, together
 from p2pledger.storage.staging import MemoryStagingStore
 
@@ -66,6 +69,7 @@ BOUNDARIES: dict[type, str] = {
     Answer: "before an answer",
     BlockExecuted: "before receipts are told",
     Flush: "before a flush",
+    WriteLines: "before a flush",
     WriteStagingRows: "before the shelf",
     Reopen: "before a state goes in",
     Note: "before a report",
@@ -74,7 +78,7 @@ BOUNDARIES: dict[type, str] = {
     Stop: "before a stop",
 }
 """The labels under which the statistics count crashes, by the effect that the node was about to perform."""
-ACCUSATIONS = ("sync_refused", "state_refused", "message_rejected")
+ACCUSATIONS = ("sync_refused", "state_refused", "lines_refused", "message_rejected")
 """The names of the events in which the engine blames a peer and gives a reason."""
 
 _NOTE_WORDS = {"view_left": "leaves view {view} and asks for view {target}", "view_entered": "enters view {view}"}
@@ -98,6 +102,7 @@ class _WatchedState:
 
     def __init__(self, node: "SimNode") -> None:
         self.flush = node.flush
+        self.write_lines = node.state.write_lines
         self.drop_receipts = node.state.drop_receipts
         self.receipt_bytes = node.state.receipt_bytes
         self.height = node.state.height
@@ -153,6 +158,9 @@ class SimNode:
         self._backlog: deque[EngineEvent] = deque()
         self._full_until = 0
         self._flushes: list[StateFlush] = []
+        self._line_writes: list[Writes] = []
+        self.has_synced_state = False
+        """Whether the node has ever installed a downloaded state, which comes without the lines of its logs."""
         self._is_aimed_at = False
         self._floor_at = 0
         self._world = world
@@ -188,6 +196,7 @@ class SimNode:
             self.flush(genesis_flush(self.instance.rulebook, self._founding))
         if install_staged_state(self.staging, _WatchedLedger(self), _WatchedState(self)) is not None:
             self._observer.reached["state taken"] += 1
+            self.has_synced_state = True
         if self.ledger.journal():
             self._observer.reached["restart with a journal"] += 1
         self._observer.started(self.index, self._headers(), [encode(record) for record in self.ledger.journal()])
@@ -242,6 +251,9 @@ class SimNode:
             if self._chance.random() < 0.5:
                 self.flush(flush)
         self._flushes.clear()
+        if self._line_writes and self._chance.random() < 0.5:
+            self.state.write_lines(self._line_writes[0])
+        self._line_writes.clear()
         self.ledger = self.ledger.reopened()
         self.state = self.state.reopened()
         if self.is_amnesiac:
@@ -335,6 +347,8 @@ class SimNode:
         try:
             if isinstance(event, Flushed):
                 self.flush(self._flushes.pop(0))
+            elif isinstance(event, LinesWritten):
+                self.state.write_lines(self._line_writes.pop())
             elif isinstance(event, FromPeer):
                 self._world.delivered(self, event.node, event.body)
             self._perform(engine.handle(event, self.moment()))
@@ -475,6 +489,10 @@ class SimNode:
             case Flush():
                 self._flushes.append(effect.flush)
                 self._world.deliver(self._chance.randint(0, 50), self, Flushed(effect.flush.height))
+            case WriteLines():
+                self._line_writes.append(effect.rows)
+                self._observer.reached["lines written"] += 1
+                self._world.deliver(self._chance.randint(0, 50), self, LinesWritten())
             case Archive():
                 self._archive(effect)
             case WriteStagingRows():

@@ -23,6 +23,7 @@ from p2pledger.engine.events import (
     ProofWanted,
     Submitted,
 )
+from p2pledger.engine.lines.view import LinesMissing
 from p2pledger.engine.retention import Retention
 from p2pledger.execution.keys import account_number
 from p2pledger.messages import Relay, parse_message
@@ -454,9 +455,10 @@ class World:
                 if self.wants_proof(transaction) and node.engine.sealing.needs_request(effect.height):
                     self.deliver(0, node, ProofWanted(effect.height))
         try:
-            self.workload.check(state)
+            self.workload.check(node.engine.executor.with_lines(state))
         except Exception as error:
-            raise explain.check_failed(self, node, error) from error
+            if not (isinstance(error, LinesMissing) and node.has_synced_state):  # It is still fetching them.
+                raise explain.check_failed(self, node, error) from error
         node.checked = node.engine.executor.executed
         self.runner.advance()
 

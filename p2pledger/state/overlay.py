@@ -5,7 +5,7 @@ but it no longer changes while a writer thread stores it. Once that write is dur
 snapshot that includes the frozen layer. The overlay never closes a snapshot; whoever opened it must.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from p2pledger.state.memory import CachingView, Get, StateCache
@@ -128,6 +128,12 @@ class BlockDraft(CachingView):
             self._undo += [(key, written.get(key, _ABSENT)) for key in writes]
         self._written.values.update(writes)
         self.memory.note(writes)
+
+    def withdraw(self, keys: Sequence[bytes]) -> None:
+        """Take back the draft's changes to these keys."""
+        for key in keys:
+            self._written.discard(key)
+        self.memory.drop(keys)
 
     def attempt(self) -> None:
         """Set a savepoint. End it with `keep` or `revert`."""

@@ -12,10 +12,12 @@ from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.pruned import PrunedBatch
 from p2pledger.chain.receipt import Executed
 from p2pledger.consensus.journal import CommittedRecord, JournalRecord
+from p2pledger.engine.lines.store import VERIFIED
 from p2pledger.engine.ports import LedgerWrite, PruningStep, StateFlush
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import BatchId, BlockHash, ChainId, Height
 from p2pledger.state.ordered import OrderedMap
+from p2pledger.state.view import StateView, Writes
 from p2pledger.storage.rules import LedgerChanges, StoreFacts, certified, check_drop_receipts, check_flush
 
 
@@ -147,6 +149,7 @@ class _Version:
 
     done: Height | None = None
     state: OrderedMap[bytes] = field(default_factory=OrderedMap)
+    lines: OrderedMap[bytes] = field(default_factory=OrderedMap)
     tree: dict[bytes, bytes] = field(default_factory=dict)
     index: dict[tuple[int, int], Executed] = field(default_factory=dict)
     receipts: dict[Height, list[Executed]] = field(default_factory=dict)
@@ -159,6 +162,7 @@ class _Version:
         return replace(
             self,
             state=self.state.copy(),
+            lines=self.lines.copy(),
             tree=self.tree.copy(),
             index=self.index.copy(),
             receipts={height: executed.copy() for height, executed in self.receipts.items()},
@@ -193,11 +197,8 @@ class MemoryStateStore:
             self._failure = "a write failed"
             raise StoreError("writing failed: this is a simulated disk failure")
         version = self._version.copied() if self._version.snapshots else self._version
-        for key, value in flush.writes.items():
-            if value is None:
-                version.state.discard(key)
-            else:
-                version.state.put(key, value)
+        _put(version.state, flush.writes)
+        _put(version.lines, flush.lines)
         for key, value in flush.tree.items():
             if value is None:
                 version.tree.pop(key, None)
@@ -215,8 +216,16 @@ class MemoryStateStore:
         version.done = flush.height
         self._version = version
 
+    def write_lines(self, rows: Writes) -> None:
+        """Change rows of the line store atomically. Raises StoreError."""
+        if self._failure is not None:
+            raise StoreError(f"this store accepts no more writes: {self._failure}")
+        self._version = self._version.copied() if self._version.snapshots else self._version
+        _put(self._version.lines, rows)
+
     def install(self, pieces: Iterable[StateFlush], gone: Height) -> None:
         """Install the state of a later height, given as pieces that all have that height."""
+        self.write_lines({VERIFIED: None})
         self.flush(together(pieces))
         if gone:
             self._version.gone = gone
@@ -280,6 +289,11 @@ class MemoryStateSnapshot:
         """Yield (key, value) in ascending order for the keys that begin with `prefix`, from `prefix + start` on."""
         return self._open().state.scan(prefix, start)
 
+    @property
+    def lines(self) -> StateView:
+        """The rows of the line store."""
+        return self._open().lines
+
     def tree(self, key: bytes) -> bytes | None:
         """Return a record of the authenticated tree, or None."""
         return self._open().tree.get(key)
@@ -335,7 +349,16 @@ def together(pieces: Iterable[StateFlush]) -> StateFlush:
         receipt_keys=[key for piece in all_ for key in piece.receipt_keys],
         tree={key: value for piece in all_ for key, value in piece.tree.items()},
         effects=[found for piece in all_ for found in piece.effects],
+        lines={key: value for piece in all_ for key, value in piece.lines.items()},
     )
+
+
+def _put(table: OrderedMap[bytes], rows: Writes) -> None:
+    for key, value in rows.items():
+        if value is None:
+            table.discard(key)
+        else:
+            table.put(key, value)
 
 
 def _forget(version: _Version, step: PruningStep) -> None:

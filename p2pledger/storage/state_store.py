@@ -2,7 +2,7 @@
 
 State and tree rows go to a log and a write buffer first, and to their tables later (`write_buffer.py`). A clean
 shutdown empties the buffer, which leaves the store readable by release 0.1.0. Until then it has a format that 0.1.0
-refuses.
+refuses. Once the store has data of protocol version 3, its format is 8 for good, which 0.2.0 refuses too.
 
 | table      | key                       | value                                                              |
 |------------|---------------------------|--------------------------------------------------------------------|
@@ -17,7 +17,8 @@ refuses.
 | `receipts` | height (8), index (4)     | Executed: receipt and events, nil if pruned                        |
 | `index`    | account (4), nonce (8)    | key of the receipt; none for senders without an account            |
 | `effects`  | height (8)                | sealed leaf hashes of the effects tree                             |
-| `log`      | entry (8), piece (4)      | `state_log.py`; its keys are `s:` state key and `t` tree key       |
+| `lines`    | line key                  | a row of the line store (`engine/lines/store.py`)                  |
+| `log`      | entry (8), piece (4)      | `state_log.py`; keys are `s:` state, `t` tree and `l` line keys    |
 
 Each receipt is stored once, under (height, index), so receipts are only ever appended. Lookups by account and nonce use
 an index of twelve bytes per row. Only one thread may call `flush`; any thread may take and read snapshots.
@@ -33,12 +34,13 @@ from typing import TYPE_CHECKING, NamedTuple
 import lmdb
 
 from p2pledger.chain.receipt import Executed
+from p2pledger.engine.lines.store import VERIFIED
 from p2pledger.engine.ports import PruningStep, StateFlush
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import StoreError, UnusableStore
 from p2pledger.primitives.ids import ChainId, Height
 from p2pledger.state.overlay import merged
-from p2pledger.state.view import Writes
+from p2pledger.state.view import StateView, Writes
 from p2pledger.storage import state_log
 from p2pledger.storage.environment import MAP_SIZE, META, Environment, decoded, failed, seal, unseal
 from p2pledger.storage.files import sync_folder
@@ -51,17 +53,20 @@ if TYPE_CHECKING:
 
 STATE, TREE, INDEX, RECEIPTS, EFFECTS, LOG = "state", "tree", "index", "receipts", "effects", "log"
 _TABLES = (STATE, TREE, INDEX, RECEIPTS, EFFECTS)
+LINES = "lines"
 WAITING_FORMAT = 7
 """The format number of a state store whose write-ahead log has rows that its tables lack. Format 6 was the same without
 patches.
 """
+LINES_FORMAT = 8
+"""The format number of a state store that has a line store, whether or not any rows are buffered."""
 WAITING_BYTES_MAX = 80 * 1024**2
 """The memory for the write buffer. The larger it is, the more rows share each page write."""
 SETTLED_BYTES = 8 * 1024**2
 """If replaying a log of format 6 has overfilled the buffer, each flush shrinks it by this much."""
 _ROOT = b"r"
 """The key prefix, in the tree table, of a checkpoint's root. The height follows it."""
-_STATE_ROW, _TREE_ROW = b"s:", b"t"
+_STATE_ROW, _TREE_ROW, _LINE_ROW = b"s:", b"t", b"l"
 """Key prefixes of buffered rows. A key's first bytes choose its shard (`write_buffer.SHARD`)."""
 _place: Callable[[int, int], bytes] = struct.Struct(">QI").pack
 """The key of a receipt, from height and index."""
@@ -115,9 +120,9 @@ class LmdbStateStore:
 
         Raises ConfigError if the store has another chain or format, and UnusableStore if it is damaged.
         """
-        formats = tuple(str(number).encode() for number in range(FORMAT, WAITING_FORMAT + 1))
+        formats = tuple(str(number).encode() for number in range(FORMAT, LINES_FORMAT + 1))
         labels: dict[str, bytes | tuple[bytes, ...]] = {"kind": b"state", "format": formats, "chain": chain}
-        self._environment = Environment(path, labels, _TABLES, {}, map_size, later=(LOG,))
+        self._environment = Environment(path, labels, _TABLES, {}, map_size, later=(LOG, LINES))
         self._is_writer = self._is_ahead = False
         self._room = room
         try:
@@ -165,11 +170,30 @@ class LmdbStateStore:
                 self._forget(txn, flush.forgetting)
             txn.put(_HEIGHT, flush.height.to_bytes(8, "big"), db=table[META])
             room = max(self._room, self._waiting.size - SETTLED_BYTES)
-            entry = state_log.StateLogEntry(rows, {}, [])
+            entry = state_log.StateLogEntry(rows | self._line_rows(txn, flush.lines), {}, [])
             patched = self._add_tree(txn, entry, flush.tree)
             log = self._log_and_buffer(txn, entry, patched, room)
         self._done, self._log, self._is_ahead = flush.height, log, False
         self._make_room(room)
+
+    def write_lines(self, rows: Writes) -> None:
+        """Change rows of the line store atomically. Raises StoreError. Only the thread that flushes may call this."""
+        with self._environment.writing() as txn:
+            entry = state_log.StateLogEntry(self._line_rows(txn, rows), {}, [])
+            log = self._log_and_buffer(txn, entry, {}, self._room)
+        self._log, self._is_ahead = log, False
+        self._make_room(self._room)
+
+    def _line_rows(self, txn: "lmdb.Transaction[bytes]", rows: Writes) -> _Rows:
+        """Return rows of the line store under their keys in the buffer, and mark the store as having such rows."""
+        if rows:
+            self._set_format(txn, LINES_FORMAT)
+        return {_LINE_ROW + key: value for key, value in rows.items()}
+
+    def _set_format(self, txn: "lmdb.Transaction[bytes]", number: int) -> None:
+        meta = self._environment.tables[META]
+        if int(txn.get(b"format", b"0", db=meta)) != LINES_FORMAT:
+            txn.put(b"format", str(number).encode(), db=meta)
 
     def _add_tree(self, txn: "lmdb.Transaction[bytes]", entry: state_log.StateLogEntry, records: Writes) -> _Rows:
         """Add tree records to a log entry, as patches where those are much shorter.
@@ -220,15 +244,14 @@ class LmdbStateStore:
         before.left.update(dict.fromkeys(left, last))
         recent = {number: rows for number, rows in self._known.items() if before in (rows, rows.next)}
         self._known = recent | {self._log.last: before, last: self._waiting.newest}
-        for name, mark in ((STATE, _STATE_ROW), (TREE, _TREE_ROW)):
+        for name, mark in ((STATE, _STATE_ROW), (TREE, _TREE_ROW), (LINES, _LINE_ROW)):
             own = {key[len(mark) :]: row for key, row in leaving.items() if key.startswith(mark)}
             patches = [(key, row) for key, row in own.items() if isinstance(row, Patch)]
             own.update((key, patch.applied(txn.get(key, b"", db=table[name]))) for key, patch in patches)
             _put(txn, table[name], own)
         if is_turn_over:
             state_log.shorten(txn, table[LOG], self._log.turn if self._waiting.size else last)
-        waits = WAITING_FORMAT if self._waiting.size else FORMAT
-        txn.put(b"format", str(waits).encode(), db=table[META])
+        self._set_format(txn, WAITING_FORMAT if self._waiting.size else FORMAT)
         txn.put(_LAST, last.to_bytes(8, "big"), db=table[META])
         return Log(last, last if is_turn_over else self._log.turn)
 
@@ -252,7 +275,8 @@ class LmdbStateStore:
             effects = {height.to_bytes(8, "big"): seal(leaves) for height, leaves in piece.effects}
             with self._environment.writing() as txn:
                 txn.put(_TORN, b"", db=table[META])
-                txn.put(b"format", str(WAITING_FORMAT).encode(), db=table[META])  # so that release 0.1.0 refuses it
+                self._set_format(txn, LINES_FORMAT if piece.lines else WAITING_FORMAT)  # Release 0.1.0 refuses both.
+                _put(txn, table[LINES], {VERIFIED: None, **piece.lines})
                 for name, rows in zip(_TABLES, (piece.writes, piece.tree, index, receipts, effects), strict=True):
                     _put(txn, table[name], rows)
             done = piece.height
@@ -261,7 +285,7 @@ class LmdbStateStore:
             if gone:
                 txn.put(_GONE, gone.to_bytes(8, "big"), db=table[META])
             txn.delete(_TORN, db=table[META])
-            txn.put(b"format", str(FORMAT).encode(), db=table[META])
+            self._set_format(txn, FORMAT)
         self._done = done
 
     @property
@@ -385,9 +409,17 @@ class LmdbStateSnapshot:
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield (key, value) in ascending order for the keys that begin with `prefix`, from `prefix + start` on."""
-        changes = self.waiting.range(_STATE_ROW + prefix, start)
-        below = self._rows(STATE, prefix, prefix + start)
-        return merged([(key[len(_STATE_ROW) :], value) for key, value in changes], below) if changes else below
+        return self._scan(STATE, _STATE_ROW, prefix, start)
+
+    def _scan(self, table: str, mark: bytes, prefix: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+        changes = self.waiting.range(mark + prefix, start)
+        below = self._rows(table, prefix, prefix + start)
+        return merged([(key[len(mark) :], value) for key, value in changes], below) if changes else below
+
+    @property
+    def lines(self) -> StateView:
+        """The rows of the line store."""
+        return _LineRows(self)
 
     def tree(self, key: bytes) -> bytes | None:
         """Return a record of the authenticated tree, or None."""
@@ -468,6 +500,17 @@ class LmdbStateSnapshot:
                     found = cursor.next()
         except lmdb.Error as error:
             raise failed(f"reading table {table}", error) from error
+
+
+class _LineRows(NamedTuple):
+    snapshot: LmdbStateSnapshot
+
+    def get(self, key: bytes) -> bytes | None:
+        value = self.snapshot.waiting.get(_LINE_ROW + key)
+        return self.snapshot._get(LINES, key) if value is ABSENT else value
+
+    def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        return self.snapshot._scan(LINES, _LINE_ROW, prefix, start)
 
 
 def _put(txn: "lmdb.Transaction[bytes]", table: "_Database", rows: Writes) -> None:

@@ -33,6 +33,7 @@ from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.whole.memory_network import TICK_S, MemoryNetwork, MemoryTransport
 from p2pledger.sim.whole.trace import RunRecorder, kind_of
+from p2pledger.state.view import Writes
 
 
 @dataclass(frozen=True, slots=True)
@@ -264,6 +265,9 @@ class _WatchedState:
     def flush(self, flush: StateFlush) -> None:
         self._store.flush(flush)
         self._machine.flushed(flush)
+
+    def write_lines(self, rows: Writes) -> None:
+        self._store.write_lines(rows)
 
     def install(self, pieces: Iterable[StateFlush], gone: Height) -> None:
         self._store.install(pieces, gone)
