@@ -75,6 +75,8 @@ class Executor:
         self._past = SignerLookup(charters, ledger)
         self.execute_block = execute_block
         """The simulation of a large consortium replaces this function, so that each block is executed only once."""
+        self.on_written: Callable[[Height, Iterable[bytes]], None] = lambda _height, _keys: None
+        """Called after each block with the state keys that it wrote. It must not change anything in the engine."""
         self._store = store
         self._snapshot: StateSnapshot = store.snapshot()
         self._shown = deque([self._snapshot])
@@ -257,6 +259,7 @@ class Executor:
         self.last = header
         self.executed = header.height
         self._past.on_executed(header.height, bodies)
+        self.on_written(header.height, effects.writes)
         if self._note_significant(header, parent_is_empty):
             self._update_tree(header.height)
         self._forget_below(Height(header.executed_height - 1))
