@@ -15,6 +15,7 @@ from p2pledger.engine.events import BatchVerified, EngineEffect, Transmit, Verif
 from p2pledger.engine.executor import Executor, parse_bodies
 from p2pledger.engine.origin_quota import OriginQuota
 from p2pledger.engine.ports import LedgerStore, PutBody
+from p2pledger.engine.round_time import ADAPTIVE_FROM_VERSION, RoundTime
 from p2pledger.engine.timers import Timers
 from p2pledger.execution import keys, validator_set
 from p2pledger.execution.execute import BlockEffects
@@ -31,6 +32,9 @@ REQUESTED_MAX = 4 * limits.BLOCK_BATCHES_MAX
 """The number of requests remembered to avoid asking twice for one batch. Beyond it, old ones are forgotten."""
 BATCHES_IN_FLIGHT_IDLE = 0
 """If at most this many of our transaction batches wait to be ordered, the next batch is created without delay."""
+
+BATCHES_PER_ROUND = 8
+"""The most small batches that a node sends during one round across regions."""
 
 Bodies = list[tuple[Batch, list[Transaction]]]
 
@@ -77,6 +81,9 @@ class Dissemination:
         self._verifying: dict[BatchId, tuple[NodeId, int]] = {}
         """The origin and size of each batch that is being verified."""
         self._overtaken: set[BatchId] = set()
+        self._sealed_ms = 0
+        self.rounds = RoundTime()
+        """How long our own batches take to be ordered."""
         self.ordered_ms = 0
         """When a block with batches was last committed."""
         self.waited_ms = 0
@@ -88,6 +95,7 @@ class Dissemination:
         """
         self._voters = self.origins = frozenset(member.node for member in charter.validators.members)
         self._seated |= self._voters
+        self.rounds = RoundTime(charter.rules >= ADAPTIVE_FROM_VERSION)
         self.pool.origins = len(self.origins)
         self.quota.follow(charter.parameters.drift_ms)
         for key, pooled in list(self.pool.batches.items()):
@@ -147,16 +155,18 @@ class Dissemination:
         """
         mempool, is_cued, self._is_cued = self._mempool, self._is_cued, False
         while len(mempool) and self._me in self.origins and not self.pool.is_full(self._me):
-            waited = self._timers.monotonic_ms - mempool.oldest_ms
+            due_ms = mempool.oldest_ms + limits.BATCH_SEAL_MS
+            if self.rounds.is_network_bound:  # The next block does not wait for the one in flight, so neither do we.
+                due_ms = min(due_ms, self._sealed_ms + self.rounds.latest_ms // BATCHES_PER_ROUND)
             is_idle = len(self._own_unordered) <= BATCHES_IN_FLIGHT_IDLE
-            is_ripe = len(mempool) >= limits.BATCH_SEAL_TRANSACTIONS or waited >= limits.BATCH_SEAL_MS
+            is_ripe = len(mempool) >= limits.BATCH_SEAL_TRANSACTIONS or due_ms <= self._timers.monotonic_ms
             if not (is_idle or is_cued or is_ripe):
-                self._timers.at("seal", mempool.oldest_ms + limits.BATCH_SEAL_MS)
+                self._timers.at("seal", due_ms)
                 return
             if len(self._own_unordered) >= limits.ORIGIN_WINDOW // 2:
                 return
             yield from self._seal(mempool.take(limits.BATCH_TRANSACTIONS_MAX))
-            mempool.oldest_ms = self._timers.monotonic_ms
+            mempool.oldest_ms = self._sealed_ms = self._timers.monotonic_ms
         self._timers.cancel("seal")
 
     def _seal(self, transactions: list[Transaction]) -> Iterator[EngineEffect]:
@@ -317,6 +327,8 @@ class Dissemination:
         if header.batches:
             self.ordered_ms = self._timers.monotonic_ms
             self.waited_ms = max((self.ordered_ms - pooled.held_since_ms for pooled in ordered), default=0)
+        if own_ms := [pooled.held_since_ms for pooled in ordered if pooled.is_own]:
+            self.rounds.record(self.ordered_ms - max(own_ms))
         self._note_overtaken(ordered)
         for _, transactions in bodies:
             for transaction in transactions:

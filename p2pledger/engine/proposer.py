@@ -21,6 +21,7 @@ from p2pledger.engine.proposals import (
     select,
     structure_fault,
 )
+from p2pledger.engine.round_time import ADAPTIVE_FROM_VERSION, RoundTime
 from p2pledger.engine.sealing import SealPolicy
 from p2pledger.engine.timers import Timers
 from p2pledger.primitives import limits
@@ -39,13 +40,18 @@ class BlockSizeTarget:
 
     On a slow machine under overload, full blocks would take longer than the timeout and cause view changes although
     nobody is faulty. The target falls by half and rises by a quarter. It is local policy, and no vote depends on it.
+
+    While rounds only wait for the network, the target rises further, up to the most that a block may hold.
     """
 
-    def __init__(self, time_ms: int) -> None:
+    def __init__(self, time_ms: int, rounds: RoundTime | None = None) -> None:
+        self.rounds = rounds or RoundTime()
+        self.built_ms = 0
+        """When we last proposed a block."""
         self.transactions = limits.BLOCK_TRANSACTIONS_TARGET
         self._time_ms = time_ms
-        self._open: dict[Height, int] = {}
-        """The transaction counts of the blocks that we have proposed but not executed, by ascending height."""
+        self._open: dict[Height, tuple[int, int]] = {}
+        """The size and time of each block that we have proposed but not executed, by ascending height."""
         self._since_ms = 0
         """When the first of those blocks was built, or when its parent was executed if that was later."""
 
@@ -53,22 +59,28 @@ class BlockSizeTarget:
         """Record that we are proposing a block."""
         if not self._open:
             self._since_ms = now_ms
-        self._open[height] = transactions
+        self._open[height], self.built_ms = (transactions, now_ms), now_ms
 
     def forget(self) -> None:
         """Forget the proposed blocks, which may never be executed after a view change."""
         self._open.clear()
+        self.rounds.forget()
 
     def executed(self, height: Height, now_ms: int) -> None:
         """Record that all blocks up to a height are executed, and adjust the target by how long they took."""
-        done = [self._open.pop(one) for one in list(self._open) if one <= height]
-        if not done:
+        blocks = [self._open.pop(one) for one in list(self._open) if one <= height]
+        if not blocks:
             return
+        done = [transactions for transactions, _ in blocks]
+        self.rounds.record(now_ms - blocks[-1][1])
         took_ms, self._since_ms = (now_ms - self._since_ms) // len(done), now_ms
         if took_ms > self._time_ms:
             self.transactions = max(min(max(done), self.transactions) // 2, limits.BLOCK_TRANSACTIONS_LEAST)
+        elif self.transactions > limits.BLOCK_TRANSACTIONS_TARGET and not self.rounds.is_network_bound:
+            self.transactions = max(self.transactions * 4 // 5, limits.BLOCK_TRANSACTIONS_TARGET)
         elif 2 * max(done) > self.transactions:
-            self.transactions = min(self.transactions * 5 // 4, limits.BLOCK_TRANSACTIONS_TARGET)
+            most = limits.BLOCK_TRANSACTIONS_MAX if self.rounds.is_network_bound else limits.BLOCK_TRANSACTIONS_TARGET
+            self.transactions = min(self.transactions * 5 // 4, most)
 
 
 class Proposer:
@@ -98,7 +110,8 @@ class Proposer:
         self._wanted: dict[BlockHash, Header] = {}
         self._quiet: tuple[Height, int] | None = None
         """The last executed height and the time since which the chain has been idle. None before the first check."""
-        self._pace = BlockSizeTarget(replica.parameters.timeout_ms // PARTS_OF_TIMEOUT)
+        rounds = RoundTime(replica.charter.rules >= ADAPTIVE_FROM_VERSION)
+        self._pace = BlockSizeTarget(replica.parameters.timeout_ms // PARTS_OF_TIMEOUT, rounds)
         self._selected: tuple[tuple[BlockHash, Height, int], Selection] | None = None
         """The last selection of batches and its inputs, cached because every event asks for it."""
 
@@ -117,6 +130,7 @@ class Proposer:
         """Drop the requests of the previous view."""
         self._checks.clear()
         self._pace.forget()
+        self._batches.rounds.forget()
         if self._build is not None and self._build.view != self._replica.view:
             self._build = None
 
@@ -210,6 +224,9 @@ class Proposer:
             return
         if chosen.batches:
             ripe_ms = chosen.batches[0].held_since_ms + limits.BLOCK_DELAY_MS
+            if self._pace.rounds.is_network_bound:  # Spread the window's blocks evenly over one round.
+                spacing_ms = self._pace.rounds.latest_ms // self._replica.parameters.window
+                ripe_ms = min(ripe_ms, self._pace.built_ms + spacing_ms)
             is_early = parent.height != executed or self._batches.is_verifying
             if is_early and chosen.transactions < self._pace.transactions and now_ms < ripe_ms:
                 self._timers.at("build", ripe_ms)

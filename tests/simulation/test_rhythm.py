@@ -5,6 +5,7 @@ from statistics import median
 
 import pytest
 
+from bench.ceiling import LoadedWorld, scaled_limits
 from p2pledger.chain.genesis import Parameters
 from p2pledger.engine.events import BlockExecuted
 from p2pledger.primitives import limits
@@ -68,3 +69,18 @@ def test_under_load_each_node_has_one_batch_in_each_block() -> None:
 def test_far_apart_blocks_do_not_wait_for_each_other(hop_ms: int) -> None:
     world = loaded(hop_ms, 10, 150)
     assert max(world.took_ms) <= limits.BATCH_SEAL_MS + limits.BLOCK_DELAY_MS + 4 * hop_ms
+
+
+def test_across_regions_a_light_load_takes_little_more_than_its_four_hops() -> None:
+    world = LoadedWorld(4, 100)
+    world.load(100)
+    assert median(world.latencies_ms) <= 4 * 50 + 150 / 4
+
+
+def test_across_regions_blocks_grow_until_they_are_full() -> None:
+    """Four blocks take one and a half round trips."""
+    with scaled_limits(200):
+        full_tps = 4 * limits.BLOCK_TRANSACTIONS_MAX / 0.15
+        world = LoadedWorld(4, 100)
+        assert world.load(1.1 * full_tps) >= 0.9 * full_tps
+    assert not any(node.engine.view_changes for node in world.nodes)

@@ -5,6 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from p2pledger.engine.proposer import BlockSizeTarget
+from p2pledger.engine.round_time import RoundTime
 from p2pledger.mempool import UNDECIDED_LEAST, Mempool
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Height, Nonce
@@ -39,6 +40,14 @@ def test_blocks_that_are_under_way_together_are_timed_from_one_to_the_next() -> 
     pace.built(Height(4), 1_000, 10 * TIME_MS)
     pace.executed(Height(4), 11 * TIME_MS)
     assert pace.transactions == BLOCK_TRANSACTIONS_TARGET, "nothing was under way before it was built"
+
+
+@pytest.mark.parametrize(("idle_ms", "loaded_ms", "size"), [(150, 200, 5_000), (150, 300, 1_000), (10, 12, 1_000)])
+def test_blocks_outgrow_the_target_only_while_rounds_wait_for_the_network(idle_ms, loaded_ms, size) -> None:
+    pace = BlockSizeTarget(TIME_MS, RoundTime(is_adaptive=True))
+    timed(pace, 1, 1, idle_ms)
+    assert [timed(pace, height, pace.transactions, loaded_ms) for height in range(2, 20)][-1] == size
+    assert [timed(pace, height, pace.transactions, TIME_MS) for height in range(20, 40)][-1] == 1_000
 
 
 def test_a_block_that_was_lost_is_forgotten() -> None:
