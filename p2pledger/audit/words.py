@@ -24,6 +24,7 @@ from p2pledger.health.access.log import LogLine
 from p2pledger.health.consent.contracts import ActorOpening, Consent, ConsentGrant, ConsentGranted, ConsentRevoked
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.enrolment.claims import ClaimOffered, PatientClaimed
+from p2pledger.health.enrolment.desk_recovery import DeskRecoveryChanged, RecoveryOffered
 from p2pledger.health.enrolment.merges import PatientsMerged, PatientsSeparated
 from p2pledger.health.enrolment.paper import PaperRecorded
 from p2pledger.health.identity.directory import KeyRotated
@@ -84,6 +85,10 @@ def event(told: AnyEvent) -> str:
             return f"the hospital recorded that from a paper form; clerk {told.clerk.hex()}, form {told.document.hex()}"
         case ClaimOffered():
             return f"the hospital issued a claim code, valid until {moment(told.expires_ms)}"
+        case RecoveryOffered():
+            return f"the desk issued a code that replaces the key from {moment(told.due_ms)} on, unless it is cancelled"
+        case DeskRecoveryChanged():
+            return f"the desk {'may' if told.is_allowed else 'may not'} replace a lost key; no code is pending"
         case PatientClaimed():
             return f"the record was claimed with key {told.key.hex()}"
         case PatientsMerged() | PatientsSeparated():

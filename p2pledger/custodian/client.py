@@ -139,7 +139,7 @@ class DescribedChart:
     consents: Sequence[Consent]
     cards: Sequence[ConsentCard]
     held: PatientConsents | None = None
-    """The same consents with those of merged identities, if the patient has paper consents or merges."""
+    """The same consents with those of merged identities, if the patient has blocks, paper consents or merges."""
     is_waiting: bool = False
     """Whether the chain has yet to confirm the patient's enrolment."""
 
@@ -155,9 +155,7 @@ class DescribedChart:
 
         held = replace(decoded(reply.own), merged=[(height, decoded(other)) for height, other in reply.merged])
         cards = [ConsentCard.load(text) for text in reply.cards]
-        return DescribedChart(
-            held.pid, held.consents, cards, held if held.paper or held.merged else None, reply.is_waiting
-        )
+        return DescribedChart(held.pid, held.consents, cards, None if held.is_plain else held, reply.is_waiting)
 
     @staticmethod
     def of(reply: ChartReply) -> "DescribedChart":

@@ -13,6 +13,7 @@ from p2pledger.health.access.emergency import EmergencyAnchored
 from p2pledger.health.consent.contracts import ConsentGranted, ConsentRevoked
 from p2pledger.health.consent.proxies import DeceasedMarked, ProxyGranted, ProxyRevoked
 from p2pledger.health.enrolment.claims import ClaimOffered, PatientClaimed
+from p2pledger.health.enrolment.desk_recovery import DeskRecoveryChanged, RecoveryOffered
 from p2pledger.health.enrolment.merges import PatientsMerged, PatientsSeparated
 from p2pledger.health.enrolment.paper import PaperRecorded
 from p2pledger.health.identity.directory import KeyRotated
@@ -59,6 +60,8 @@ _TOPICS: Mapping[type, frozenset[Topic]] = {
     KeyRotated: frozenset({"recovery"}),
     ClaimOffered: frozenset({"recovery"}),
     PatientClaimed: frozenset({"recovery"}),
+    DeskRecoveryChanged: frozenset({"recovery"}),
+    RecoveryOffered: frozenset({"recovery"}),
     KeyRevoked: frozenset({"recovery"}),
     IdentityRekeyed: frozenset({"recovery"}),
     GuardiansChanged: frozenset({"recovery"}),

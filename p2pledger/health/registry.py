@@ -18,9 +18,9 @@ from p2pledger.execution.evidence import EquivocationRecorded, ValidatorEvidence
 from p2pledger.health import pruning, trials, vitals
 from p2pledger.health.access import break_glass, emergency
 from p2pledger.health.access import contracts as access_contracts
+from p2pledger.health.consent import blocks, proxies
 from p2pledger.health.consent import contracts as consent_contracts
-from p2pledger.health.consent import proxies
-from p2pledger.health.enrolment import claims, merges, paper
+from p2pledger.health.enrolment import claims, desk_recovery, merges, paper
 from p2pledger.health.enrolment import contracts as enrolment_contracts
 from p2pledger.health.enrolment import policy as paper_policy
 from p2pledger.health.identity import (
@@ -88,6 +88,10 @@ Operation: TypeAlias = (
     | paper.PaperWithdraw
     | claims.ClaimOffer
     | claims.PatientClaim
+    | desk_recovery.DeskRecoverySet
+    | desk_recovery.RecoveryOffer
+    | desk_recovery.PatientReclaim
+    | blocks.ReaderBlock
     | merges.PatientMerge
     | merges.PatientSeparate
     | paper_policy.PaperConsentVote
@@ -162,6 +166,8 @@ Event: TypeAlias = (
     | paper.PaperRecorded
     | claims.ClaimOffered
     | claims.PatientClaimed
+    | desk_recovery.DeskRecoveryChanged
+    | desk_recovery.RecoveryOffered
     | merges.PatientsMerged
     | merges.PatientsSeparated
     | paper_policy.PaperConsentVoted

@@ -36,6 +36,7 @@ def of_patient(pid: bytes, state: StateView) -> Iterator[bytes]:
         state_keys.consent_count(pid),
         state_keys.guardianship(pid),
         state_keys.patient_status(pid),
+        state_keys.desk_recovery(pid),
     )
     held = guardian_state.guardianship_of(pid, state)
     if held is not None and held.pending is not None:

@@ -21,6 +21,7 @@ from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis, Signature
 from p2pledger.vault.details_wire import DetailsReply, KeepDetails, ListDetails
 from p2pledger.vault.enrolment_wire import EnrolmentReply, EnrolmentRequest
+from p2pledger.vault.portal_wire import PortalReply, PortalRequest
 
 CARDS_MAX = 64
 """The most consent cards kept for one patient."""
@@ -352,6 +353,7 @@ CustodianRequest: TypeAlias = (
     | ProposeUpstreamConsent
     | KeepDetails
     | ListDetails
+    | PortalRequest
     | EnrolmentRequest
 )
 
@@ -567,5 +569,6 @@ CustodianReply: TypeAlias = (
     | ChartReply
     | IdentifiersReply
     | DetailsReply
+    | PortalReply
     | EnrolmentReply
 )

@@ -8,8 +8,10 @@ from pathlib import Path
 from typing import Any
 
 from p2pledger.execution.keys import APPLICATION_FIRST
+from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.enrolment.claims import ClaimOffer, PatientClaim
 from p2pledger.health.enrolment.contracts import CUSTODIAL, PatientConvert
+from p2pledger.health.enrolment.desk_recovery import DeskRecoverySet, PatientReclaim, RecoveryOffer
 from p2pledger.health.enrolment.merges import PatientMerge, PatientSeparate
 from p2pledger.health.enrolment.paper import PaperWithdraw
 from p2pledger.health.enrolment.policy import PaperConsentVote
@@ -51,7 +53,15 @@ def vectors() -> list[dict[str, Any]]:
     for pid in (ANN, TWIN):
         steps.append((BERG, ClaimOffer(pid, account(pid.hex()), world.now_ms + DAY_MS, hash32("wrapped"))))
         steps.append((ANN_KEY, PatientClaim(pid, hash32("own box"), hash32("rewrapped")), key(pid.hex())))
-    return [_step(world, *step) for step in (*steps, (ANN_KEY, PatientSeparate(ANN, TWIN)))]
+    steps += [
+        (ANN_KEY, PatientSeparate(ANN, TWIN)),
+        (ANN_KEY, ReaderBlock(id16("block"), ANN, "patient", "person", id16("doctor"), 2**50)),
+        (ANN_KEY, DeskRecoverySet(ANN, is_allowed=True)),
+        (BERG, RecoveryOffer(ANN, account("recovery"), id16("clerk")), CLERK),
+    ]
+    recorded = [_step(world, *step) for step in steps]
+    world.now_ms += DAY_MS
+    return [*recorded, _step(world, key("new phone"), PatientReclaim(ANN, hash32("new box")), key("recovery"))]
 
 
 if __name__ == "__main__":

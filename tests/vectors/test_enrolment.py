@@ -15,5 +15,5 @@ def test_every_enrolment_operation_has_a_vector_that_succeeds() -> None:
         kind.__name__ for kind in three.CONTRACTS.keys() - two.CONTRACTS.keys() if ".enrolment." in kind.__module__
     }
     kept = json.loads(PATH.read_text())
-    assert len(added) == 9 and added <= {step["kind"] for step in kept}
+    assert len(added) == 12 and added <= {step["kind"] for step in kept}
     assert {step["code"] for step in kept} == {0}

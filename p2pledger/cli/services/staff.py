@@ -74,6 +74,7 @@ def staff() -> None:
     multiple=True,
     help="A file of staff names from 'portal sign-names' or 'portal staff names'. Can be repeated.",
 )
+@click.option("--portal", metavar="URL", help="The patients' portal, to which the desk's and doctors' QR codes lead.")
 @click.option("--proxied", is_flag=True, help="All requests come through one proxy, which adds X-Forwarded-For.")
 @CERTIFICATES
 @with_connection
@@ -91,6 +92,7 @@ def serve(
     files: tuple[Path, ...],
     proxied: bool,
     certificates: tuple[str, ...],
+    portal: str | None = None,
 ) -> None:
     """Serve the staff consoles until you press Ctrl-C.
 
@@ -111,8 +113,10 @@ def serve(
     from p2pledger.portal.app import pages_app, serve_pages
     from p2pledger.portal.names import FILE_BYTES_MAX, read_names
     from p2pledger.portal.staff.routes import staff_routes
-    from p2pledger.portal.staff.sign_in import CodeFlow, RelyingParty
+    from p2pledger.portal.staff.sign_in import CodeFlow, RelyingParty, is_safe
 
+    if portal is not None and not is_safe(portal):
+        raise InvalidInput(f"--portal {portal!r} must be an https URL; http is allowed only for localhost")
     secret = "" if secret_file is None else _read(secret_file, _SECRET_BYTES_MAX, is_private=True).decode().strip()
     party = RelyingParty((base or f"http://{listen}").rstrip("/"), issuer, client_id, secret, subject_claim)
     names = [name for file in files for name in read_names(_read(file, FILE_BYTES_MAX, is_private=False))]
@@ -125,7 +129,7 @@ def serve(
     async def main() -> None:
         async with node.reached(), client(_PROVIDER_S) as http, trio.open_nursery() as nursery:
             flow, doctor = CodeFlow(party, http), partial(examine, connection, watched)
-            routes = staff_routes(employer, flow, operators, custodians, vault, doctor)
+            routes = staff_routes(employer, flow, operators, custodians, vault, doctor, portal)
             visitor = forwarded_visitor_of if proxied else None
             app = pages_app(
                 connection.founding(), nodes, names, visitor=visitor, further=routes.all(), sender=home.card.name

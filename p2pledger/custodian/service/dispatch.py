@@ -20,6 +20,8 @@ from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.intake import RecordIntake
 from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.custodian.service.pending_consents import Proposals
+from p2pledger.custodian.service.reader_notes import ReaderNotes
+from p2pledger.custodian.service.spare_keys import SpareKeys
 from p2pledger.custodian.service.staff import Staff
 from p2pledger.health import state_keys
 from p2pledger.health.enrolment.decisions import PatientConsents
@@ -85,6 +87,16 @@ from p2pledger.vault.enrolment_wire import (
     PatientsReply,
     WaitingReply,
 )
+from p2pledger.vault.portal_wire import (
+    CardCheckReply,
+    CheckCard,
+    ExchangeSpareKeys,
+    KeepReaderNote,
+    ListReaderNotes,
+    PortalRequest,
+    ReaderNotesReply,
+    SpareKeysReply,
+)
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.service import Caller
 from p2pledger.vault.wire import Answer, Done
@@ -127,13 +139,16 @@ class CustodianDispatcher:
         self._lists = ChartLists(ledger, vault, self._cards)
         self._readers = ReaderDirectory(ledger)
         self._details, self._consents = AccessDetails(tables), ConsentLookup()
+        self._notes, self._spare_keys = ReaderNotes(tables, ledger), SpareKeys(tables, ledger, custodian)
         self.summaries = Summaries(emergency, ledger, self._wallet, self.staff, self._readers)
 
     async def answer(self, caller: Caller, question: CustodianRequest) -> Answer:
         """Check that the caller may make this request, and handle it. Raises Rejected, Unavailable or StoreError."""
-        is_for_readers = isinstance(question, ListAllowed | ListVersions | KeepSlip)
+        is_for_readers = isinstance(question, ListAllowed | ListVersions | CheckCard | KeepSlip)
         if caller.gateway not in self._own and not (caller.gateway is not None and is_for_readers):
             await self._require_own(caller.key, question)
+        if isinstance(question, PortalRequest):
+            return await self._for_portal(question)
         if isinstance(question, EnrolmentRequest):
             return await self._about_enrolment(question)
         match question:
@@ -194,6 +209,23 @@ class CustodianDispatcher:
                 return HandlesReply(tuple(Bytes16(handles.of(kind, name)) for kind, name in question.names))
             case ProposeConsent() | ProposeUpstreamConsent() | ProposeEnd() | ListProposed():
                 return await self._proposed(question)
+        assert_never(question)
+
+    async def _for_portal(self, question: PortalRequest) -> Answer:
+        patient = await self._patient(question.pid)
+        if patient is None:
+            raise Rejected(Code.E_NOT_FOUND, "this is not one of the organisation's patients")
+        match question:
+            case KeepReaderNote():
+                await self._notes.keep(patient.did, question.note)
+                return Done()
+            case ListReaderNotes():
+                return ReaderNotesReply(await self._notes.of(patient.did))
+            case ExchangeSpareKeys():
+                return SpareKeysReply(await self._spare_keys.exchange(patient, question.sealed))
+            case CheckCard():
+                cards = await self._cards.of(patient.did)
+                return CardCheckReply(any(card.consent_id == question.consent_id for card in cards))
         assert_never(question)
 
     async def _about_enrolment(self, question: EnrolmentRequest) -> EnrolmentReply:
@@ -291,6 +323,8 @@ def _patient_in(question: CustodianRequest) -> Bytes16 | None:
         case ListCards() | ListSlips() | ListDetails():
             return question.pid
         case ListProposed() | ProposeConsent() | ProposeEnd():
+            return question.pid
+        case KeepReaderNote() | ListReaderNotes() | ExchangeSpareKeys():
             return question.pid
         case KeepCard():
             return Bytes16(ConsentCard.load(question.card).pid)

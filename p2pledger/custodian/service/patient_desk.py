@@ -20,6 +20,7 @@ from p2pledger.custodian.service.patient_merges import MergeRows
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import ConsentGrant
 from p2pledger.health.consent.proxies import DeceasedMark
+from p2pledger.health.enrolment.claims import ClaimOffer
 from p2pledger.health.enrolment.contracts import CUSTODIAL
 from p2pledger.health.enrolment.paper import PaperConsent, PaperWithdraw
 from p2pledger.health.enrolment.policy import decode_policy
@@ -117,6 +118,13 @@ class PatientDesk:
 
     async def issue_codes(self, pid: bytes, span_ms: int, clerk: Persona | None) -> tuple[dict[bytes, ClaimCode], int]:
         """Issue a code for each of a patient's unclaimed identities. Return them by pid, and when they expire."""
+        offers = await self.prepare_codes(pid, span_ms, None if clerk is None else clerk.did)
+        with _explained(_ADVICE):
+            await self.ledger.submit(*(offer for offer, _ in offers), cosigners=[clerk.signing] if clerk else [])
+        return {offer.pid: code for offer, code in offers}, offers[0][0].expires_ms
+
+    async def prepare_codes(self, pid: bytes, span_ms: int, clerk: bytes | None) -> list[tuple[ClaimOffer, ClaimCode]]:
+        """Generate the codes of `issue_codes` with their operations, which the clerk with this did must cosign."""
         if not 0 < span_ms <= limits.CLAIM_CODE_MS_MAX:
             raise InvalidInput(f"a claim code can work for at most {limits.CLAIM_CODE_MS_MAX // _DAY_MS} days")
         await self._prepare(pid, "claim codes need")
@@ -126,12 +134,9 @@ class PatientDesk:
         unclaimed = [one for one in group if (await patient_status(self.ledger, one)).is_unclaimed]
         if not unclaimed:
             raise InvalidInput("this patient already has her own key; if she has lost it, her guardians can replace it")
-        start_ms, did = await self.start_ms(), None if clerk is None else clerk.did
+        start_ms = await self.start_ms()
         expires_ms = min(self.ledger.time.now_ms() + span_ms, start_ms + limits.CLAIM_CODE_MS_MAX)
-        offers = [offer_claim(self.custodian, one, expires_ms, did) for one in unclaimed]
-        with _explained(_ADVICE):
-            await self.ledger.submit(*(offer for offer, _ in offers), cosigners=[clerk.signing] if clerk else [])
-        return {offer.pid: code for offer, code in offers}, expires_ms
+        return [offer_claim(self.custodian, one, expires_ms, clerk) for one in unclaimed]
 
     # Merges
 

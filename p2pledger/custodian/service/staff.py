@@ -225,7 +225,7 @@ class Staff:
         credentials = StaffCredentials(self.ledger, self.wallet.custodian)
         if person.role not in (None, employee.role):
             await credentials.take_back(person.did, person.role)
-        until_ms = await credentials.see_to(person.did, employee, now_ms)
+        until_ms = await credentials.see_to(person.did, employee, now_ms, subject)
         if not person.matches_list(employee):
             await self._keep(subject, replace(person, role=employee.role, emergency=employee.emergency))
         return until_ms

@@ -5,9 +5,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.custodian.service.staff_list import ListedPerson
+from p2pledger.custodian.service.staff_list import ListedPerson, folded_subject
 from p2pledger.health import state_keys
 from p2pledger.health.identity.credentials import Credential, CredentialRevoke, Group
+from p2pledger.health.identity.personal_groups import personal_handle
 from p2pledger.health.vocabulary import Role
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
@@ -26,6 +27,11 @@ _SOON_MS = 60_000
 """When to check again if the chain has a credential that our node does not show yet, or that is just expiring."""
 
 
+def personal_group(custodian: Custodian, subject: str) -> Bytes16:
+    """Return the handle of the group that contains all identities of the person with this account name."""
+    return personal_handle(custodian.organisation, custodian.derived(encode(("person", folded_subject(subject)))))
+
+
 @dataclass(frozen=True, slots=True)
 class StaffCredentials:
     """The issuer of one organisation's credentials."""
@@ -33,10 +39,15 @@ class StaffCredentials:
     ledger: Callable[[], LedgerClient]
     custodian: Custodian
 
-    async def see_to(self, did: bytes, employee: ListedPerson, now_ms: int) -> int:
-        """Issue or renew a person's credential if needed, and return when to check again. Raises like `submit`."""
+    async def see_to(self, did: bytes, employee: ListedPerson, now_ms: int, subject: str | None = None) -> int:
+        """Issue or renew a person's credential if needed, and return when to check again. Raises like `submit`.
+
+        With `subject`, the person's account name, the credential includes their personal group.
+        """
         ends_ms = min(now_ms + CREDENTIAL_MS, employee.until_ms or 2**62)
-        new = issue_credential(did, employee.role, now_ms - _BEFORE_MS, ends_ms, groups=self._groups(employee))
+        personal = () if subject is None else (Group(personal_group(self.custodian, subject), False),)
+        groups = (*self._groups(employee), *personal)
+        new = issue_credential(did, employee.role, now_ms - _BEFORE_MS, ends_ms, groups=groups)
         held = await self._held(did, employee.role)
         if held is None or not held.is_valid(now_ms):
             try:

@@ -104,7 +104,9 @@ class StaffList:
 
         The organisation's own gateways need no row, because no personnel system would export one.
         """
-        return self.contracts.get(_folded(subject), (ListedPerson("clerk", None, None),) if subject == GATEWAY else ())
+        return self.contracts.get(
+            folded_subject(subject), (ListedPerson("clerk", None, None),) if subject == GATEWAY else ()
+        )
 
     def employee(self, subject: str, now_ms: int) -> ListedPerson | None:
         """Return the contract under which a person works now, or None.
@@ -136,7 +138,7 @@ def read_staff(text: str) -> StaffList:
             problems.append(f"{where}: {error}")
             continue
         if contract is not None:
-            contracts.setdefault(_folded(subject), []).append(contract)
+            contracts.setdefault(folded_subject(subject), []).append(contract)
         elif subject:
             without_role += 1
     if not rows:
@@ -149,7 +151,7 @@ def read_staff(text: str) -> StaffList:
     return StaffList({name: tuple(own) for name, own in contracts.items()}, tuple(problems), without_role)
 
 
-def _folded(subject: str) -> str:
+def folded_subject(subject: str) -> str:
     """Ignore case in e-mail addresses, Windows account names and GUIDs. Other subjects can differ by case alone."""
     is_caseless = subject.isascii() and len(subject) <= 512 and _CASELESS.fullmatch(subject)
     return subject.lower() if is_caseless else subject

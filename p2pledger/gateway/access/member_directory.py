@@ -30,6 +30,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.consent.evaluator import EvaluationContext, Reader
 from p2pledger.health.identity.directory import Organisation
+from p2pledger.health.identity.personal_groups import personal_among
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
@@ -100,6 +101,7 @@ class MemberDirectory:
         self._house, self._staff_keys, self._marking, self.people = house, staff_keys, marking, people
         self._staff: _Kept[str, Practitioner] = _Kept()
         self._enrolments: dict[str, EnrolledReply] = {}
+        self._groups: dict[bytes, tuple[bytes, ...]] = {}
         self._patients: _Kept[tuple[bytes, str, str], tuple[bytes | None]] = _Kept()
         self._ordinary: _Kept[tuple[bytes, str, int, int], ChartIndex] = _Kept()
 
@@ -132,8 +134,20 @@ class MemberDirectory:
                 raise Ended(NOT_ENROLLED) from error
             raise
         self._enrolments[caller.subject] = found
-        reader = Reader(persona.did, persona.organisation, (found.role,), (), may_break_glass=found.may_break_glass)
+        groups = () if found.is_waiting else await self._personal_groups(persona)
+        reader = Reader(persona.did, persona.organisation, (found.role,), groups, may_break_glass=found.may_break_glass)
         return min(found.until_ms, now_ms + _KEPT_MS), Practitioner(persona, reader, found.is_waiting)
+
+    async def _personal_groups(self, persona: Persona) -> tuple[bytes, ...]:
+        """Return the group by which consents and blocks name this person. It never changes, so it is fetched once.
+
+        While it cannot be fetched, the precheck works without it. The chain still decides with it.
+        """
+        if not self._groups.get(persona.did):
+            with trio.move_on_after(ANSWER_S), suppress(P2PLedgerError):
+                described = await self.office.reader(persona.account)
+                self._groups[persona.did] = personal_among(described.groups, persona.organisation)
+        return self._groups.get(persona.did, ())
 
     async def _confirmed(self, subject: str, persona: Persona, now_ms: int) -> EnrolledReply | None:
         """Check that somebody who was enrolled earlier is still on the staff list. Raise Rejected(E_ROLE) if not.

@@ -1,8 +1,9 @@
-"""Decide an access request for a patient who has paper consents or merged identities (docs/consents.md).
+"""Decide an access request for a patient who has blocks, paper consents or merged identities (docs/consents.md).
 
-The contract, the validators' key release and the gateway's precheck all call `decide`. It adds three rules to those of
+The contract, the validators' key release and the gateway's precheck all call `decide`. It adds four rules to those of
 `consent/evaluator.py`, and gives the evaluator's result for a patient to whom none of them applies.
 
+- A block, also one under a merged identity, overrides every consent and the default policy, but not breaking the glass.
 - A paper consent opens records only to the custodian's own staff, unless the consortium has voted otherwise. For other
   readers it can only narrow what would be allowed without it.
 - A paper objection overrides the default policy and all earlier consents, but never breaking the glass.
@@ -18,8 +19,8 @@ from msgspec.structs import replace
 from p2pledger.execution.contract import Call, Contracts, Outcome
 from p2pledger.health import parameters
 from p2pledger.health.access import contracts as access_contracts
+from p2pledger.health.consent import blocks, evaluator, proxies, record_versions
 from p2pledger.health.consent import contracts as consent_contracts
-from p2pledger.health.consent import evaluator, proxies, record_versions
 from p2pledger.health.consent.contracts import AccessRequest, Consent, PolicyException
 from p2pledger.health.consent.evaluator import Decision, EvaluationContext, Reader
 from p2pledger.health.enrolment import claims
@@ -50,6 +51,11 @@ class PatientConsents:
         return consent.terms.consent_id in self.paper
 
     @property
+    def is_plain(self) -> bool:
+        """Whether none of this module's rules applies, so that the evaluator alone can decide."""
+        return not (self.paper or self.merged or any(map(blocks.is_block, self.consents)))
+
+    @property
     def candidates(self) -> list[Consent]:
         """The consents that can permit an access, or take the place of the default policy.
 
@@ -60,8 +66,8 @@ class PatientConsents:
 
     @property
     def signed(self) -> list[Consent]:
-        """The consents that the patient or a proxy signed with their own key."""
-        return [one for one in self.consents if not self.is_paper(one)]
+        """The consents that the patient or a proxy signed with their own key, without the blocks."""
+        return [one for one in self.consents if not (self.is_paper(one) or blocks.is_block(one))]
 
 
 def _permits_nothing(paper: Consent) -> bool:
@@ -97,6 +103,9 @@ def decide(request: AccessRequest, reader: Reader, held: PatientConsents, settin
     question = _Question(request, reader, setting)
     if request.purpose == "BTG":
         return _break_glass(question, held)
+    for identity in (held, *(other for _, other in held.merged)):
+        if block := blocks.blocking(identity.consents, reader, setting.time_ms):
+            return _denial(block, identity)
     decision = _decide_alone(question, held, held.candidates)
     if decision.code != Code.OK:
         return decision
@@ -211,7 +220,10 @@ def evaluate(
     plain = record_versions.evaluate(request, author, time_ms, state, cosigners)
     if plain.basis == "proxy" and claims.is_frozen_owner(request.pid, author, time_ms, state):
         return Decision(Code.E_FROZEN, "none")
-    if not (status.paper or status.merged) or plain.basis in ("owner", "proxy"):
+    if not (status.paper or status.merged or blocks.has_blocks(request.pid, state)) or plain.basis in (
+        "owner",
+        "proxy",
+    ):
         return plain
     reader = access_contracts.reader_of(request, author, time_ms, state, cosigners)
     if isinstance(reader, Code):

@@ -1,7 +1,7 @@
 """A patient's enrolment status, and the history of what was recorded for them outside the access log.
 
-Only patients who were enrolled by a hospital, or who have been merged, have a status. The status counts the entries of
-the history, so a client with proofs of the status and of each entry knows that none is missing.
+Only patients who were enrolled by a hospital, merged or given a recovery code have a status. The status counts the
+entries of the history, so a client with proofs of the status and of each entry knows that none is missing.
 """
 
 from typing import Literal
@@ -21,7 +21,17 @@ from p2pledger.state.view import StateView
 NO_KEY = AccountKey(bytes(32))
 """The signing key of a patient who has none. It is a point of small order, for which no signature is ever accepted."""
 
-HistoryKind = Literal["paper-consent", "objection", "paper-withdrawn", "code-issued", "claimed", "merged", "separated"]
+HistoryKind = Literal[
+    "paper-consent",
+    "objection",
+    "paper-withdrawn",
+    "code-issued",
+    "claimed",
+    "merged",
+    "separated",
+    "recovery-code",
+    "recovered",
+]
 
 
 class Merge(Record, frozen=True):

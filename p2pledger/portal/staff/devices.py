@@ -3,8 +3,13 @@ it.
 
 Each device is a separate identity on the chain, because giving an existing identity another key needs a second
 organisation as a witness. Devices have their own table, because a person's key at the gateways is yet another identity.
+A personal group in each credential ties them together (`health.identity.personal_groups`).
+
+An emergency cannot wait for an operator, so a fresh second factor admits a new device for one shift.
 """
 
+import dataclasses
+import time
 from contextlib import suppress
 from typing import Literal
 
@@ -17,6 +22,7 @@ from p2pledger.custodian.service.staff import CHECK_EVERY_S
 from p2pledger.custodian.service.staff_credentials import StaffCredentials
 from p2pledger.custodian.service.staff_list import ListedPerson
 from p2pledger.health import state_keys
+from p2pledger.health.consent.evaluator import CLINICAL_ROLES
 from p2pledger.health.identity.stolen_keys import KeyRevoke
 from p2pledger.health.vocabulary import IdentityKind, Role
 from p2pledger.portal.registration_requests import read_slip
@@ -29,6 +35,7 @@ from p2pledger.primitives.ids import AccountKey, Bytes16
 TABLE = "devices"
 APPROVED_MAX = 8
 """Of one person at a time."""
+SHIFT_MS = 12 * 3600 * 1000
 
 log = structlog.get_logger()
 
@@ -44,9 +51,14 @@ class StaffDevice(Record, frozen=True):
     asked_ms: int
     slip: str
     """Its registration, for the house to cosign."""
-    state: Literal["waiting", "approved", "ended"] = "waiting"
+    state: Literal["waiting", "approved", "ended", "shift"] = "waiting"
+    """`shift`: admitted without an operator, for `SHIFT_MS` from `asked_ms`."""
     decided_by: str = ""
     """The operator who did so last; empty: nobody, or the staff list."""
+
+    def works_at(self, now_ms: int) -> bool:
+        """Return whether the device is approved, or within its shift."""
+        return self.state == "approved" or (self.state == "shift" and now_ms < self.asked_ms + SHIFT_MS)
 
 
 def kind_of(role: Role) -> IdentityKind:
@@ -79,7 +91,7 @@ class StaffDevices:
     async def require_approved(self, subject: str, account: bytes, role: Role) -> StaffDevice:
         """The person's device with this key, if it was approved for this role."""
         for one in await self.of(subject):
-            if (one.account, one.state, one.role) == (account, "approved", role):
+            if (one.account, one.role) == (account, role) and one.works_at(self._house.ledger().time.now_ms()):
                 return one
         raise Rejected(Code.E_ROLE, "this device is not approved")
 
@@ -102,17 +114,40 @@ class StaffDevices:
             raise Rejected(Code.E_ROLE, "another operator must approve your own device")
         async with self._changing:
             own, employee = await self.of(subject), await self._house.employee(subject)
-            device = next((one for one in own if one.account == account and one.state == "waiting"), None)
+            device = next((one for one in own if one.account == account and one.state in ("waiting", "shift")), None)
             if device is None:
                 raise Rejected(Code.E_STATE, "this device is no longer waiting for approval")
             if employee is None or employee.role != device.role:
                 raise Rejected(Code.E_ROLE, f"the staff list no longer has this person as {device.role}")
             if sum(one.state == "approved" for one in own) >= APPROVED_MAX:
                 raise Rejected(Code.E_TOO_LARGE, f"this person already has {APPROVED_MAX} devices; end one first")
-            await self._register(device)
-            await self._change(replace(device, state="approved", decided_by=operator, slip=""))
+            if device.state == "waiting":
+                await self._register(device)
+            device = replace(device, state="approved", decided_by=operator, slip="")
+            await self._change(device)
             await self._update_credential(device, employee)
         log.info("device_approved")
+
+    async def admit_for_shift(self, person: SignedIn, account: bytes) -> None:
+        """Register the waiting device of somebody who may break the glass and has just used a second factor."""
+        employee = await self._house.employee(person.subject)
+        if employee is None or employee.emergency is None or employee.role not in CLINICAL_ROLES:
+            raise Rejected(Code.E_ROLE, "only clinicians who may break the glass can admit their own device")
+        if not person.has_fresh_factor(time.time()):
+            raise Rejected(Code.E_COSIGNERS, "sign in again with your second factor first")
+        async with self._changing:
+            own = await self.of(person.subject)
+            device = next((one for one in own if one.account == account and one.state == "waiting"), None)
+            if device is None or device.role != employee.role:
+                raise Rejected(Code.E_STATE, "this device is no longer waiting for approval")
+            await self._register(device)
+            device = replace(device, state="shift", asked_ms=self._house.ledger().time.now_ms(), slip="")
+            await self._change(device)
+            await self._update_credential(device, employee)
+        log.warning("device_admitted_for_shift")
+        # The limit must not stop an emergency, so the oldest of these devices make room.
+        for oldest in [one for one in own if one.state == "shift"][: 1 - APPROVED_MAX]:
+            await self.end(person.subject, oldest.account, "")
 
     async def end(self, subject: str, account: bytes, operator: str) -> None:
         """Its key signs for nobody from the next block on; one that only waits is turned down."""
@@ -120,7 +155,7 @@ class StaffDevices:
             device = next((one for one in await self.of(subject) if one.account == account), None)
             if device is None:
                 raise Rejected(Code.E_NOT_FOUND, "this person has no such device")
-            if device.state == "approved":
+            if device.state in ("approved", "shift"):
                 try:
                     await self._house.ledger().submit(KeyRevoke(device.did, device.account))
                 except Refused as error:
@@ -139,14 +174,14 @@ class StaffDevices:
             await trio.sleep(CHECK_EVERY_S)
 
     async def check(self) -> None:
-        """End the devices of people who have left or have another role, and renew the others' credentials."""
+        """End the devices whose shift is over or whose owner has left the role, and renew the others' credentials."""
         staff, now_ms = await self._house.staff(), self._house.ledger().time.now_ms()
         for device in await self.all():
-            if device.state != "approved":
+            if device.state not in ("approved", "shift"):
                 continue
             employee = staff.employee(device.subject, now_ms)
             try:
-                if employee is not None and employee.role == device.role:
+                if employee is not None and employee.role == device.role and device.works_at(now_ms):
                     await self._update_credential(device, employee)
                 else:
                     await self.end(device.subject, device.account, "")
@@ -165,7 +200,10 @@ class StaffDevices:
 
     async def _update_credential(self, device: StaffDevice, employee: ListedPerson) -> None:
         credentials = StaffCredentials(self._house.ledger, self._house.wallet().custodian)
-        await credentials.see_to(device.did, employee, self._house.ledger().time.now_ms())
+        if device.state == "shift":  # The chain ends the shift even if this server is down by then.
+            ends_ms = device.asked_ms + SHIFT_MS
+            employee = dataclasses.replace(employee, until_ms=min(ends_ms, employee.until_ms or ends_ms))
+        await credentials.see_to(device.did, employee, self._house.ledger().time.now_ms(), device.subject)
 
     async def _change(self, device: StaffDevice) -> None:
         own = await self.of(device.subject)

@@ -18,19 +18,22 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Route, WebSocketRoute
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
+from p2pledger.portal.staff.bodies import BODY_BYTES_MAX, read_body
+from p2pledger.portal.staff.desk import DeskConsole
 from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
 from p2pledger.portal.staff.officer_documents import OfficerPapers, PaperForm
 from p2pledger.portal.staff.organisation import Employer
+from p2pledger.portal.staff.patient_calls import PatientCalls
 from p2pledger.portal.staff.record_requests import AskingDesk
 from p2pledger.portal.staff.sessions import SignedOut, StaffDoor
 from p2pledger.portal.staff.sign_in import CodeFlow, SignedIn
+from p2pledger.portal.staff.visits import Visits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Refused, Rejected, StoreError
 from p2pledger.records.vault import Vault
 from p2pledger.vault.connection import VaultAddress
 
 T = TypeVar("T")
-BODY_BYTES_MAX = 256 * 1024
 PARTING_S = 5.0
 REQUEST_S_MAX = 120.0
 _NOT_KEPT = {"cache-control": "no-store"}
@@ -75,14 +78,20 @@ class StaffRoutes:
     papers: OfficerPapers
     examine: Callable[[], Mapping[str, object]]
     """Blocks, and returns what `p2pledger doctor --output json` prints."""
+    portal: str | None = None
+    """The URL of the patients' portal, to which the consoles' QR codes lead."""
     _one_examination: trio.CapacityLimiter = field(default_factory=lambda: trio.CapacityLimiter(1))
 
     def all(self) -> list[BaseRoute]:
         """For `pages_app`."""
+        employer = self.door.house
+        desk, visits = DeskConsole(employer, self.papers.vault), Visits(employer, self.asking.vaults)
         calls = {
             "me": self._me,
             "sign-out": self._sign_out,
             "device": self._device,
+            "shift": self._shift,
+            **PatientCalls(self.devices, desk, visits).all(),
             "names": self._names,
             "reason": self._reason,
             "accounting": self._accounting,
@@ -121,6 +130,7 @@ class StaffRoutes:
             "organisation": house.wallet().organisation.hex(),
             "cosigner": house.wallet().account.public.hex(),
             "role": None if employee is None else employee.role,
+            "portal": self.portal,
             "isOperator": is_operator,
             "mayBreakGlass": employee is not None and employee.emergency is not None,
             "hasFreshFactor": person.has_fresh_factor(time.time()),
@@ -134,9 +144,12 @@ class StaffRoutes:
         employee = await self.door.house.employee(person.subject)
         if employee is None:
             raise Rejected(Code.E_ROLE, "the staff list gives you no role")
-        await self.devices.ask(person, employee.role, (await _body(request, _Text)).text)
+        await self.devices.ask(person, employee.role, (await read_body(request, _Text)).text)
 
     # Practitioners
+
+    async def _shift(self, person: SignedIn, request: Request) -> None:
+        await self.devices.admit_for_shift(person, bytes.fromhex((await read_body(request, _Own)).account))
 
     async def _ask(self, socket: WebSocket) -> None:
         await socket.accept()
@@ -160,11 +173,11 @@ class StaffRoutes:
         await self.devices.require_approved(person.subject, bytes.fromhex(account), "auditor")
 
     async def _names(self, person: SignedIn, request: Request) -> object:
-        await self._require_officer(person, (await _body(request, _Own)).account)
+        await self._require_officer(person, (await read_body(request, _Own)).account)
         return {one.did.hex(): one.name for one in await self.devices.all() if one.state != "waiting"}
 
     async def _reason(self, person: SignedIn, request: Request) -> object:
-        asked = await _body(request, _Access)
+        asked = await read_body(request, _Access)
         await self._require_officer(person, asked.account)
         for slip in await self.papers.slips(bytes.fromhex(asked.pid)):
             if slip.access_id.hex() == asked.access:
@@ -172,7 +185,7 @@ class StaffRoutes:
         return None
 
     async def _accounting(self, person: SignedIn, request: Request) -> bytes:
-        asked = await _body(request, _Accounting)
+        asked = await read_body(request, _Accounting)
         await self._require_officer(person, asked.account)
         return await self.papers.accounting(asked.patient, asked.form)
 
@@ -192,12 +205,12 @@ class StaffRoutes:
 
     async def _approve(self, person: SignedIn, request: Request) -> None:
         self._require_operator(person)
-        device = await _body(request, _Device)
+        device = await read_body(request, _Device)
         await self.devices.approve(device.subject, bytes.fromhex(device.account), person.subject)
 
     async def _end(self, person: SignedIn, request: Request) -> None:
         self._require_operator(person)
-        device = await _body(request, _Device)
+        device = await read_body(request, _Device)
         await self.devices.end(device.subject, bytes.fromhex(device.account), person.subject)
         self.door.sign_ins.end_all(device.subject)  # a lost device has a cookie, too
 
@@ -209,11 +222,12 @@ def staff_routes(
     vaults: Mapping[bytes, VaultAddress],
     own: Vault,
     examine: Callable[[], Mapping[str, object]],
+    portal: str | None = None,
 ) -> StaffRoutes:
     """`vaults`: the services of custodians, by organisation; `own`: the house's records."""
     devices = StaffDevices(house)
     asking, papers = AskingDesk(house, devices, vaults), OfficerPapers(house, devices, own)
-    return StaffRoutes(StaffDoor(flow, house, operators), devices, asking, papers, examine)
+    return StaffRoutes(StaffDoor(flow, house, operators), devices, asking, papers, examine, portal)
 
 
 @dataclass(frozen=True, slots=True)
@@ -238,18 +252,6 @@ class _Socket:
                 pass
             return
         await self.socket.close()
-
-
-async def _body(request: Request, kind: type[T]) -> T:
-    data = bytearray()
-    async for chunk in request.stream():
-        data += chunk
-        if len(data) > BODY_BYTES_MAX:
-            raise InvalidInput(f"a request has at most {BODY_BYTES_MAX} bytes")
-    try:
-        return msgspec.json.decode(data, type=kind)
-    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
-        raise InvalidInput(f"this request cannot be read: {error}") from error
 
 
 def _shown(device: StaffDevice) -> dict[str, object]:

@@ -54,11 +54,11 @@ async def test_staff_on_the_list_is_entered_with_its_role(house: House) -> None:
     async with house.open() as office:
         await enrol(house, office, "anna", ANNA)
         (held,) = credentials.credentials_of(ANNA.did, house.ward.chain.state)
-        assert (held.role, held.groups) == ("physician", ())
+        assert held.role == "physician" and [group.is_break_glass for group in held.groups] == [False]
         assert (await office.enrolled("anna")).did == ANNA.did
         await enrol(house, office, "bea", BEA)
         (held,) = credentials.credentials_of(BEA.did, house.ward.chain.state)
-        assert held.role == "nurse" and [group.is_break_glass for group in held.groups] == [True]
+        assert held.role == "nurse" and [group.is_break_glass for group in held.groups] == [True, False]
         with pytest.raises(Rejected) as refused:
             await enrol(house, office, "carl", Wallet(bytes([3]) * 32).at(id16("Berg")))
         assert refused.value.code is Code.E_ROLE
@@ -91,7 +91,7 @@ async def test_who_does_other_work_may_act_as_that_alone(house: House) -> None:
         assert await house.office.staff.check() == 0
         now_ms = house.ward.chain.now_ms
         held = [one for one in credentials.credentials_of(BEA.did, house.ward.chain.state) if one.is_valid(now_ms)]
-        assert [(one.role, one.groups) for one in held] == [("clerk", ())]
+        assert [(one.role, group.is_break_glass) for one in held for group in one.groups] == [("clerk", False)]
 
 
 async def test_a_change_that_the_chain_refuses_stops_no_other(house: House) -> None:

@@ -83,8 +83,8 @@ class Consoles:
 
 
 @asynccontextmanager
-async def consoles_in(folder: Path) -> AsyncIterator[Consoles]:
-    async with place_in(folder) as place, trio.open_nursery() as nursery, client(20) as http:
+async def consoles_in(folder: Path, **genesis: Any) -> AsyncIterator[Consoles]:
+    async with place_in(folder, **genesis) as place, trio.open_nursery() as nursery, client(20) as http:
         port, wallet = await free_port(), place.organisation
         provider = PasswordlessProvider(f"http://127.0.0.1:{port}", "consoles", BASE + RETURN_PATH, PEOPLE)
         flow = CodeFlow(RelyingParty(BASE, await served(nursery, provider.app(), port), "consoles"), http)

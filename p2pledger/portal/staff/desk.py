@@ -1,0 +1,169 @@
+"""The registration desk's console: find a patient, and give her a code with which she claims or recovers her record.
+
+The chain names the clerk who checked the patient's identity, and the clerk's key is in the browser. So this server
+drafts and signs the transaction that issues a code, the browser cosigns it, and this server sends it.
+"""
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Literal
+
+import msgspec
+import trio
+
+from p2pledger.client.drafts import Draft
+from p2pledger.client.patients import patient_status
+from p2pledger.custodian.claim_letter import addressee_of
+from p2pledger.custodian.service.patient_desk import PatientDesk
+from p2pledger.custodian.service.patient_index import Identifier, PeopleTable, Person
+from p2pledger.health import state_keys
+from p2pledger.health.enrolment.desk_recovery import RecoveryOffer
+from p2pledger.portal.registration_requests import read_slip
+from p2pledger.portal.staff.devices import StaffDevice
+from p2pledger.portal.staff.organisation import Employer
+from p2pledger.primitives.codec import Record
+from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected, Unavailable
+from p2pledger.primitives.ids import AccountKey, Signature
+from p2pledger.records.vault import Vault
+from p2pledger.records.version_history import Lineage
+from p2pledger.vault.custodian_wire import IDENTIFIER_MAX
+from p2pledger.wallet.claim_codes import ClaimCode
+from p2pledger.wallet.enrolment import custodial_persona
+
+CLAIM_CODE_MS = 30 * 24 * 3600 * 1000
+_PID_DIGITS = 32
+
+
+class DeskPatient(msgspec.Struct, frozen=True, rename="camel"):
+    """What a clerk sees of a patient number. It contains nothing clinical."""
+
+    state: Literal["unknown", "unclaimed", "claimed"]
+    """`unclaimed` also if only a merged duplicate is unclaimed."""
+    has_codes: bool
+    """Whether the chain's protocol version has claim codes."""
+    may_recover: bool = False
+    addressee: Sequence[str] = ()
+    """The lines of her name and address, if the vault has her Patient resource."""
+    birth_date: str | None = None
+
+
+class DraftedCodes(msgspec.Struct, frozen=True, rename="camel"):
+    """Codes that will work once the clerk has cosigned their transaction."""
+
+    codes: Sequence[str]
+    expires_ms: int | None
+    draft: str
+
+
+@dataclass(frozen=True, slots=True)
+class DeskConsole:
+    """One organisation's desk. Every call may raise InvalidInput, Rejected, Refused, Unavailable or StoreError."""
+
+    employer: Employer
+    vault: Vault
+
+    async def describe(self, number: str) -> DeskPatient:
+        """Describe the patient with this number, `SYSTEM|VALUE` or pid."""
+        pid, ledger = await self._find(number), self.employer.ledger()
+        has_codes = self._desk().registry.sender.has_enrolment
+        if pid is None:
+            return DeskPatient("unknown", has_codes)
+        resource = await trio.to_thread.run_sync(self._patient_resource, pid)
+        born = resource.get("birthDate")
+        return DeskPatient(
+            "unclaimed" if await self._is_unclaimed(pid) else "claimed",
+            has_codes,
+            await ledger.current(state_keys.desk_recovery(pid)) is not None,
+            addressee_of(resource),
+            born if isinstance(born, str) else None,
+        )
+
+    async def enrol(self, number: str) -> None:
+        """Enrol a patient whom the identifier table does not have yet."""
+        await self._desk().registry.enrol([self._identifier(number)])
+
+    async def admit(self, number: str, slip: str) -> None:
+        """Register the key that a new patient's phone shows, and file it under her number."""
+        ledger, wallet, people = self.employer.ledger(), self.employer.wallet(), PeopleTable(self.employer.tables)
+        draft, entry = read_slip(slip.strip(), ledger.founding.chain, wallet.organisation, "patient")
+        identifier = self._identifier(number)
+        if await trio.to_thread.run_sync(people.find, *identifier) is not None:
+            raise InvalidInput("this number already has a record; give the patient a code for it instead")
+        await self._send(draft.signed(wallet.account))
+        await trio.to_thread.run_sync(people.enter, {identifier: Person(entry.organisation, entry.did)})
+
+    async def draft_claim(self, number: str, clerk: StaffDevice) -> DraftedCodes:
+        """Draft a claim code for each of a patient's unclaimed identities."""
+        offers = await self._desk().prepare_codes(await self._require(number), CLAIM_CODE_MS, clerk.did)
+        draft = await self._draft([offer for offer, _ in offers], clerk)
+        return DraftedCodes([str(code) for _, code in offers], offers[0][0].expires_ms, draft)
+
+    async def draft_recovery(self, number: str, clerk: StaffDevice) -> DraftedCodes:
+        """Draft the code that replaces a patient's lost key after the waiting time."""
+        pid, code = await self._require(number), ClaimCode.generate()
+        if await self.employer.ledger().current(state_keys.desk_recovery(pid)) is None:
+            raise InvalidInput("this patient has not allowed recovery at the desk; she needs her words or guardians")
+        offer = RecoveryOffer(pid, AccountKey(code.signing.public), clerk.did)
+        return DraftedCodes([str(code)], None, await self._draft([offer], clerk))
+
+    async def issue(self, draft: str, clerk: StaffDevice, signature: Signature) -> None:
+        """Send a drafted transaction with the clerk's signature. The organisation signs nothing in this step."""
+        try:
+            await self._send(Draft.load(draft).joined({clerk.account: signature}))
+        except Rejected as error:
+            if error.code is not Code.E_NONCE:
+                raise
+            self.employer.ledger().collided()
+            raise Unavailable("no code was issued, because the organisation's account was busy; try again") from error
+
+    async def _draft(self, operations: Sequence[Record], clerk: StaffDevice) -> str:
+        ledger, account = self.employer.ledger(), self.employer.wallet().account
+        ledger.collided()  # The vault service shares the account, so the nonce that we remember may be used up.
+        sender, nonce = AccountKey(account.public), await ledger.next_nonce()
+        draft = Draft.new(ledger.founding.chain, sender, nonce, ledger.expiry(), operations, [clerk.account])
+        return draft.signed(account).dump()
+
+    async def _send(self, draft: Draft) -> None:
+        receipt = await self.employer.ledger().send(draft.transaction().data)
+        if receipt.code != Code.OK:
+            raise Refused(Code(receipt.code))
+
+    def _desk(self) -> PatientDesk:
+        return PatientDesk(self.employer.tables, self.employer.ledger(), self.employer.wallet().custodian)
+
+    def _identifier(self, number: str) -> Identifier:
+        system, bar, value = number.strip().rpartition("|")
+        if not 0 < len(value) <= IDENTIFIER_MAX or len(system) > IDENTIFIER_MAX:
+            raise InvalidInput(f"a patient number has 1 to {IDENTIFIER_MAX} characters")
+        return system if bar else self.employer.people, value
+
+    async def _find(self, number: str) -> bytes | None:
+        found, digits = await self._desk().find(self._identifier(number)), "".join(number.lower().split())
+        if found is None and len(digits) == _PID_DIGITS and set(digits) <= set("0123456789abcdef"):
+            return await self._desk().find(bytes.fromhex(digits))
+        return found
+
+    async def _require(self, number: str) -> bytes:
+        pid = await self._find(number)
+        if pid is None:
+            raise Rejected(Code.E_NOT_FOUND, "no patient of this organisation has this number or id")
+        return pid
+
+    async def _is_unclaimed(self, pid: bytes) -> bool:
+        ledger, identity = self.employer.ledger(), await self.employer.identity(pid)
+        if identity is None or identity.key == custodial_persona(self.employer.wallet().custodian, pid).account:
+            return True
+        status = await patient_status(ledger, pid)
+        merged = [await patient_status(ledger, merge.pid) for merge in status.merged]
+        return any(one.is_unclaimed for one in (status, *merged))
+
+    def _patient_resource(self, pid: bytes) -> dict[str, Any]:
+        """Return the current Patient resource from the vault, or an empty one. This call blocks."""
+        manifests = list(self.vault.chart(pid))
+        lineage = Lineage(manifests)
+        for manifest in manifests:
+            for entry in manifest.entries:
+                if entry.resource_type == "Patient" and lineage.later(manifest.ref(entry.index)) is None:
+                    return dict(json.loads(self.vault.open_entry(manifest, entry)))
+        return {}

@@ -1,0 +1,108 @@
+"""The HTTP calls for meeting a patient, at the desk and in the consulting room. `routes` authenticates them."""
+
+from collections.abc import Awaitable, Callable, Collection
+from dataclasses import dataclass
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import Meta
+from starlette.requests import Request
+
+from p2pledger.health.consent.evaluator import CLINICAL_ROLES
+from p2pledger.portal.staff.bodies import read_body
+from p2pledger.portal.staff.desk import DeskConsole
+from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
+from p2pledger.portal.staff.sign_in import SignedIn
+from p2pledger.portal.staff.visits import Visits
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.ids import Signature
+
+_CLERKS = ("clerk",)
+
+
+class _FromDevice(msgspec.Struct, frozen=True):
+    account: Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
+
+
+class _AboutPatient(_FromDevice, frozen=True):
+    patient: str
+
+
+class _Admission(_AboutPatient, frozen=True):
+    slip: str
+
+
+class _CodeRequest(_AboutPatient, frozen=True):
+    kind: Literal["claim", "recovery"]
+
+
+class _Cosigned(_FromDevice, frozen=True):
+    draft: str
+    signature: Annotated[str, Meta(pattern=r"^[0-9a-f]{128}\Z")]
+
+
+class _Visit(_FromDevice, frozen=True):
+    secret: Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")]
+
+
+@dataclass(frozen=True, slots=True)
+class PatientCalls:
+    """The calls of one server. Each checks the caller's role and device."""
+
+    devices: StaffDevices
+    desk: DeskConsole
+    visits: Visits
+
+    def all(self) -> dict[str, Callable[[SignedIn, Request], Awaitable[object]]]:
+        """Return the handlers by their paths below /staff/."""
+        return {
+            "desk/find": self._find,
+            "desk/enrol": self._enrol,
+            "desk/admit": self._admit,
+            "desk/draft": self._draft,
+            "desk/issue": self._issue,
+            "visit/begin": self._begin_visit,
+            "visit/consents": self._visit_consents,
+        }
+
+    async def _require(self, roles: Collection[str], person: SignedIn, body: _FromDevice) -> StaffDevice:
+        employee = await self.desk.employer.employee(person.subject)
+        if employee is None or employee.role not in roles:
+            raise Rejected(Code.E_ROLE, f"this needs the role {' or '.join(sorted(roles))} on the staff list")
+        return await self.devices.require_approved(person.subject, bytes.fromhex(body.account), employee.role)
+
+    async def _find(self, person: SignedIn, request: Request) -> object:
+        body = await read_body(request, _AboutPatient)
+        await self._require(_CLERKS, person, body)
+        return msgspec.to_builtins(await self.desk.describe(body.patient))
+
+    async def _enrol(self, person: SignedIn, request: Request) -> None:
+        body = await read_body(request, _AboutPatient)
+        await self._require(_CLERKS, person, body)
+        await self.desk.enrol(body.patient)
+
+    async def _admit(self, person: SignedIn, request: Request) -> None:
+        body = await read_body(request, _Admission)
+        await self._require(_CLERKS, person, body)
+        await self.desk.admit(body.patient, body.slip)
+
+    async def _draft(self, person: SignedIn, request: Request) -> object:
+        body = await read_body(request, _CodeRequest)
+        draft = self.desk.draft_claim if body.kind == "claim" else self.desk.draft_recovery
+        return msgspec.to_builtins(await draft(body.patient, await self._require(_CLERKS, person, body)))
+
+    async def _issue(self, person: SignedIn, request: Request) -> None:
+        body = await read_body(request, _Cosigned)
+        clerk = await self._require(_CLERKS, person, body)
+        await self.desk.issue(body.draft, clerk, Signature(bytes.fromhex(body.signature)))
+
+    async def _begin_visit(self, person: SignedIn, request: Request) -> object:
+        await self._require(CLINICAL_ROLES, person, await read_body(request, _FromDevice))
+        secret, name = self.visits.begin(person)
+        return {"secret": secret.hex(), "code": encode((secret, name)).hex()}
+
+    async def _visit_consents(self, person: SignedIn, request: Request) -> object:
+        body = await read_body(request, _Visit)
+        await self._require(CLINICAL_ROLES, person, body)
+        return msgspec.to_builtins(await self.visits.consents(person, bytes.fromhex(body.secret)))

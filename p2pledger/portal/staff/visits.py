@@ -1,0 +1,84 @@
+"""Permission in the consulting room: make a clinician's QR code, and find the consents that a patient gives through it.
+
+The patient's phone cannot reach this internal server, so the two meet on the chain. The code carries a random secret,
+from which the phone derives the id and the salt of its consent at each custodian. This server looks those ids up.
+Without the secret, they cannot be linked. `web/src/core/visit.ts` is the other side.
+"""
+
+import secrets
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+import msgspec
+import trio
+
+from p2pledger.custodian.service.staff_credentials import personal_group
+from p2pledger.health import state_keys
+from p2pledger.health.consent.contracts import ActorOpening, actor_commit, decode_consent
+from p2pledger.portal.staff.organisation import Employer, console_key
+from p2pledger.portal.staff.sign_in import SignedIn
+from p2pledger.portal.staff.vault_client import open_line
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.crypto import Domain, signed_bytes, tagged_hash
+from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.vault.connection import VaultAddress
+from p2pledger.vault.portal_wire import CardCheckReply, CheckCard, SignedName
+
+_VAULT_S = 3.0
+"""A silent vault must not hold up the charts that other hospitals are ready to open."""
+
+
+class VisitConsent(msgspec.Struct, frozen=True, rename="camel"):
+    """A consent that a patient has given through a visit's code."""
+
+    pid: str
+    hospital: str
+    problem: str | None
+    """Why the chart cannot be opened yet, or None if it can."""
+
+
+def consent_of_visit(secret: bytes, custodian: bytes) -> tuple[bytes, bytes]:
+    """Return the id of the consent that a visit leads to at one custodian, and the salt that names its reader."""
+    identifier, salt = (tagged_hash(Domain.VISIT, encode((secret, custodian, part))) for part in ("id", "salt"))
+    return identifier[:16], salt
+
+
+@dataclass(frozen=True, slots=True)
+class Visits:
+    """The visits of one organisation's clinicians. Nothing is stored: the clinician's browser keeps the secret."""
+
+    employer: Employer
+    vaults: Mapping[bytes, VaultAddress]
+
+    def begin(self, person: SignedIn) -> tuple[bytes, SignedName]:
+        """Return what a new code contains: its secret, and the clinician's name and personal group, signed."""
+        wallet, chain = self.employer.wallet(), self.employer.ledger().founding.chain
+        named = (wallet.organisation, personal_group(wallet.custodian, person.subject), person.name)
+        signature = wallet.account.sign(signed_bytes(Domain.STAFF_NAME, chain, encode(named)))
+        return secrets.token_bytes(16), SignedName(*named, signature)
+
+    async def consents(self, person: SignedIn, secret: bytes) -> list[VisitConsent]:
+        """Return the consents that were given to this person through the code with this secret. Raises Unavailable."""
+        ledger, found = self.employer.ledger(), []
+        handle = personal_group(self.employer.wallet().custodian, person.subject)
+        for custodian, (name, _) in (await ledger.organisations()).items():
+            consent_id, salt = consent_of_visit(secret, custodian)
+            pid = await ledger.current(state_keys.consent_pid(consent_id))
+            data = pid and await ledger.current(state_keys.consent(pid, consent_id))
+            reader = actor_commit(ActorOpening(salt, "group", handle))
+            if pid and data and reader in decode_consent(data).terms.actor_commits:
+                found.append(VisitConsent(pid.hex(), name, await self._problem(custodian, CheckCard(pid, consent_id))))
+        return found
+
+    async def _problem(self, custodian: bytes, check: CheckCard) -> str | None:
+        """Asking before the vault has the consent's card would put a refusal into the patient's log."""
+        if custodian not in self.vaults:
+            return "this server does not know its vault; your operator names it in --vault"
+        key, chain = console_key(self.employer.wallet().custodian), self.employer.ledger().founding.chain
+        try:
+            with trio.fail_after(_VAULT_S):
+                async with open_line(self.vaults[custodian], key, chain) as line:
+                    is_kept = (await line.ask(check, CardCheckReply)).is_kept
+        except (P2PLedgerError, trio.TooSlowError) as error:
+            return str(error) or "its vault does not answer"
+        return None if is_kept else "waiting for the patient's phone to deliver the permission"

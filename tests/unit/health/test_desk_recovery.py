@@ -1,0 +1,65 @@
+"""The desk can replace a lost key only if the patient has allowed it, and only after she could have objected."""
+
+import pytest
+
+from p2pledger.health import state_keys
+from p2pledger.health.enrolment.desk_recovery import USABLE_MS, DeskRecoverySet, PatientReclaim, RecoveryOffer
+from p2pledger.health.identity import directory
+from p2pledger.health.identity.directory import KeyRotate
+from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.errors import Code
+from tests.unit.execution.ledger import hash32, id16, key
+from tests.unit.health.enrolled import ANN, ANN_KEY, CLERK, Enrolled
+from tests.unit.health.world import BERG, DAY_MS, NURSE, TAL, account
+
+NEW_KEY = key("new phone")
+OFFER = RecoveryOffer(ANN, account("code"), id16("clerk"))
+
+
+def offered(wait_ms: int = DAY_MS) -> Enrolled:
+    world = Enrolled().claimed()
+    assert world.submit(ANN_KEY, DeskRecoverySet(ANN, is_allowed=True)) == Code.OK
+    assert world.submit(BERG, OFFER, cosigners=[CLERK]) == Code.OK
+    world.now_ms += wait_ms
+    return world
+
+
+def reclaim(world: Enrolled, sender: SigningKey = NEW_KEY, code: str = "code") -> Code:
+    return world.submit(sender, PatientReclaim(ANN, hash32("new box")), cosigners=[key(code)])
+
+
+def test_the_code_replaces_the_key_once_and_the_history_says_so() -> None:
+    world = offered()
+    assert (reclaim(world, code="guess"), reclaim(world, NURSE)) == (Code.E_COSIGNERS, Code.E_DUP)
+    assert (reclaim(world), reclaim(world, key("third"))) == (Code.OK, Code.E_COSIGNERS)
+    assert not directory.may_act(ANN_KEY.public, world.state)
+    assert world.submit(NEW_KEY, world.terms("consent")) == Code.OK
+    last = [(one.kind, one.clerk) for one in world.history()[-2:]]
+    assert last == [("recovery-code", id16("clerk")), ("recovered", None)]
+
+
+def test_a_code_needs_the_patients_leave_her_custodian_and_a_clerk() -> None:
+    world = Enrolled().claimed()
+    assert world.submit(BERG, DeskRecoverySet(ANN, is_allowed=True)) == Code.E_NOT_OWNER
+    assert world.submit(BERG, OFFER, cosigners=[CLERK]) == Code.E_NOT_OWNER
+    assert world.submit(ANN_KEY, DeskRecoverySet(ANN, is_allowed=True)) == Code.OK
+    assert (world.submit(TAL, OFFER, cosigners=[CLERK]), world.submit(BERG, OFFER)) == (Code.E_ROLE, Code.E_COSIGNERS)
+
+
+def test_a_code_works_neither_early_nor_late() -> None:
+    assert reclaim(offered(DAY_MS - 60_000)) == Code.E_TIMELOCK
+    assert reclaim(offered(DAY_MS + USABLE_MS)) == Code.E_EXPIRED
+
+
+@pytest.mark.parametrize("is_allowed", [True, False])
+def test_the_current_key_cancels_a_code_even_after_the_wait(is_allowed: bool) -> None:
+    world = offered()
+    assert world.submit(ANN_KEY, DeskRecoverySet(ANN, is_allowed)) == Code.OK
+    assert reclaim(world) == Code.E_COSIGNERS
+    assert world.state.get(state_keys.recovery_code(OFFER.code_key)) is None
+
+
+def test_a_code_does_not_replace_a_later_key() -> None:
+    world = offered()
+    assert world.submit(ANN_KEY, KeyRotate(ANN, account("later"), hash32("box")), cosigners=[key("later")]) == Code.OK
+    assert reclaim(world) == Code.E_STATE
