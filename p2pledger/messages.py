@@ -99,6 +99,10 @@ STATE_WANTED = BlockHash(sha256(b"p2pledger/state-wanted/1"))
 """A HeaderRequest with this hash asks for state sync. A node that can serve a state replies with a `Transfer`."""
 
 
+ADDRESS_WANTED = BlockHash(sha256(b"p2pledger/address-wanted/1"))
+"""A HeaderRequest with this hash asks for a `ClientAddress`. Release 0.2.0 would drop the link on a new message."""
+
+
 class HeaderRequest(Record, frozen=True, tag=9):
     """A request for the header with this hash. Reserved hashes make other requests; see docs/reference/formats.md."""
 
@@ -342,6 +346,14 @@ class LinesReply(Record, frozen=True, tag=151):
     chunks: Annotated[tuple[LogChunk, ...], Meta(max_length=limits.LOG_CHUNKS_MAX)]
 
 
+class ClientAddress(Record, frozen=True, tag=200):
+    """Where clients reach the sender. It is sent only to a node that has asked for it."""
+
+    host: Annotated[str, Meta(max_length=253)]
+    """Empty if the sender listens on all of its addresses, which include the one at its end of this link."""
+    port: Annotated[int, Meta(ge=0, le=65_535)]
+
+
 PeerMessage: TypeAlias = (
     Agreement
     | Certified
@@ -362,6 +374,7 @@ PeerMessage: TypeAlias = (
     | Transfer
     | ForwardRequest
     | ForwardAnswer
+    | ClientAddress
     | LinesRequest
     | LinesReply
     | SealRequest

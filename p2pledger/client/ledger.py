@@ -208,7 +208,7 @@ class LedgerClient(Submitter):
         """
         answers: list[set[tuple[bytes, str, str]]] = []
         objections = self.objections()
-        for node in self._links.in_order():
+        async for node in self.in_turn():
             try:
                 reply = await self.ask_one(node, GetOrganisations(_ID), OrganisationsReply)
                 answers.append(set(reply.organisations))
@@ -245,20 +245,23 @@ class LedgerClient(Submitter):
     @property
     def share_nodes(self) -> tuple[Node, ...]:
         """The nodes to exchange key shares with: the listed ones, and those that `find_validators` has found."""
-        return (*self.nodes, *self._links.unlisted)
+        return self._links.with_unlisted()
 
     async def find_validators(self) -> None:
-        """Look up the addresses of the validators that are not in `nodes`, and add them to `share_nodes`.
+        """Look up the validators that are not in `nodes` or have moved, and add them to `share_nodes`.
 
         Other requests still go to the listed nodes only. A validator whose address is not found is left out.
         """
-        listed = {node.key for node in self.nodes}
+        listed = {node.key for node in set(self.nodes) - self._links.unreachable}
         if any(seat.node not in listed for seat in self.epochs.charters.newest.validators.members):
             await self.update_epochs()  # Only the epochs tell of an upgrade that lets members publish addresses.
-            self._links.unlisted = tuple(await unlisted_validators(self))
+            self._links.unlisted = tuple(await unlisted_validators(self, self._links.unreachable))
 
     async def shares(self, request: ShareRequest, enough: int | None = None) -> ShareReplies:
         """Ask `share_nodes` for their key shares for an allowed access, stopping once `enough` have sent them."""
+        epoch = self.epochs.charters.newest.epoch
+        if epoch and self._links.start_lookup(epoch):  # Otherwise we might wait for a frozen node that we do not need.
+            await self.find_validators()
         question = GetShares(_ID, request)
         return await ask_all(
             list(self.share_nodes),

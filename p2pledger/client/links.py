@@ -1,5 +1,7 @@
 """The list of nodes that a client uses, in order of preference, and calls to them on behalf of one account."""
 
+import math
+from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
 from copy import copy
@@ -77,6 +79,31 @@ class Links:
     def unlisted(self, nodes: tuple[Node, ...]) -> None:
         self._sessions.unlisted = nodes
 
+    @property
+    def unreachable(self) -> frozenset[Node]:
+        """The listed nodes that did not accept the last connection."""
+        return frozenset(self._sessions.unreachable.keys() & self._sessions.nodes)
+
+    def with_unlisted(self) -> tuple[Node, ...]:
+        """Return the listed and unlisted nodes. Of a node's two addresses, take the one that has not just failed."""
+        failed_s, best = self._sessions.unreachable, dict[NodeId, Node]()
+        for node in (*self.in_order(), *self.unlisted):
+            best[node.key] = min(best.get(node.key, node), node, key=lambda one: failed_s.get(one, -math.inf))
+        return tuple(best.values())
+
+    def start_lookup(self, epoch: int) -> bool:
+        """Note that `unlisted` is being looked up, and tell whether anything has changed since the last time."""
+        before, self._sessions.located = self._sessions.located, (epoch, self.unreachable)
+        return before != self._sessions.located
+
+    async def connects_within(self, node: Node, timeout_s: float) -> bool:
+        """Tell whether a node is connected or accepts a connection in time. One that has just failed is not retried."""
+        return await self._sessions.connects_within(node, timeout_s)
+
+    def demote(self, node: Node) -> None:
+        """Move a listed node to the end of the order."""
+        self.reorder(sorted(self.in_order(), key=lambda one: one == node))
+
     def in_order(self) -> Iterator[Node]:
         """Yield all nodes, starting with the preferred one."""
         nodes, first = self._sessions.nodes, self._sessions.first
@@ -109,3 +136,28 @@ class Links:
         Read the replies as they arrive. Raises the same errors as `call`.
         """
         return self._sessions.submit_many(node, request, self._account)
+
+
+class NodesInTurn:
+    """Iterates over all nodes in order of preference, but leaves those that do not accept a connection for last.
+
+    A frozen process or a dead machine neither answers nor refuses, and would cost every request a whole timeout.
+    """
+
+    def __init__(self, links: Links, head_start_s: float) -> None:
+        self._links, self._head_start_s = links, head_start_s
+        self._untried, self._postponed = deque(links.in_order()), deque[Node]()
+
+    def __aiter__(self) -> "NodesInTurn":
+        return self
+
+    async def __anext__(self) -> Node:
+        while self._untried:
+            node = self._untried.popleft()
+            if not (self._untried or self._postponed) or await self._links.connects_within(node, self._head_start_s):
+                return node
+            self._postponed.append(node)
+            self._links.demote(node)
+        if not self._postponed:
+            raise StopAsyncIteration
+        return self._postponed.popleft()

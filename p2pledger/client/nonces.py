@@ -99,7 +99,7 @@ class NonceAllocator:
         """Ask f + 1 nodes, at least one of them honest, for the next nonce. One that is too low only causes a retry."""
         answers: list[int] = []
         objections = self._asker.objections()
-        for node in self._asker.nodes:
+        async for node in self._asker.in_turn():
             try:
                 answers.append((await self._asker.ask_one(node, GetAccount(_ID), AccountReply)).next_nonce)
                 await self._heard_from(node)

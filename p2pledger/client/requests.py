@@ -13,7 +13,7 @@ import trio
 
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.epochs import Epochs
-from p2pledger.client.links import Links, Node
+from p2pledger.client.links import Links, Node, NodesInTurn
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.network.api import Failure, Question, Reply
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
@@ -115,14 +115,20 @@ class Asker:
         """All known nodes, starting with the preferred one."""
         return tuple(self._links.in_order())
 
+    def in_turn(self) -> NodesInTurn:
+        """Iterate over the nodes with `async for`, leaving those that do not accept a connection for last."""
+        return NodesInTurn(self._links, self._patience.head_start_s)
+
     def reorder(self, nodes: Sequence[Node]) -> None:
         """Try the same nodes in this order from now on, for all accounts that share this client's connections."""
         self._links.reorder(nodes)
 
     async def ask_one(self, node: Node, request: Question, kind: type[R]) -> R:
         """Return one node's reply, of type `kind`, without verifying it. Raises Rejected or another of `FAULTS`."""
-        with trio.fail_after(self._patience.silence_s):
+        with trio.move_on_after(self._patience.silence_s):
             return await self.ask_with_retry(node, request, kind)
+        self._links.demote(node)  # Later requests should not wait for it again.
+        raise trio.TooSlowError
 
     async def checked(self, node: Node, check: Callable[[], A]) -> A:
         """Verify a node's reply with `check`, and return the result of `check`.
@@ -143,7 +149,7 @@ class Asker:
             answered.add(node)
             return reply
 
-        for node in self.nodes:
+        async for node in self.in_turn():
             await self.epochs.update(partial(ask, node))
             if len(answered) == needed:
                 return
@@ -162,7 +168,7 @@ class Asker:
         Raises Rejected if enough nodes reject the request, or else an error that combines all the failures.
         """
         objections = self.objections()
-        for node in self.nodes:
+        async for node in self.in_turn():
             try:
                 return await self.checked(node, partial(check, await self.ask_one(node, request, kind)))
             except FAULTS as error:
@@ -181,7 +187,7 @@ class Asker:
         needed = min(self.epochs.faulty_max + 1, len(nodes))
         told: Counter[A] = Counter()
         failures: list[tuple[Node, Exception]] = []
-        for node in nodes:
+        async for node in self.in_turn():
             try:
                 found = read(await self.ask_one(node, request, kind))
             except FAULTS as error:

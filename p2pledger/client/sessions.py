@@ -6,7 +6,7 @@ support that, so with them each account gets its own connection.
 
 from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -16,7 +16,7 @@ from p2pledger.network.api import GetAccount, Question, Reply, SubmitMany
 from p2pledger.network.connection import ClientConnection, connect
 from p2pledger.network.transport import Transport
 from p2pledger.primitives.crypto import SigningKey
-from p2pledger.primitives.errors import Unavailable
+from p2pledger.primitives.errors import InvalidInput, PeerFault, Unavailable
 from p2pledger.primitives.ids import ChainId, NodeId
 
 if TYPE_CHECKING:
@@ -28,6 +28,8 @@ _SESSIONS_MAX = 6
 """Connections per node. A node accepts 16 per account."""
 _OTHERS_MAX = 32
 """Unshared connections per node for the other accounts. A node accepts 256 connections in total."""
+_RETRY_S = 30.0
+"""How long a node that was unreachable is only asked if the others do not suffice."""
 _UPGRADE_S = 600.0
 """How long to wait before trying a shared connection again with a node that did not support it."""
 
@@ -50,6 +52,10 @@ class Sessions:
         """The index of the preferred node."""
         self.unlisted: tuple[Node, ...] = ()
         """The validators that are not in `nodes`, at the addresses that were last found for them."""
+        self.located: tuple[int, frozenset[Node]] | None = None
+        """The epoch, and the listed nodes that were unreachable, when `unlisted` was last looked up."""
+        self.unreachable: dict[Node, float] = {}
+        """The addresses at which the last attempt to connect failed or stalled, each with the time of that attempt."""
         self.has_connected = False
         """Whether any connection has been opened. If not, no request has been sent."""
         self._nursery = nursery
@@ -58,11 +64,22 @@ class Sessions:
         self._transport = transport
         self._lanes: dict[tuple[NodeId, bytes], list[_Lane]] = {}
         """Connections by node and account, least recently used first."""
-        self._opening = defaultdict[NodeId, trio.Lock](trio.Lock)
+        self._opening = defaultdict["Node", trio.Lock](trio.Lock)
         self._alone_until: dict[NodeId, float] = {}
         """For each node that does not support shared connections, when to try again."""
         self._understood: set[NodeId] = set()
         """The nodes that are known to support shared connections."""
+
+    async def connects_within(self, node: "Node", timeout_s: float) -> bool:
+        """Open a connection unless there is one, and tell whether that succeeded in time."""
+        if self._free_lane(node, self._account) is not None:
+            return True
+        if node not in self.unreachable or trio.current_time() - self.unreachable[node] > _RETRY_S:
+            with trio.move_on_after(timeout_s), suppress(Unavailable, PeerFault, InvalidInput):
+                async with self._session(node, self._account):
+                    return True
+            self.unreachable[node] = trio.current_time()
+        return False
 
     async def call(self, node: "Node", request: Question, account: SigningKey) -> Reply:
         """Send a request as `account` and return the reply. Raises Unavailable, PeerFault, Rejected or InvalidInput."""
@@ -102,11 +119,16 @@ class Sessions:
         """Yield a connection of this account that has room for another call, opening one if necessary."""
         lane = self._free_lane(node, account)
         if lane is None:
-            async with self._opening[node.key]:
+            async with self._opening[node]:
                 lane = self._free_lane(node, account)  # another call may have opened one while we waited
                 if lane is None:
                     self._make_room(node, account)
-                    lane = await self._nursery.start(self._hold, node, account)
+                    try:
+                        lane = await self._nursery.start(self._hold, node, account)
+                    except (Unavailable, PeerFault):
+                        self.unreachable[node] = trio.current_time()
+                        raise
+                    self.unreachable.pop(node, None)
                     self._lanes.setdefault((node.key, account.public), []).append(lane)
         lane.calls += 1
         try:

@@ -150,7 +150,7 @@ class Submitter(Asker):
         """
         transaction = parse(data)
         objections = self.objections()
-        first = self._links.preferred
+        first = await anext(self.in_turn())
         with trio.move_on_after(self._patience.total_s):
             try:
                 return await self._decided_at(first, transaction, is_repeated=False)

@@ -16,3 +16,5 @@ class ClientTimeouts:
     """The overall timeout for a transaction."""
     expiry_s: float = 600.0
     """How long after signing a transaction can still execute."""
+    head_start_s: float = 1.0
+    """How long a node may take to accept a connection before the next node is tried ahead of it."""

@@ -51,7 +51,7 @@ class ChainTime:
 
     async def _ask_enough(self) -> None:
         answers = 0
-        for node in self._asker.nodes:
+        async for node in self._asker.in_turn():
             with suppress(*FAULTS):
                 await self.ask(node)
                 answers += 1

@@ -1,9 +1,12 @@
 """Find the validators that a client's settings do not list, so that an admission does not stop readers.
 
-The addresses are those that the members have published on the chain, which needs protocol version 3. No address is
-trusted: on connecting, a node must prove the key that the epoch configuration gives it.
+An address that a member has published on the chain comes first. Without one, the listed nodes say which address that
+validator has announced to them. No address is trusted: on connecting, a node must prove the key that the epoch
+configuration gives it.
 """
 
+from collections import Counter
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from functools import partial
 
@@ -17,40 +20,70 @@ from p2pledger.client.verify import proven_state
 from p2pledger.execution import keys
 from p2pledger.execution.addresses import AddressesPublish, decode_publication
 from p2pledger.network.api import GetState, StateReply
+from p2pledger.network.status_api import AddressesReply, GetAddresses, GetStatus, StatusReply
+from p2pledger.primitives.ids import NodeId
+
+_WITHOUT_ADDRESSES = ("0.1.", "0.2.")
+"""The releases that would end the session on `GetAddresses`, and with it the client's other requests."""
+_STRAGGLERS_S = 0.5
 
 
-async def unlisted_validators(asker: Asker) -> list[Node]:
-    """Return the current validators' nodes that are not in `asker.nodes`, as far as an address is known."""
-    listed, found = {node.key for node in asker.nodes}, list[Node]()
+async def unlisted_validators(asker: Asker, unreachable: Collection[Node] = ()) -> list[Node]:
+    """Return the current validators' nodes that are not in `asker.nodes`, as far as an address is known.
+
+    The listed nodes in `unreachable` are looked up too, because they may have moved.
+    """
+    listed = {node.key for node in asker.nodes if node not in unreachable}
+    wanted = [seat for seat in asker.epochs.charters.newest.validators.members if seat.node not in listed]
+    found: dict[NodeId, Endpoint] = {}
 
     async def find(seat: Validator) -> None:
-        if (node := await _locate(asker, seat)) is not None:
-            found.append(node)
+        if (endpoint := await _published(asker, seat)) is not None:
+            found[seat.node] = endpoint
 
     async with trio.open_nursery() as nursery:
-        for seat in asker.epochs.charters.newest.validators.members:
-            if seat.node not in listed:
-                nursery.start_soon(find, seat)
-    return sorted(found, key=lambda node: node.key)
+        for seat in wanted:
+            nursery.start_soon(find, seat)
+    if len(found) < len(wanted):
+        found = await _announced(asker) | found
+    return [
+        Node(endpoint.host, endpoint.port, key, asker.epochs.names.get(key, ""))
+        for key in sorted(seat.node for seat in wanted)
+        if (endpoint := found.get(key)) is not None and may_dial(endpoint, (node.host for node in asker.nodes))
+    ]
 
 
-async def _locate(asker: Asker, seat: Validator) -> Node | None:
-    """Return the validator's node at its member's published address. A loopback address counts only on that machine."""
-    endpoint = await _published(asker, seat)
-    if endpoint is None or (endpoint.is_loopback and not any(_is_loopback(node) for node in asker.nodes)):
-        return None
-    return Node(endpoint.host, endpoint.port, seat.node, asker.epochs.names.get(seat.node, ""))
+def may_dial(endpoint: Endpoint, given_hosts: Iterable[str]) -> bool:
+    """Tell whether to use an address that came from others. A loopback address counts only if the user gave one too."""
+    is_local = any(host in ("localhost", "::1") or host.startswith("127.") for host in given_hosts)
+    return endpoint.is_valid and (is_local or not endpoint.is_loopback)
 
 
 async def _published(asker: Asker, seat: Validator) -> Endpoint | None:
+    """Return the address that was published for this very node, rather than for a machine that it has replaced."""
     key = keys.addresses(seat.organisation)
     if asker.epochs.can(AddressesPublish):
         with suppress(*FAULTS):
             _, data = await asker.ask(GetState(0, key), StateReply, partial(proven_state, asker.epochs.charters, key))
-            if (publication := decode_publication(data)) is not None:
+            if (publication := decode_publication(data)) is not None and publication.node == seat.node:
                 return publication.addresses.client
     return None
 
 
-def _is_loopback(node: Node) -> bool:
-    return node.host in ("localhost", "::1") or node.host.startswith("127.")
+async def _announced(asker: Asker) -> dict[NodeId, Endpoint]:
+    """Return for each validator the address that most of the listed nodes give."""
+    votes = Counter[tuple[NodeId, Endpoint]]()
+
+    async def ask(node: Node) -> None:
+        with suppress(*FAULTS):
+            if not (await asker.ask_one(node, GetStatus(0), StatusReply)).version.startswith(_WITHOUT_ADDRESSES):
+                votes.update(dict((await asker.ask_one(node, GetAddresses(0), AddressesReply)).addresses).items())
+            answered.append(node)
+            if len(answered) > asker.epochs.faulty_max:  # An honest node has answered, so do not wait for a frozen one.
+                nursery.cancel_scope.deadline = trio.current_time() + _STRAGGLERS_S
+
+    answered: list[Node] = []
+    async with trio.open_nursery() as nursery:
+        for node in asker.nodes:
+            nursery.start_soon(ask, node)
+    return dict(pair for pair, _ in reversed(votes.most_common()))

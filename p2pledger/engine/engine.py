@@ -408,7 +408,7 @@ class Engine:
                 yield from self._batches.ask_for(message.ids, [origin])
             case wire.BatchRequest():
                 yield from self._limit.paid(origin, self._batches.on_request(origin, message))
-            case wire.HeaderRequest():
+            case wire.HeaderRequest() if message.block_hash != wire.ADDRESS_WANTED:
                 yield from self._catchup.answer_header(origin, message)
             case wire.HeaderReply():
                 if self._catchup.learn(message.header):
@@ -426,7 +426,14 @@ class Engine:
                 yield from self.lines.hear(origin, message)
             case wire.LiveLinks():
                 self.router.learn_links(link, message)
-            case wire.ConditionRequest() | wire.ConditionAnswer() | wire.ForwardRequest() | wire.ForwardAnswer():
+            case (
+                wire.ConditionRequest()
+                | wire.ConditionAnswer()
+                | wire.ForwardRequest()
+                | wire.ForwardAnswer()
+                | wire.HeaderRequest()
+                | wire.ClientAddress()
+            ):
                 yield on.HandOver(origin, message)
             case wire.Relay():
                 yield from self._on_relay(link, message)

@@ -11,7 +11,14 @@ from p2pledger.consensus.messages import Message, Signed
 from p2pledger.engine.ports import LedgerWrite, StateFlush
 from p2pledger.execution.contract import Duty
 from p2pledger.gossip import Transmission
-from p2pledger.messages import ConditionAnswer, ConditionRequest, ForwardAnswer, ForwardRequest
+from p2pledger.messages import (
+    ClientAddress,
+    ConditionAnswer,
+    ConditionRequest,
+    ForwardAnswer,
+    ForwardRequest,
+    HeaderRequest,
+)
 from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.crypto import Ed25519Signer
@@ -245,7 +252,7 @@ class HandOver(Value, frozen=True):
     """Pass a peer's message to the node's services, because the engine does not handle it."""
 
     node: NodeId
-    message: ConditionRequest | ConditionAnswer | ForwardRequest | ForwardAnswer
+    message: ConditionRequest | ConditionAnswer | ForwardRequest | ForwardAnswer | HeaderRequest | ClientAddress
 
 
 class WriteStagingRows(Value, frozen=True):

@@ -47,7 +47,16 @@ from p2pledger.network.ledger_api import Welcome as Welcome
 from p2pledger.network.medicine_api import HoldersReply, MedicineQuery, PackContentsReply
 from p2pledger.network.patient_api import GetMergedConsents, MergedConsentsReply
 from p2pledger.network.settings_api import Compact, CompactReply, Reload, ReloadReply
-from p2pledger.network.status_api import ConditionReply, GetCondition, GetMember, GetStatus, MemberReply, StatusReply
+from p2pledger.network.status_api import (
+    AddressesReply,
+    ConditionReply,
+    GetAddresses,
+    GetCondition,
+    GetMember,
+    GetStatus,
+    MemberReply,
+    StatusReply,
+)
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, Height
@@ -172,6 +181,7 @@ Query: TypeAlias = (
     | GetStatus
     | GetCondition
     | GetMember
+    | GetAddresses
     | GetBlock
     | GetState
     | GetCurrent
@@ -319,6 +329,7 @@ Reply: TypeAlias = (
     | StatusReply
     | ConditionReply
     | MemberReply
+    | AddressesReply
     | ReloadReply
     | CompactReply
     | BlockReply

@@ -15,7 +15,7 @@ from p2pledger.consensus.messages import Certificate
 from p2pledger.network.epoch_api import GetPassages
 from p2pledger.network.port import STRANGER, Dialect
 from p2pledger.network.settings_api import Compact, Reload
-from p2pledger.network.status_api import GetCondition, GetMember, GetStatus
+from p2pledger.network.status_api import GetAddresses, GetCondition, GetMember, GetStatus
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, ChainId, Height, Nonce, Signature, TransactionId
@@ -234,6 +234,7 @@ LedgerQuery: TypeAlias = (
     | GetStatus
     | GetCondition
     | GetMember
+    | GetAddresses
     | GetBlock
     | GetState
     | GetCurrent

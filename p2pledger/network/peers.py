@@ -105,6 +105,8 @@ class PeerLinks:
         """The most recently refused connections, for troubleshooting."""
         self.failures: dict[NodeId, str] = {}
         """Why dialling failed, for each node that is still unlinked."""
+        self.hosts: dict[NodeId, str] = {}
+        """The host at the other end of each node's latest link."""
         self.is_calling = True
         """Whether we dial at all. If not, existing links stay up and incoming ones are still accepted."""
         self.versions: dict[NodeId, int] = {}
@@ -230,6 +232,7 @@ class PeerLinks:
         except _ENDS_A_CONNECTION as error:
             self._refuse(address, tls_reason(error))
         else:
+            self.hosts[node] = address
             await self._run_link(secured.stream, node, dialer=node)
         finally:
             await trio.aclose_forcefully(secured.stream)
@@ -297,6 +300,7 @@ class PeerLinks:
             await self._fail(node, f"no link within {limits.HANDSHAKE_S_MAX:g} s" if too_slow else tls_reason(error))
             return
         metered.trust()
+        self.hosts[node] = address[0]
         try:
             await self._run_link(secured.stream, node, dialer=self.node)
         finally:

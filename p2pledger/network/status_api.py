@@ -1,9 +1,15 @@
 """Client protocol: ask a node for its status and health, or for another member's. See `api`."""
 
+from typing import Annotated
+
+from msgspec import Meta
+
+from p2pledger.chain.addresses import Endpoint
 from p2pledger.chain.statement import StatementKind
 from p2pledger.engine.diagnosis import Problem, ValidatorHealth
 from p2pledger.primitives.codec import Record
-from p2pledger.primitives.ids import U64, Bytes32, ChainId, Height
+from p2pledger.primitives.ids import U64, Bytes32, ChainId, Height, NodeId
+from p2pledger.primitives.limits import VALIDATORS_MAX
 
 
 class GetStatus(Record, frozen=True, tag=12):
@@ -118,6 +124,19 @@ class GetMember(Record, frozen=True, tag=45):
 
     id: U64
     node: Bytes32
+
+
+class GetAddresses(Record, frozen=True, tag=200):
+    """Get the client addresses that the other validators have announced. Anybody may ask. Reply: AddressesReply."""
+
+    id: U64
+
+
+class AddressesReply(Record, frozen=True, tag=201):
+    """Validators' node keys, each with an unproven client address."""
+
+    id: U64
+    addresses: Annotated[tuple[tuple[NodeId, Endpoint], ...], Meta(max_length=VALIDATORS_MAX)]
 
 
 class Report(Record, frozen=True):

@@ -344,9 +344,11 @@ class Connection:
             return self._run(work, nodes, opened)
         except (PeerFault, Unavailable) as error:
             has_connected = any(ledger.has_connected for ledger in opened)
-            if isinstance(error, Unreachable) or has_connected or not (opened and self.node_texts):
+            if has_connected or not (opened and self.node_texts):
                 raise
-            # Nothing has been sent. The named members may have replaced their machines, and with them their keys.
+            if isinstance(error, Unreachable) and self.wallet_file is None:  # An operator may mean just these nodes.
+                raise
+            # Nothing has been sent. The named members may have moved, left, or replaced their machines and keys.
             self.locator().try_refresh(math.inf)
             if self.nodes() == nodes:
                 raise

@@ -15,14 +15,14 @@ from typing import TypeVar
 
 import trio
 
-from p2pledger.chain.address_book import AddressBook, Contact
+from p2pledger.chain.address_book import AddressBook
 from p2pledger.cli.common.output import say
 from p2pledger.client.discovery import fetch_address_book, presented_keys, with_certificates
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS
-from p2pledger.client.validator_addresses import unlisted_validators
+from p2pledger.client.validator_addresses import may_dial, unlisted_validators
 from p2pledger.node.config import Address
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError, Unreachable
@@ -31,6 +31,8 @@ from p2pledger.storage.address_book import read_address_book, update_address_boo
 
 T = TypeVar("T")
 
+_HEAD_START_S = 1.0
+"""How long to wait for the only given address before the cached addresses are tried beside it."""
 _OPTIONAL_S = 5.0
 """How long to wait for a newer address book when the cached one will probably do."""
 
@@ -73,7 +75,7 @@ class NodeLocator:
         self._texts = [NodeText.parse(text) for text in texts]
         self._book = read_address_book(file, epochs.charters.founding)
         self._presented: dict[tuple[str, int], NodeId] | None = None
-        self._is_fresh = False
+        self._is_fresh = self._are_all_down = False
         self._discovered: list[Node] | None = None
 
     @property
@@ -88,12 +90,13 @@ class NodeLocator:
         """
         if not self._texts:
             return [self._own()]
-        if all(text.who for text in self._texts):
+        if all(text.who for text in self._texts) and not self._are_all_down:
             return [self.node(text) for text in self._texts]
         if self._discovered is None:
             self.refresh()
             listed = self._listed()
-            self._discovered = [*listed, *self._ask(unlisted_validators, listed)]
+            found = self._ask(unlisted_validators, listed)
+            self._discovered = self._validators_first([*listed, *found])
         return self._discovered
 
     def node(self, text: NodeText) -> Node:
@@ -190,29 +193,49 @@ class NodeLocator:
     async def _answering(self) -> list[Node]:
         """Return the nodes that answer, with whatever keys they present. Only proven data may be taken from them.
 
-        If none of the given addresses answers, try those in the cached address book.
+        The validators in the cached address book are included, because a given node may be down or cut off.
         """
         if not self._texts:
             return [self._own()]
+        given, cached = [text.address for text in self._texts], self._cached_validators()
         if not self._presented:
-            self._presented = await presented_keys([text.address for text in self._texts])
+            with trio.move_on_after(_HEAD_START_S if cached and len(given) == 1 else math.inf):
+                self._presented = await presented_keys(given)
+        if not self._presented and cached:
+            self._presented = await presented_keys([*given, *((node.host, node.port) for node in cached)])
         if not self._presented:
-            self._presented = await presented_keys([*filter(None, map(_client_address, self._book.contacts))])
-        if not self._presented:
-            raise Unreachable(f"no node answers at {', '.join(str(text.address) for text in self._texts)}")
-        order = [*(text.address for text in self._texts), *sorted(self._presented)]
-        return _distinct([Node(*address, self._presented[address]) for address in order if address in self._presented])
+            raise Unreachable(f"no node answers at {', '.join(map(str, given))}")
+        self._are_all_down = self._presented.keys().isdisjoint(given)
+        order = [*given, *sorted(self._presented)]
+        answering = [Node(*address, self._presented[address]) for address in order if address in self._presented]
+        return self._validators_first(_distinct([*answering, *cached]))
+
+    def _cached_validators(self) -> list[Node]:
+        """Return the validators at their published addresses. Other organisations' nodes may lag or be gone."""
+        validators, hosts = self._epochs.charters.newest.validators, [text.address.host for text in self._texts]
+        return [
+            Node(at.host, at.port, one.node, one.name)
+            for one in self.book.contacts
+            if (at := one.addresses.client) and validators.of_node(one.node) and may_dial(at, hosts)
+        ]
+
+    def _validators_first(self, nodes: Sequence[Node]) -> list[Node]:
+        """Move former validators, and given addresses that did not answer, to the end."""
+        charters = self._epochs.charters
+        former = {seat.node for seat in charters.seats} - {seat.node for seat in charters.newest.validators.members}
+        silent = {text.address for text in self._texts} - (self._presented or {}).keys()
+        return sorted(nodes, key=lambda node: ((node.host, node.port) in silent, node.key in former))
 
     def _listed(self) -> list[Node]:
         """Return the given nodes. One without a name is used only if the chain knows its key as a member's.
 
-        If that leaves none, return the members' nodes at their published addresses.
+        Add the other validators at their published addresses.
         """
         book, presented = self.book, self._presented or {}
         owners, found = book.owners(self._epochs.charters), list[Node]()
         for text in self._texts:
             key = presented.get(text.address)
-            if text.who:
+            if text.who and not self._are_all_down:
                 found.append(text.node(book))
             elif key is not None and key in owners:
                 found.append(Node(*text.address, key))
@@ -221,15 +244,17 @@ class NodeLocator:
                     f"warning: the node at {text.address} is not used, because its key {key.hex()} belongs to no "
                     f"member. If it is an observer that you trust, write {text.address}=ID with its node id"
                 )
-        found = found or [Node(*at, one.node) for one in book.contacts if (at := _client_address(one)) is not None]
+        found += [node for node in self._cached_validators() if self._is_published(node)]
+        found = found or [Node(*address, key) for address, key in presented.items() if key in owners]
         if not found:
             raise Unreachable(f"no member's node answers at {', '.join(str(text.address) for text in self._texts)}")
-        return _distinct(found)
+        return self._validators_first(_distinct(found))
 
-
-def _client_address(contact: Contact) -> tuple[str, int] | None:
-    endpoint = contact.addresses.client
-    return None if endpoint is None else (endpoint.host, endpoint.port)
+    def _is_published(self, node: Node) -> bool:
+        """Tell whether an address was published for this node, rather than for a machine that it has replaced."""
+        epochs = self._epochs.charters.known
+        since = min(charter.boundary.height for charter in epochs if charter.validators.of_node(node.key))
+        return any(one.node == node.key and one.published > since for one in self.book.contacts)
 
 
 def _distinct(nodes: Sequence[Node]) -> list[Node]:

@@ -59,6 +59,8 @@ class LedgerServer:
                 return self.reports.own.condition(request.id)
             case status_api.GetMember():
                 return await self.reports.member(request)
+            case status_api.GetAddresses():
+                return status_api.AddressesReply(request.id, self.reports.addresses())
             case ledger_api.GetBlock():
                 return self._block(session, request)
             case ledger_api.GetState():

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 import trio
 
 from p2pledger import __version__
+from p2pledger.chain.addresses import Endpoint
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import HandOver
@@ -130,6 +131,8 @@ class PeerReports:
     _answered_s: dict[NodeId, float] = field(default_factory=dict)
     """When we last sent a report to each peer."""
     _serial: int = 0
+    addresses: Callable[[], tuple[tuple[NodeId, Endpoint], ...]] = tuple
+    """Returns the client addresses that the peers have announced."""
 
     # For peers
 

@@ -40,6 +40,9 @@ class ScriptedLinks(Links):
         self.scripts = {node: Script() for node in nodes}
         self.queries = Counter[Node]()
 
+    async def connects_within(self, node: Node, timeout_s: float) -> bool:
+        return True
+
     async def call(self, node: Node, request: Question) -> Reply:
         script = self.scripts[node]
         await (trio.sleep_forever() if script.is_hung else trio.sleep(0.001 * node.port))
