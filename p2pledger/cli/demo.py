@@ -48,9 +48,10 @@ def demo(profile: ProfileName, keep: bool, folder: Path | None, pages: bool) -> 
 
         require_pages()  # Check this first. Only the portal needs the web server packages.
 
-        from p2pledger.demo.portal import show_pages
+        from p2pledger.cli.services.network import describe_proposals
+        from p2pledger.demo.front_door import show_pages
 
-        trio.run(show_pages, console, folder, restrict_keyboard_interrupt_to_checkpoints=True)
+        trio.run(show_pages, console, folder, describe_proposals, restrict_keyboard_interrupt_to_checkpoints=True)
     elif profile == "full":
         trio.run(tell, console, folder, keep, restrict_keyboard_interrupt_to_checkpoints=True)
     else:

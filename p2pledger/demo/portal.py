@@ -1,25 +1,18 @@
-"""`p2pledger demo --pages`: create a patient with some history, and serve the portal until Ctrl-C."""
+"""Create a patient with some history for the portal's demo (`front_door.py`) and its tests."""
 
 import subprocess
 import sys
-import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import AsyncExitStack, contextmanager
-from pathlib import Path
-
-import trio
-from rich.console import Console
 
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.custodian.erasure import EraseLetter
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
-from p2pledger.demo.cluster import Cluster, ProcessFailed
+from p2pledger.demo.cluster import ProcessFailed
 from p2pledger.demo.keys import generate_threshold_key
-from p2pledger.demo.narrator import Narrator
-from p2pledger.demo.participants import DAY_MS, MEMBERS, A, B, DemoStage, all_clients, client_of, enter, now_ms
+from p2pledger.demo.participants import DAY_MS, A, B, DemoStage, all_clients, client_of, enter, now_ms
 from p2pledger.demo.records import ingest
-from p2pledger.demo.service import vault_service
-from p2pledger.demo.staff import PATIENT_NUMBER, allow_allergies, key_setting, open_consoles, tables_of
+from p2pledger.demo.staff import tables_of
 from p2pledger.health.identity.credentials import Group
 from p2pledger.portal.names import sign_names
 from p2pledger.portal.reasons import reason_file
@@ -35,41 +28,6 @@ from p2pledger.wallet.keyring import Wallet
 DOCTOR = "Dr Anna Keller"
 REASON = "unconscious after a fall"
 PARAMETERS = {"heartbeat_ms": 2_000, "recovery_delay_min_ms": 1_000}
-
-
-async def show_pages(console: Console, folder: Path | None) -> None:
-    """Run the portal demo. The web app must have been built (`built.require_pages`). Raises DemoFailed."""
-    with tempfile.TemporaryDirectory(prefix="p2pledger-demo-") as temporary:
-        root = folder or Path(temporary)
-        with Cluster.create(root / "consortium", MEMBERS, params=PARAMETERS) as cluster:
-            stage = DemoStage(Narrator(console), cluster, root, {name: cluster.wallet(name) for name, _ in MEMBERS})
-            stage.narrator.step(1, "Four organisations found a consortium")
-            await cluster.start()
-            wallet = await live_story(stage)
-            await allow_allergies(stage, A)
-            with vault_service(cluster, A, key_setting(stage, A)) as service:
-                vault = await service.address()
-                at_vault = f"--vault={vault.host}:{vault.port}={A}"
-                with served_pages(stage, at_vault) as addresses:
-                    async with open_consoles(stage, at_vault) as consoles:
-                        stage.narrator.step(6, "Open the portal in your browser; press Ctrl-C to stop the demo")
-                        text = _directions(wallet, {"patients": addresses["patients"], **consoles})
-                        console.print(text, markup=False, highlight=False, soft_wrap=True)
-                        await trio.sleep_forever()
-
-
-def _directions(wallet: Wallet, addresses: Mapping[str, str]) -> str:
-    lines = [
-        (
-            f"The patient's number at {A} is {PATIENT_NUMBER}. Restore the patient's wallet from these 24 "
-            f"words:\n  {wallet.phrase}\n"
-        ),
-        ("Staff need no password in this demo: opening a staff address signs that person in and the previous one out."),
-        ("The practitioner and the privacy officer must first ask for their browser to be approved. Approve it as the"),
-        'operator, under "Devices", and then open their addresses again.\n',
-        *(f"{whom}: {address}" for whom, address in addresses.items()),
-    ]
-    return "\n".join(lines)
 
 
 async def live_story(stage: DemoStage) -> Wallet:

@@ -53,6 +53,16 @@ def _sealed_bundle(stage: DemoStage, name: str, patient: Patient) -> PreparedBat
         )
 
 
+async def add_bundle(stage: DemoStage, hospital: str, bundle: bytes) -> None:
+    """Add a Bundle to the main patient's chart at a hospital."""
+    assert stage.joint_key is not None, "the threshold key must exist before the first record"
+    capsules = Capsules.to_key(stage.joint_key.key, stage.cluster.founding.chain)
+    context = IngestContext(stage.organisations[hospital].custodian, capsules=capsules)
+    prepared = prepare_bundle(bundle, context, stage.patient[hospital].patient)
+    await _keep(stage, prepared, hospital)
+    await stage.submit(stage.clients[hospital], prepared.operation)
+
+
 async def _another_patient(stage: DemoStage, name: str) -> Patient:
     """Register a patient at hospital A who plays no further part."""
     wallet = Wallet.create(stage.folder / "wallets" / f"{name}.key", None)
@@ -90,7 +100,7 @@ def _patient_ids(ndjson: bytes) -> list[str]:
     return [json.loads(line)["id"] for line in ndjson.splitlines() if line.strip()]
 
 
-async def _keep(stage: DemoStage, prepared: PreparedBatch) -> None:
+async def _keep(stage: DemoStage, prepared: PreparedBatch, hospital: str = A) -> None:
     """Store a record batch in the vault. It must be durable before the chain commits to it."""
     batch = (prepared.operation.batch_id, prepared.sealed_manifest, prepared.objects)
-    await trio.to_thread.run_sync(stage.vault(A).put_batch, *batch)
+    await trio.to_thread.run_sync(stage.vault(hospital).put_batch, *batch)

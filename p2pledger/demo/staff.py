@@ -1,12 +1,14 @@
-"""Serve the staff portal of the demo's first hospital, using the same command as an operator would."""
+"""Serve the staff portal of a demo hospital, using the same command as an operator would."""
 
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from http import HTTPStatus
 from pathlib import Path
 from threading import Thread
 
+import httpx2
 import trio
 
 from p2pledger.custodian.service.consent_cards import Cards
@@ -20,25 +22,63 @@ from p2pledger.portal.staff.organisation import console_key
 from p2pledger.portal.staff.sign_in import RETURN_PATH
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.manifest import compartments_of
-from p2pledger.wallet.consents import ConsentCard, grant_consent
+from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent
 
-PRACTITIONER, OFFICER, OPERATOR = "dr-weber", "officer-rossi", "operator-meier"
-PEOPLE = {PRACTITIONER: "Dr Jonas Weber", OFFICER: "Carla Rossi", OPERATOR: "Sam Meier"}
-STAFF_LIST = f"subject,role,until,emergency\n{PRACTITIONER},physician,,emergency ward\n{OFFICER},auditor,,\n"
+PRACTITIONER, CLERK, OFFICER, OPERATOR = "dr-weber", "clerk-novak", "officer-rossi", "operator-meier"
+NURSE = "nurse-okafor"
+"""The only person whose devices the demo does not approve, so that there is something for the operator to try."""
+PEOPLE = {
+    PRACTITIONER: "Dr Jonas Weber",
+    CLERK: "Petra Novak",
+    OFFICER: "Carla Rossi",
+    OPERATOR: "Sam Meier",
+    NURSE: "Grace Okafor",
+}
+STAFF_LIST = (
+    "subject,role,until,emergency\n"
+    f"{PRACTITIONER},physician,,emergency ward\n{OFFICER},auditor,,\n{CLERK},clerk,,\n{NURSE},nurse,,\n"
+)
 CLIENT, PATIENT_NUMBER = "consoles", "1001"
+_ROLES = {"doctor": PRACTITIONER, "desk": CLERK, "officer": OFFICER, "operator": OPERATOR}
 
 
 @asynccontextmanager
-async def open_consoles(stage: DemoStage, *options: str) -> AsyncIterator[dict[str, str]]:
-    """Start the staff portal and an identity provider, and yield a sign-in URL for each role. Raises ProcessFailed."""
+async def open_consoles(stage: DemoStage, member: str, options: Sequence[str]) -> AsyncIterator[dict[str, str]]:
+    """Start a member's consoles and identity provider, and yield a sign-in URL for each role. Raises ProcessFailed."""
     listen, port = f"127.0.0.1:{await free_port()}", await free_port()
     provider = PasswordlessProvider(f"http://127.0.0.1:{port}", CLIENT, f"http://{listen}{RETURN_PATH}", PEOPLE)
-    with served_consoles(stage, A, listen, [f"--issuer={provider.issuer.url}", *options]) as base:
+    with served_consoles(stage, member, listen, [f"--issuer={provider.issuer.url}", *options]) as base:
         async with trio.open_nursery() as nursery:
             await served(nursery, provider.app(), port)
-            whom = {"practitioner": PRACTITIONER, "privacy officer": OFFICER, "operator": OPERATOR}
-            yield {name: f"{base}/staff/sign-in?as={subject}" for name, subject in whom.items()}
+            nursery.start_soon(_approve_devices, base)
+            yield {role: f"{base}/staff/sign-in?as={subject}#new-device" for role, subject in _ROLES.items()}
             nursery.cancel_scope.cancel()
+
+
+async def _approve_devices(base: str) -> None:
+    """Play an operator who approves devices at once. The consoles themselves have no way to skip the approval."""
+    async with httpx2.AsyncClient(base_url=base, headers={"origin": base}, trust_env=False, timeout=60) as operator:
+        while True:
+            with suppress(httpx2.HTTPError):  # A visitor may have stopped the nodes. The next round tries again.
+                answer = await operator.post("/staff/devices")
+                if answer.status_code == HTTPStatus.UNAUTHORIZED:
+                    await operator.get("/staff/sign-in", params={"as": OPERATOR}, follow_redirects=True)
+                for device in answer.raise_for_status().json():
+                    if device["state"] == "waiting" and device["subject"] != NURSE:
+                        await operator.post("/staff/approve", json=device)
+            await trio.sleep(0.5)
+
+
+async def allow_treatment(stage: DemoStage, hospital: str) -> None:
+    """Have the demo's patient let a hospital's staff read his records there, except the sensitive ones."""
+    patient, period = stage.patient[hospital], (now_ms() - 60_000, now_ms() + 365 * DAY_MS)
+    grant, card = grant_consent(
+        patient, patient.organisation, (), ("TREAT",), *period, kind="organisation", scope=Scope(labels=())
+    )
+    async with AsyncExitStack() as stack:
+        own = await client_of(stack, stage, patient.signing, hospital)
+        await own.submit(grant)
+        await Cards(tables_of(stage, hospital), lambda: own).keep(card.dump())
 
 
 async def allow_allergies(stage: DemoStage, member: str) -> ConsentCard:

@@ -131,7 +131,7 @@ def approves(operator: Visitor, person: Visitor) -> None:
     operator.can_use(person.page.locator(".sentence").inner_text())
     operator.press("Approve")
     operator.sees("is approved.")
-    person.press("Check again")
+    person.misses("waits for approval")
 
 
 def asks(doctor: Visitor, what: str, patient: str = PATIENT_NUMBER, button: str = "Ask") -> None:

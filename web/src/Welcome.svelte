@@ -2,6 +2,7 @@
 <script lang="ts">
   import { kept } from './keep'
   import { firstWords as told } from './language'
+  import Header from './parts/Header.svelte'
   import Title from './parts/Title.svelte'
   import type { Way } from './words'
 
@@ -9,11 +10,16 @@
   const asked = new URLSearchParams(location.search)
   const screen = asked.has('staff') ? 'Staff' : asked.has('operator') ? 'Operator' : asked.has('officer') ? 'Officer' : 'Patient'
   let way = $state<Way>()
+  // A link from the desk, a doctor or a guardian says itself what the visitor wants.
+  const isLink = () => location.hash.includes('=')
+  let cameByLink = $state(isLink())
 </script>
+
+<svelte:window onhashchange={() => (cameByLink ||= isLink())} />
 
 {#snippet trouble(sentence: string)}
   <main>
-    <div class="note" role="alert">
+    <div class="note error" role="alert">
       <p>{sentence}</p>
       <p class="actions"><button onclick={() => location.reload()}>{told.again}</button></p>
     </div>
@@ -21,11 +27,20 @@
 {/snippet}
 
 {#await kept('wallet') then wallet}
-  {#if screen === 'Patient' && !wallet && !way}
+  {#if asked.has('network')}
+    {#await import('./network/Network.svelte')}
+      <main><p role="status">{told.working}</p></main>
+    {:then { default: Network }}
+      <Network />
+    {:catch}
+      {@render trouble(told.away)}
+    {/await}
+  {:else if screen === 'Patient' && !wallet && !way && !cameByLink}
+    <Header />
     <main>
       <Title text={told.title} lead={told.lead} />
       <p class="actions">
-        {#each Object.entries(told.ways) as [one, name] (one)}<button class:solid={one === 'fresh'} onclick={() => (way = one as Way)}>{name}</button>{/each}
+        {#each Object.entries(told.ways) as [one, name] (one)}<button class:solid={one === 'code'} onclick={() => (way = one as Way)}>{name}</button>{/each}
       </p>
     </main>
   {:else}

@@ -1,5 +1,6 @@
 """`p2pledger portal`: serve the web portal, and run the front-desk tasks that support it."""
 
+from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
@@ -9,6 +10,7 @@ from p2pledger.cli.common.connection import FILE, Connection, vault_of, with_con
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
+from p2pledger.cli.node.doctor import CERTIFICATES
 from p2pledger.cli.services.notices import notices
 from p2pledger.cli.services.staff import staff
 from p2pledger.primitives.errors import InvalidInput
@@ -62,6 +64,8 @@ def portal() -> None:
 @click.option(
     "--title", help="The name at the top of every page. [default: the home's organisation, or else the consortium]"
 )
+@click.option("--network", is_flag=True, help="Also serve the network page and its read-only API, to every visitor.")
+@CERTIFICATES
 @with_connection
 def serve(
     connection: Connection,
@@ -73,6 +77,8 @@ def serve(
     servers: tuple[str, ...],
     sender: str | None,
     title: str | None,
+    network: bool,
+    certificates: tuple[str, ...],
 ) -> None:
     """Serve the portal for patients and privacy officers until you press Ctrl-C.
 
@@ -89,7 +95,8 @@ def serve(
 
     import trio
 
-    from p2pledger.cli.node.doctor import examine
+    from p2pledger.cli.records.vault import vault_address
+    from p2pledger.cli.services.network import network_routes, operator_report
     from p2pledger.gateway.http.websocket import forwarded_visitor_of, visitor_of
     from p2pledger.portal.app import pages_app, serve_pages
     from p2pledger.portal.console import OperatorConsole
@@ -98,22 +105,27 @@ def serve(
 
     connection.locator().try_refresh()
     names = [name for file in files for name in read_names(_read(file))]
-    console = OperatorConsole(lambda: examine(connection)) if operator else None
+    nodes, watched = connection.nodes(), [vault_address(connection, text) for text in vaults]
+    console = OperatorConsole(lambda: operator_report(connection, watched, certificates)) if operator else None
     visitor, reach = forwarded_visitor_of if proxied else None, _reach(connection, vaults, servers)
     further = [] if sender is None else [forwarding_route(sender, visitor or visitor_of)]
     title = title or (None if connection.genesis_file else connection.home().card.name)
-    app = pages_app(
-        connection.founding(), connection.nodes(), names, console, visitor, reach=reach, further=further, sender=title
-    )
 
     async def main() -> None:
-        async with trio.open_nursery() as nursery:
+        api = network_routes(connection, nodes, watched, certificates) if network else nullcontext(())
+        async with api as api_routes, trio.open_nursery() as nursery:
+            routes = [*further, *api_routes]
+            app = pages_app(
+                connection.founding(), nodes, names, console, visitor, reach=reach, further=routes, sender=title
+            )
             nursery.start_soon(_cancel_on_sigterm, nursery.cancel_scope)
             (address, *_) = await nursery.start(serve_pages, app, listen)
             say(f"patients: {address}/")
             say(f"privacy officers: {address}/?officer")
             if console is not None:
                 say(f"operator: {address}/?operator#{console.secret}")
+            if network:
+                say(f"network: {address}/?network")
 
     trio.run(main)
 

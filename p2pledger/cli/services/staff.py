@@ -10,7 +10,8 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, own_node, vault_of, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
-from p2pledger.cli.node.doctor import CERTIFICATES, examine
+from p2pledger.cli.node.doctor import CERTIFICATES
+from p2pledger.cli.services.network import operator_report
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
@@ -128,7 +129,7 @@ def serve(
 
     async def main() -> None:
         async with node.reached(), client(_PROVIDER_S) as http, trio.open_nursery() as nursery:
-            flow, doctor = CodeFlow(party, http), partial(examine, connection, watched)
+            flow, doctor = CodeFlow(party, http), partial(operator_report, connection, [*custodians.values()], watched)
             routes = staff_routes(employer, flow, operators, custodians, vault, doctor, portal)
             visitor = forwarded_visitor_of if proxied else None
             app = pages_app(

@@ -1,6 +1,7 @@
 <!-- The consortium as one: what `p2pledger doctor` says, which is the nodes' own word and has no proof. -->
 <script lang="ts">
   import { onMount } from 'svelte'
+  import Table from '../parts/Table.svelte'
   import Title from '../parts/Title.svelte'
   import { Declined } from './server'
 
@@ -13,6 +14,7 @@
     findings: Ailment[]
     remarks: Ailment[]
     proposals: Record<string, Cell>[]
+    vaults: { member: string; answers: boolean }[]
     certificates?: Record<string, Cell>[]
   }
 
@@ -49,8 +51,8 @@
     chain === 'nobody answers' ? 'No node answers.' : `The chain ${chain}.` + (chain !== 'moves' ? '' : spare ? ` Members that may still fail: ${spare}.` : ' If one more member stops, it stops.')
 </script>
 
-{#snippet item(title: Cell | undefined, reason: string, remedy: string, isWrong: boolean)}
-  <div class="note" class:alarm={isWrong}>
+{#snippet item(title: Cell | undefined, reason: string, remedy: string, tone: string)}
+  <div class="note {tone}">
     <h3>{title ?? 'Everybody'}</h3>
     <p>{reason}</p>
     <p><strong>To do:</strong> {remedy}</p>
@@ -58,30 +60,41 @@
 {/snippet}
 
 <Title text="Consortium" />
-<p class="lead" role="status">{report ? summary(report) : failure || 'Asking the nodes…'}</p>
+<p class={!report && failure ? 'note error' : 'lead'} role="status">{report ? summary(report) : failure || 'Asking the nodes…'}</p>
 {#if report}
-  <!-- svelte-ignore a11y_no_noninteractive_tabindex (keyboards must be able to scroll it) -->
-  <section class="scrolls" tabindex="0" aria-label="Members">
-    <table>
-      <thead><tr><th>Member</th>{#each COLUMNS as [key, name] (key)}<th>{name}</th>{/each}</tr></thead>
-      <tbody>
-        {#each report.members as one (one.member)}
-          <tr><th scope="row">{one.member}</th>{#each COLUMNS as [key] (key)}<td class:late={one[key] === false}>{cell(one[key])}</td>{/each}</tr>
-        {/each}
-      </tbody>
-    </table>
-  </section>
   <h2>Faults</h2>
-  {#each report.findings as one}{@render item(one.member, one.reason, one.remedy, true)}{:else}<p>Nothing is wrong.</p>{/each}
+  {#each report.findings as one}{@render item(one.member, one.reason, one.remedy, 'alarm')}{:else}<p class="note success">Nothing is wrong.</p>{/each}
+  <section class="card">
+    <h2>Nodes</h2>
+    <Table label="Members" columns={['Member', ...COLUMNS.map(([, name]) => name)]}>
+      {#each report.members as one (one.member)}
+        <tr><th scope="row">{one.member}</th>{#each COLUMNS as [key] (key)}<td class="number" class:late={one[key] === false}>{cell(one[key])}</td>{/each}</tr>
+      {/each}
+    </Table>
+  </section>
+  <div class="grid">
+    <section class="card">
+      <h2>Vaults</h2>
+      {#each report.vaults as one}
+        <p class="row">{one.member} <span class="badge {one.answers ? 'success' : 'danger'}">{one.answers ? 'Answers' : 'No answer'}</span></p>
+      {:else}
+        <p class="empty">This server uses no vault service. Name them with <code>--vault</code>.</p>
+      {/each}
+    </section>
+    <section class="card">
+      <h2>Certificates</h2>
+      {#each report.certificates ?? [] as one}
+        <p><code>{one.certificate}</code> {one.ends ? `ends ${one.ends}; days left: ${one.days_left}` : 'cannot be checked'}</p>
+      {:else}
+        <p class="empty">None is watched. Name them with <code>--certificate</code>.</p>
+      {/each}
+    </section>
+  </div>
   {#if report.proposals.length}<h2>To decide</h2>{/if}
   {#each report.proposals as one}
-    {@render item(one.change, `Waits for ${one['waits for']}`, `'p2pledger proposal agree ${one.number}' or 'reject ${one.number}'`, false)}
-  {/each}
-  {#if report.certificates}<h2>Certificates</h2>{/if}
-  {#each report.certificates ?? [] as one}
-    <p><code>{one.certificate}</code> {one.ends ? `ends ${one.ends}; days left: ${one.days_left}` : 'cannot be checked'}</p>
+    {@render item(one.change, `Waits for ${one['waits for']}`, `'p2pledger proposal agree ${one.number}' or 'reject ${one.number}'`, 'info')}
   {/each}
   {#if report.remarks.length}<h2>Notes</h2>{/if}
-  {#each report.remarks as one}{@render item(one.member, one.reason, one.remedy, false)}{/each}
+  {#each report.remarks as one}{@render item(one.member, one.reason, one.remedy, 'warning')}{/each}
   <p class="limits">As the nodes said at {askedAt}.</p>
 {/if}

@@ -10,6 +10,7 @@
   import { memberOf } from '../names'
   import Choice from '../parts/Choice.svelte'
   import Form from '../parts/Form.svelte'
+  import Header from '../parts/Header.svelte'
   import Reason from '../parts/Reason.svelte'
   import Slip from '../parts/Slip.svelte'
   import Title from '../parts/Title.svelte'
@@ -45,6 +46,7 @@
   const enrol = async () => keep('officer', await deviceKey(random(32), unhex(chosen!))).then(find)
 </script>
 
+<Header />
 <main>
   <Title text="Privacy officer" />
   {#if trouble}<Trouble error={trouble} again={find} />{/if}

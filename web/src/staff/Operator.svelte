@@ -1,5 +1,6 @@
 <!-- The consortium for whoever has the secret that `portal serve --operator` prints. -->
 <script lang="ts">
+  import Header from '../parts/Header.svelte'
   import Consortium from './Consortium.svelte'
   import { Declined } from './server'
 
@@ -18,4 +19,5 @@
 
 <svelte:window onhashchange={() => location.reload()} />
 
+<Header />
 <main class="wide"><Consortium {examine} /></main>

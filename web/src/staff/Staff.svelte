@@ -28,11 +28,13 @@
   // A sign-in for an emergency comes back without the place in the address.
   let place = $state(location.hash.slice(1) || sessionStorage.getItem('place'))
 
-  async function find() {
+  async function find(): Promise<void> {
     try {
       const me = await ask<Me>('me')
       const ledger = await Ledger.open()
-      found = { me, ledger, device: await enrolled(ledger, me) }
+      const device = await enrolled(ledger, me)
+      if (place === 'new-device' && me.role && !device) return await enrol(ledger, me).then(find)
+      found = { me, ledger, device }
       trouble = null
     } catch (error) {
       found = null
@@ -40,6 +42,13 @@
     }
   }
   void find()
+
+  // A device that waits for approval moves on by itself.
+  $effect(() => {
+    if (found?.device?.state !== 'waiting') return
+    const timer = setTimeout(find, 1_500)
+    return () => clearTimeout(timer)
+  })
 
   function screensOf({ role, mayBreakGlass, isOperator }: Me): Record<string, string> {
     const officer = { review: 'To review', disclosures: 'Disclosures', deletions: 'Deletions' }
