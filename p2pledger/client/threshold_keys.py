@@ -80,10 +80,13 @@ class AuditedRelease:
         return "reported" if self.reported == self.entries else "reported, entries lost"
 
 
-async def audit_releases(ledger: LedgerClient, entries: Mapping[bytes, int], validator: bytes) -> list[AuditedRelease]:
+async def audit_releases(
+    ledger: LedgerClient, entries: Mapping[bytes, int], validator: bytes, patients: Mapping[bytes, bytes] | None = None
+) -> list[AuditedRelease]:
     """Compare the key releases in a validator's own log with the chain's access decisions and key release reports.
 
-    This checks invariants I-1 and I-9 of records.md. Raises the errors of `LedgerClient.state`.
+    This checks invariants I-1 and I-9 of records.md. `patients` has the patient of each access, whose log is consulted
+    if the access has expired from the state. Raises the errors of `LedgerClient.state` and `LedgerClient.log`.
     """
     audited = []
     for access_id, count in sorted(entries.items()):
@@ -94,6 +97,11 @@ async def audit_releases(ledger: LedgerClient, entries: Mapping[bytes, int], val
             _, recovered = await ledger.state(state_keys.recovery(access_id))
             is_allowed = recovered is not None and decode_recovery(recovered).progress == "final"
         reported = 0 if said is None else decode_reported(said).records
+        if said is None and patients is not None:
+            log = await ledger.log(patients[access_id])
+            decision = next((line.decision for line in log.lines if line.access_id == access_id), None)
+            report = log.released.reports.get(access_id, {}).get(validator)
+            is_allowed, reported = is_allowed or decision == Code.OK, 0 if report is None else report.records
         audited.append(AuditedRelease(access_id, count, reported, is_allowed))
     return audited
 

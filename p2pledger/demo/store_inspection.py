@@ -113,7 +113,7 @@ class StoppedNodeStores:
         executor = Executor(load_epoch_configs(founding, self._ledger), rules, self._ledger, store)
         try:
             for header in executor.replay(self.tip):
-                yield header.height, executor.state
+                yield header.height, executor.with_lines(executor.state)
         finally:
             executor.close()
 

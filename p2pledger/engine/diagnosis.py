@@ -97,6 +97,8 @@ class ProblemKind(StrEnum):
     """Less than eight times `node.free_mib_min` is free."""
     ARCHIVE_FAILED = "archive_failed"
     """Old blocks are due to be dropped, but are kept because their archive cannot be written."""
+    LINES_MISSING = "lines_missing"
+    """The node lacks lines of some logs, and refuses to show those logs until it has fetched them."""
     MEMBER_AWAY = "member_away"
     """Another member cannot be reached."""
     MEMBER_SILENT = "member_silent"
@@ -164,6 +166,8 @@ class Condition:
     """Whether the last block's signed time is older than the heartbeat allows."""
     unsigned: str = ""
     """Why the node's remote signer does not answer, if the node uses one."""
+    incomplete_logs: int = 0
+    """The number of logs that are known to lack lines."""
 
     @property
     def clock_limit_ms(self) -> int:
@@ -307,6 +311,13 @@ def _stores(condition: Condition) -> Iterator[Problem]:
             ProblemKind.DISK_FULL,
             f"this machine's disk has {condition.scarce_mib} MiB left; the node will stop when it can no longer write",
             "free up disk space, or move the data to a larger disk",
+        )
+    if condition.incomplete_logs:
+        yield Problem(
+            ProblemKind.LINES_MISSING,
+            f"this node lacks lines of {condition.incomplete_logs} or more logs, and refuses to show those logs",
+            "wait while it fetches them from other members; if this does not end, install a snapshot of a node or a "
+            "backup that has them ('p2pledger node snapshot')",
         )
     if condition.unarchived:
         yield Problem(

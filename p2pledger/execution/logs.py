@@ -52,8 +52,8 @@ class LogFormat(Protocol):
 
 
 def log_format_of(application: object) -> LogFormat | None:
-    """Return an application's optional attribute `logs`. Without it, all of its writes stay in the state."""
-    return getattr(application, "logs", None)
+    """Return an application's optional `line_store_format`. Without it, all writes stay in the state."""
+    return getattr(application, "line_store_format", None)
 
 
 def line_key(log: bytes, number: int) -> bytes:

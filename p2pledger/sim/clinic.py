@@ -47,6 +47,8 @@ GRANTED: tuple[Purpose, ...] = ("TREAT", "ETREAT", "HRESCH")
 COMPARTMENTS = tuple(hashlib.sha256(b"compartment %d" % i).digest()[:16] for i in range(4))
 PATIENTS, READERS = 3, 4
 HOUR_MS = 3_600_000
+KEPT_MS = 7 * 24 * HOUR_MS
+"""The least time for which an access stays in the state."""
 
 
 class Clinic(Workload):
@@ -62,7 +64,11 @@ class Clinic(Workload):
         self._count = 0
         self._lines: dict[tuple[bytes, int], bytes] = {}
         """Every log entry that an honest node has had. No node may ever have a different one in its place."""
-        self._judged: dict[bytes, int] = {}
+        self._judged: dict[tuple[bytes, int], LogLine] = {}
+        self._wall_ms: Callable[[], int] = lambda: WALL_START_MS
+
+    def begin(self, world: "World") -> None:
+        self._wall_ms = lambda: world.wall_ms
 
     def operations(self, random: Random, round_: int) -> Sequence[Record]:
         """Return an operation that any member may send: a commitment to some patient's records."""
@@ -202,20 +208,23 @@ class Clinic(Workload):
 
     def check(self, state: "StateView") -> None:
         """Check that logs are complete and never change (I-9), and that every allowed access had a consent."""
+        accesses = {key[1:] for key, _ in state.scan(state_keys.ACCESS)}
         shown = 0
         for person in self.people[:PATIENTS]:
-            shown += self._check_log(person.did, state)
-        accesses = sum(1 for _ in state.scan(state_keys.ACCESS))
-        assert shown == accesses, f"I-9: {accesses} accesses were decided, the logs show {shown}"
+            for sequence in range(1, self._check_log(person.did, state) + 1):
+                line = self._judged[person.did, sequence]
+                may_have_expired = self._wall_ms() >= line.time_ms + KEPT_MS
+                shown += line.access_id in accesses or not may_have_expired
+        assert shown == len(accesses), f"I-9: {len(accesses)} accesses were decided, the logs show {shown}"
 
     def _check_log(self, pid: bytes, state: "StateView") -> int:
         count, last = 0, b""
         for _, data in state.scan(state_keys.log_lines(pid)):
             count += 1
             assert self._lines.setdefault((pid, count), data) == data, f"I-9: line {count} of a log has changed"
-            if count > self._judged.get(pid, 0):
+            if (pid, count) not in self._judged:
                 self._judge(decode_line(data), state)
-                self._judged[pid] = count
+                self._judged[pid, count] = decode_line(data)
             last = data
         head = state.get(state_keys.log_head(pid))
         if head is None:

@@ -15,6 +15,7 @@ from p2pledger.cli.common.scopes import scope_options
 from p2pledger.cli.common.values import CompartmentValue, DurationValue, Hex, ref_of
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.limits import ACCESS_MS_MAX
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
@@ -63,7 +64,7 @@ def access() -> None:
     type=DurationValue(),
     default="1h",
     show_default=True,
-    help="How long the access stays valid, such as 30m or 1h.",
+    help="How long the access stays valid, such as 30m or 1h. Protocol version 3 ends it after 30 days.",
 )
 @click.option(
     "--slip",
@@ -144,6 +145,8 @@ def request(
         reason=None if reason is None else reason.encode(),
         scope_salt=salt,
     )
+    if span_ms > ACCESS_MS_MAX:
+        say("note: from protocol version 3 on, an access ends after 30 days. Request it again then")
     # Write the statement first. Without it, nobody could ever disclose what the logged access covered.
     if slip_file is not None:
         write_new(slip_file, AccessStatement(operation.access_id, salt, tuple(records), reason).dump().encode(), 0o600)

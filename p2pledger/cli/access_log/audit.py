@@ -312,16 +312,19 @@ def releases(connection: Connection) -> None:
 
     home = connection.home()
     counts: Counter[bytes] = Counter()
+    patients: dict[bytes, bytes] = {}
     if home.releases.is_dir():
         entries = ReleaseLog(home.releases, home.founding.chain, home.node)
         try:
             # Reading every entry also detects a damaged one.
-            counts = Counter(entry.access.access_id for entry in entries)
+            for entry in entries:
+                counts[entry.access.access_id] += 1
+                patients[entry.access.access_id] = entry.label.pid
         finally:
             entries.close()
 
     async def work(ledger: "LedgerClient") -> "list[AuditedRelease]":
-        return await audit_releases(ledger, counts, home.validator)
+        return await audit_releases(ledger, counts, home.validator, patients)
 
     audited = connection.ask(connection.organisation().account, work)
     rows = [

@@ -151,10 +151,19 @@ def assemble(
     prepared.write_inheritance(file)
     write_new(target, encode(prepared.genesis))
     _show(session, prepared.genesis, unreadable_records_in(prepared.end.rows))
+    _warn_of_missing_lines(prepared.end.missing_lines)
     say(
         f"written to {target} and {file}. Next: send both files to each member of the new chain, who runs 'chain "
         "recover sign'"
     )
+
+
+def _warn_of_missing_lines(count: int) -> None:
+    if count:
+        say(
+            f"warning: the state handover file lacks {count} log lines, so the new chain could not show those logs. "
+            "Assemble it in a home that has them, if there is one"
+        )
 
 
 @recover.command("sign")
@@ -175,12 +184,15 @@ def sign(session: CommandContext, genesis: Path, file: Path, target: Path | None
     from p2pledger.node.chain_recovery.new_chain import unreadable_records_in
     from p2pledger.node.genesis.ceremony import signature_to_json
     from p2pledger.node.home.home import write_new
+    from p2pledger.rules import KNOWN
 
     made = read_next(genesis)
     _, rows = state_handover.read(file, made.continues.chain)
     signature = sign_refounding(session.home, made, file, machine_ms(), session.organisation_keys)
     for line in signing_notes(made, unreadable_records_in(rows), session.layout().genesis.exists()):
         say(line)
+    lines = state_handover.read_lines(file, KNOWN, made, rows)
+    _warn_of_missing_lines(0 if lines is None else lines.missing)
     if not yes and not click.confirm("Sign the new genesis?", err=True):
         raise InvalidInput("cancelled; nothing was signed")
     text = signature_to_json(signature, next(card.name for card in made.cards if card.account == signature.account))

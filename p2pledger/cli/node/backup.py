@@ -38,6 +38,11 @@ def backup(session: CommandContext, folder: Path, mib_per_s: int) -> None:
     proven = made.proven
     shown = {"folder": made.folder, "bytes": made.bytes, "height": proven.height, "keys of the state": proven.keys}
     session.show({**shown, "seconds": round(made.seconds, 1)})
+    if proven.missing_lines:
+        say(
+            f"warning: {proven.missing_lines} log lines are missing or damaged, in the node and so in this backup. If "
+            "'p2pledger doctor' does not show that the node is fetching them, run 'p2pledger node resync'"
+        )
     say(
         "backup verified. It contains neither the threshold key shares, nor the vault, nor the keys of the vault's "
         "backups (vault-backups/); 'p2pledger member backup' also covers the vault. Before you start a node from it, "

@@ -55,6 +55,8 @@ def resync(session: CommandContext, yes: bool) -> None:
             "halt": "none" if node.halt is None else "lifted",
         }
     )
+    if rebuilt.missing_lines:
+        say(f"warning: {rebuilt.missing_lines} log lines are missing; the node will fetch them from other members")
     say(f"every root agrees with the chain. Start the node: p2pledger start --home {home.layout.root}")
 
 

@@ -31,6 +31,11 @@ def save(session: CommandContext, file: Path) -> None:
     session.show(
         {"file": file, "chain": saved.chain, "checkpoint": saved.checkpoint, "tip": saved.tip, "keys": saved.keys}
     )
+    if saved.missing_lines:
+        say(
+            f"warning: the snapshot lacks {saved.missing_lines} log lines, because this node does. A node that "
+            "installs it will fetch them from other members"
+        )
 
 
 @snapshot.command("install")
@@ -52,4 +57,6 @@ def install(session: CommandContext, file: Path) -> None:
     except FileNotFoundError as error:
         raise InvalidInput(f"{file} does not exist") from error
     session.show({"chain": saved.chain, "checkpoint": saved.checkpoint, "tip": saved.tip, "keys": saved.keys})
+    if saved.missing_lines:
+        say(f"warning: {saved.missing_lines} log lines are missing; the node will fetch them from other members")
     say(f"installed. Start the node: p2pledger start --home {home.layout.root}")

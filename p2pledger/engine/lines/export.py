@@ -35,6 +35,7 @@ class VerifiedLines:
 
     def chunks(self) -> Iterator[tuple[bytes, int, list[bytes]]]:
         """Yield (log, number of the first line, lines) for each verified chunk, the newest of each log first."""
+        self.missing = 0
         for end in self.logs.ends(self.state):
             yield from self._chunks(end)
 
@@ -47,6 +48,12 @@ class VerifiedLines:
                 return
             yield end.log, chunk_start(end.count), lines
             end = before
+
+    def count_missing(self) -> int:
+        """Verify all lines, and return how many could not be verified."""
+        for _ in self.chunks():
+            pass
+        return self.missing
 
     def packed(self) -> Rows:
         """Return the rows of a new line store with these lines. Its node fetches any others when it runs."""

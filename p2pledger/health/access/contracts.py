@@ -82,12 +82,17 @@ def require_decidable(operation: AccessRequest, call: Call, state: StateView) ->
     patient = directory.identity_of(operation.pid, state)
     if patient is None or patient.kind != "patient":
         raise Refused(Code.E_NOT_FOUND)
-    if state.get(state_keys.access(operation.access_id)) is not None:
+    if is_id_taken(operation.access_id, state):
         raise Refused(Code.E_DUP)
     if operation.months is not None and operation.months[0] > operation.months[1]:
         raise Refused(Code.E_FORMAT)
     if not call.is_proven(*proof_in(operation, call.chain, call.author)):
         raise Refused(Code.E_POP)
+
+
+def is_id_taken(access_id: bytes, state: StateView) -> bool:
+    """Return whether an access has this id, or the review of an emergency access, which outlasts it (`expiry`)."""
+    return (state.get(state_keys.access(access_id)) or state.get(state_keys.broken_glass(access_id))) is not None
 
 
 def proof_in(operation: AccessRequest, chain: ChainId, author: AccountKey) -> Check:

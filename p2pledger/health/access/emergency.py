@@ -141,7 +141,7 @@ def anchor(operation: EmergencyAnchor, call: Call, state: StateView) -> Outcome:
     patient = directory.identity_of(opening.pid, state)
     if patient is None or patient.kind != "patient":
         raise Refused(Code.E_NOT_FOUND)
-    if access_contracts.access_of(opening.access_id, state) is not None:
+    if access_contracts.is_id_taken(opening.access_id, state):
         raise Refused(Code.E_DUP)
     before = offline_head(organisation.id, state)
     if (opening.number, opening.previous) != (before.count + 1, before.hash):

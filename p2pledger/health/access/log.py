@@ -3,6 +3,9 @@
 The log's head holds the line count and the last hash, and has its own state key. With the lines and a proof of the
 head, a client can check that no line was removed, added or changed up to the height of the proof. The same head also
 ends a second hash chain, which holds the validators' reports of released key shares (`key_release/release_log.py`).
+
+From protocol version 3 on, only the head stays in the state (`execution/logs.py`). No contract may read a line, and a
+node passes the view `Executor.with_lines` to the functions here that do.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

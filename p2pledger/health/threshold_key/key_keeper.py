@@ -428,6 +428,11 @@ class KeyKeeper:
         if releases:
             yield Send((ReleaseReceipt(releases),))
 
+    def abandon(self, access_id: bytes) -> None:
+        """Stop reporting the releases of an access that has expired, because the chain would refuse the report."""
+        self._unreported.pop(access_id, None)
+        self._reporting.pop(access_id, None)
+
     def _owed(self, counts: Mapping[bytes, int], sight: KeeperInput) -> set[bytes]:
         owed = release_receipts.unreported(counts, self._validator, sight.state)
         return {released.access_id for released in owed}

@@ -22,6 +22,7 @@ from p2pledger.consensus.chain_recovery import history_of
 from p2pledger.consensus.messages import Certificate
 from p2pledger.engine.epochs import load_epoch_configs
 from p2pledger.engine.executor import StateRows, genesis_flush
+from p2pledger.engine.lines.export import VerifiedLines
 from p2pledger.health.chain_recovery import UnreadableRecords, unreadable_after_recovery
 from p2pledger.network.certificates import check_certificate as check_transport
 from p2pledger.node.chain_recovery import state_handover
@@ -54,7 +55,9 @@ class RecoveryGenesis:
         """Write the state handover file. Raises InvalidInput if `target` exists or cannot be written."""
         try:
             with target.open("xb") as file:
-                state_handover.write(file, self.genesis.continues.chain, self.end.last_blocks, self.end.rows)
+                state_handover.write(
+                    file, self.genesis.continues.chain, self.end.last_blocks, self.end.rows, self.end.lines
+                )
         except OSError as error:
             raise InvalidInput(f"{target} cannot be written: {error.strerror}") from error
 
@@ -160,13 +163,14 @@ def sign(
         )
     blocks, rows = state_handover.read(file, genesis.continues.chain)
     _check_state(genesis, rows)
+    lines = state_handover.read_lines(file, KNOWN, genesis, rows)
     layout = Layout(existing_home(root), organisation_keys)
     if layout.genesis.exists():
-        _check_by_own_ledger(Home.load(root, os.environ, organisation_keys=organisation_keys), genesis, blocks)
+        _check_by_own_ledger(Home.load(root, os.environ, organisation_keys=organisation_keys), genesis, blocks, lines)
     return sign_as_member(root, genesis, organisation_keys)
 
 
-def _check_by_own_ledger(home: Home, genesis: NextGenesis, blocks: Blocks) -> None:
+def _check_by_own_ledger(home: Home, genesis: NextGenesis, blocks: Blocks, lines: VerifiedLines | None) -> None:
     continued = genesis.continues
     tip, proof = continued.tip, continued.proof
     if home.founding.chain != continued.chain:
@@ -177,6 +181,11 @@ def _check_by_own_ledger(home: Home, genesis: NextGenesis, blocks: Blocks) -> No
     if (end.tip, end.state_root, end.members) != (tip, continued.state_root, continued.members):
         raise InvalidInput(
             "executing the old chain in this home gives a different result from the one in the new genesis: do not sign"
+        )
+    if lines is not None and lines.missing > end.missing_lines:
+        raise InvalidInput(
+            f"the state handover file lacks {lines.missing} log lines, and this home only {end.missing_lines}: "
+            "do not sign, but assemble the new chain in a home that has them"
         )
 
 
@@ -199,6 +208,7 @@ def install(
         )
     _, rows = state_handover.read(file, genesis.continues.chain)
     _check_state(genesis, rows)
+    state_handover.read_lines(file, KNOWN, genesis, rows)
     with exclusive_lock(layout.lock):
         if layout.genesis.exists():
             installed = load_founding(layout)

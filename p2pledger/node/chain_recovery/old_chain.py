@@ -16,6 +16,7 @@ from p2pledger.consensus.messages import Certificate
 from p2pledger.engine.catchup import passages
 from p2pledger.engine.epochs import load_epoch_configs
 from p2pledger.engine.executor import Executor, StateRows
+from p2pledger.engine.lines.export import VerifiedLines
 from p2pledger.execution.epoch_configs import adopted
 from p2pledger.health.identity import directory
 from p2pledger.node.chain_recovery.state_handover import LastBodies, first_flush
@@ -47,6 +48,9 @@ class OldChainResult:
     """The members that would have validated the next block."""
     rows: StateRows
     last_blocks: tuple[LastBodies, ...]
+    lines: StateRows = ()
+    """The log lines outside the state, as far as this member has them."""
+    missing_lines: int = 0
 
     @property
     def state_root(self) -> bytes:
@@ -145,7 +149,10 @@ def _final_state(
     tip, state = executor.last, executor.state
     following = adopted(state) if tip.next_validators_hash is not None else None
     members = members_of(charters.at(Height(tip.height + 1)).validators, state)
-    return OldChainResult(charters, history, tip, following, members, list(state.scan(b"")), blocks)
+    found = None if executor.logs is None else VerifiedLines(executor.logs, state, executor.line_source())
+    lines = list(found or ())
+    missing = 0 if found is None else found.missing
+    return OldChainResult(charters, history, tip, following, members, list(state.scan(b"")), blocks, lines, missing)
 
 
 def members_of(validators: ValidatorSet, state: StateView) -> tuple[FormerMember, ...]:

@@ -2,7 +2,8 @@
 
 The file has the last blocks, for members whose ledgers end earlier, and every key of the state after them. It need not
 be trusted: members that have the old ledger execute it themselves, and everybody compares the state with the root in
-the new genesis (docs/protocol.md, L3). In a home the file is named `inheritance`.
+the new genesis (docs/protocol.md, L3). Log lines that are outside the state follow it, and must hash to their heads in
+it. In a home the file is named `inheritance`.
 """
 
 import os
@@ -11,20 +12,28 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import BinaryIO, TypeAlias
 
+from msgspec.structs import replace
+
 from p2pledger.chain.block import Header
 from p2pledger.chain.continuation import NextGenesis
 from p2pledger.engine.executor import StateRows, genesis_flush
+from p2pledger.engine.lines.export import VerifiedLines, check_lines
 from p2pledger.engine.ports import StateFlush
 from p2pledger.execution.contract import Rulebook
+from p2pledger.execution.logs import log_format_of
 from p2pledger.node.home.home import Home, Layout
+from p2pledger.node.maintenance.line_files import LogLines, write_lines
 from p2pledger.node.maintenance.part_files import read_parts, write_part
 from p2pledger.node.maintenance.snapshot import ROWS_EACH, Rows
 from p2pledger.primitives.codec import Record, Shape
 from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError
 from p2pledger.primitives.ids import BlockHash, ChainId, Height
+from p2pledger.state.ordered import OrderedMap
 from p2pledger.storage.files import sync_folder
 
 FORMAT = 1
+LINES_FORMAT = 2
+"""The format version of a file that also has log lines."""
 
 
 class InheritanceHead(Record, frozen=True, tag=1):
@@ -43,18 +52,21 @@ class LastBodies(Record, frozen=True, tag=2):
     bodies: tuple[bytes, ...]
 
 
-Part: TypeAlias = InheritanceHead | LastBodies | Rows
+Part: TypeAlias = InheritanceHead | LastBodies | Rows | LogLines
 _PART: Shape[Part] = Shape(Part)
 
 
-def write(target: BinaryIO, chain: ChainId, blocks: Iterable[LastBodies], rows: StateRows) -> None:
+def write(
+    target: BinaryIO, chain: ChainId, blocks: Iterable[LastBodies], rows: StateRows, lines: StateRows = ()
+) -> None:
     """Write a complete handover file. The last of `blocks` must be the old chain's tip."""
     last = tuple(blocks)
-    write_part(target, InheritanceHead(FORMAT, chain, last[-1].header.height))
+    write_part(target, InheritanceHead(LINES_FORMAT if lines else FORMAT, chain, last[-1].header.height))
     for block in last:
         write_part(target, block)
     for first in range(0, len(rows), ROWS_EACH):
         write_part(target, Rows(tuple(rows[first : first + ROWS_EACH])))
+    write_lines(target, lines)
 
 
 def read(path: Path, chain: ChainId) -> tuple[dict[BlockHash, LastBodies], list[tuple[bytes, bytes]]]:
@@ -65,10 +77,10 @@ def read(path: Path, chain: ChainId) -> tuple[dict[BlockHash, LastBodies], list[
         for part in _parts(path):
             match part:
                 case InheritanceHead():
-                    if (part.format, part.chain) != (FORMAT, chain):
+                    if part.format not in (FORMAT, LINES_FORMAT) or part.chain != chain:
                         raise InvalidInput(
                             f"{path} has format {part.format} and belongs to chain {part.chain.hex()}; expected "
-                            f"format {FORMAT} and chain {chain.hex()}"
+                            f"format {FORMAT} or {LINES_FORMAT} and chain {chain.hex()}"
                         )
                 case LastBodies():
                     blocks[part.header.hash] = part
@@ -77,6 +89,20 @@ def read(path: Path, chain: ChainId) -> tuple[dict[BlockHash, LastBodies], list[
     except ProofError as error:
         raise InvalidInput(f"{path}: {error}") from error
     return blocks, rows
+
+
+def read_lines(path: Path, rules: Rulebook, genesis: NextGenesis, rows: StateRows) -> VerifiedLines | None:
+    """Read a handover file's log lines, and verify them against the verified state `rows`. Raises InvalidInput.
+
+    Return None if the old chain kept its lines in the state.
+    """
+    logs, state = log_format_of(rules.get(genesis.continues.tip.version)), OrderedMap(dict(rows))
+    try:
+        lines = {key: line for part in _parts(path) if isinstance(part, LogLines) for key, line in part.lines}
+        missing = check_lines(logs, state, lines)
+    except ProofError as error:
+        raise InvalidInput(f"{path}: {error}") from error
+    return None if logs is None else VerifiedLines(logs, state, lines.get, missing)
 
 
 def _parts(path: Path) -> Iterator[Part]:
@@ -133,6 +159,8 @@ def first_flush(rules: Rulebook, home: Home) -> StateFlush:
         return genesis_flush(rules, founding)
     try:
         _, rows = read(kept_in(home.layout), genesis.continues.chain)
-        return genesis_flush(rules, founding, rows)
+        flush = genesis_flush(rules, founding, rows)
+        lines = read_lines(kept_in(home.layout), rules, genesis, rows)
+        return flush if lines is None else replace(flush, lines=lines.packed())
     except InvalidInput as error:
         raise ConfigError(f"cannot load the state that this recovered chain begins with: {error}") from error

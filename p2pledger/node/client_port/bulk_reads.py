@@ -16,6 +16,7 @@ from p2pledger.engine.engine import Engine
 from p2pledger.engine.ports import LedgerStore, StateSnapshot
 from p2pledger.health import queries, watched_keys
 from p2pledger.network.bulk_read_api import AffairsQuery, GetAffairs, GetDuties, GetValues, ProvenValue, ValuesReply
+from p2pledger.node.client_port.state_values import provable_value
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Height
 from p2pledger.state import tree
@@ -75,7 +76,7 @@ class BulkReadHandler:
             if len(values) == VALUES_MAX or room < 0:
                 is_cut = True
                 break
-            value = snapshot.get(key)
+            value = provable_value(self.engine.executor, snapshot, key)
             room -= len(value or b"")
             values.append(ProvenValue(key, value, tree.prove(snapshot.tree, key)))
         if self._last is None or self._last[:2] != (snapshot.height, self.ledger.tip()):

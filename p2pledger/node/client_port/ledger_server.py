@@ -18,6 +18,7 @@ from p2pledger.network import epoch_api, ledger_api, settings_api, status_api
 from p2pledger.network.clients import Decided, Session
 from p2pledger.network.port import STRANGER
 from p2pledger.node.client_port.receipts import Receipts
+from p2pledger.node.client_port.state_values import provable_value
 from p2pledger.node.client_port.submissions import SubmissionHandler
 from p2pledger.node.monitoring.logs import Level
 from p2pledger.node.monitoring.peer_reports import PeerReports
@@ -68,7 +69,8 @@ class LedgerServer:
                 return self._state(session, request)
             case ledger_api.GetCurrent():
                 self._demand_state(session, request.key)
-                return ledger_api.CurrentReply(request.id, self.engine.executor.state.get(request.key))
+                executor = self.engine.executor
+                return ledger_api.CurrentReply(request.id, executor.with_lines(executor.state).get(request.key))
             case ledger_api.GetAccount():
                 return self._account(session, request)
             case ledger_api.GetOrganisations():
@@ -172,7 +174,8 @@ class LedgerServer:
         self._demand_state(session, request.key)
         snapshot, anchor = self._checkpoint()
         proof = tree.prove(snapshot.tree, request.key)
-        return ledger_api.StateReply(request.id, snapshot.height, snapshot.get(request.key), proof, anchor)
+        value = provable_value(self.engine.executor, snapshot, request.key)
+        return ledger_api.StateReply(request.id, snapshot.height, value, proof, anchor)
 
     def _account(self, session: Session, request: ledger_api.GetAccount) -> "Reply":
         state = self.engine.executor.state

@@ -204,13 +204,14 @@ class Server(LedgerServer):
         self._demand_right(session, request.pid)
         snapshot, anchor = self._checkpoint()
         key = queries.log_head_key(request.pid)
-        lines = queries.log_page(request.pid, snapshot, request.first, self.log_page_bytes)
+        executor = self.engine.executor
+        proven, state = executor.with_lines(snapshot), executor.with_lines(executor.state)
+        lines = queries.log_page(request.pid, proven, request.first, self.log_page_bytes)
         reached = request.first - 1 + len(lines)
         is_last = reached >= queries.log_head(request.pid, snapshot).count
         room = self.log_page_bytes - sum(map(len, lines)) if is_last else 0
-        releases = queries.release_page(request.pid, snapshot, request.first_release, room) if room > 0 else ()
+        releases = queries.release_page(request.pid, proven, request.first_release, room) if room > 0 else ()
         room -= sum(map(len, releases))
-        state = self.engine.executor.state
         newer = queries.log_page(request.pid, state, reached + 1, room) if room > 0 else ()
         proof = tree.prove(snapshot.tree, key)
         return api.LogReply(
@@ -219,7 +220,8 @@ class Server(LedgerServer):
 
     def _line(self, session: Session, request: api.GetLine) -> api.Reply:
         self._demand_right(session, request.pid)
-        data = queries.log_line(request.pid, request.sequence, self.engine.executor.state)
+        executor = self.engine.executor
+        data = queries.log_line(request.pid, request.sequence, executor.with_lines(executor.state))
         if data is None:
             raise Rejected(Code.E_NOT_FOUND, f"the log of pid {request.pid.hex()} has no line {request.sequence}")
         line = decode_line(data)

@@ -23,6 +23,7 @@ WORDS = {
     "meta": "labels",
     "index": "receipts by account",
     "effects": "hashes of receipts",
+    "lines": "line store",
     "log": "latest changes",
 }
 """Display names for tables whose own names would mean little to an operator."""

@@ -16,6 +16,7 @@ import trio
 from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import DutiesDue, EngineEvent
+from p2pledger.health.access.contracts import access_of
 from p2pledger.health.key_release.policy import ReleaseEntry
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import ActiveKey
@@ -39,6 +40,11 @@ from p2pledger.storage.release_entries import ReleaseLog
 from p2pledger.storage.share_files import ShareFiles
 from p2pledger.threshold.long_term import LongTermHolder
 
+EXPIRING_RULES_FIRST = 3
+"""The first protocol version in which accesses expire."""
+EXPIRY_CHECK_MS = 60_000
+"""The block time between two searches for unreported releases whose access has expired."""
+
 log = structlog.get_logger()
 
 
@@ -59,6 +65,7 @@ class ThresholdKeyTask:
     """Returns the validators' nodes to which this node wants a direct link."""
     keeper: KeyKeeper | None = field(init=False)
     _wishes: set[CeremonyRequest] = field(default_factory=set)
+    _expiry_check_ms: int = 0
 
     def __post_init__(self) -> None:
         engine = self.engine
@@ -81,15 +88,42 @@ class ThresholdKeyTask:
         return None if self.keeper is None else self.keeper.holder(active)
 
     async def write_down(self, entries: Sequence[ReleaseEntry]) -> None:
-        """Record key releases durably in this node's release log, and queue them to be reported on the chain."""
+        """Record key releases durably in this node's release log, and queue them to be reported on the chain.
+
+        Raises Rejected(E_DUP) if their access has the id of an expired one for which this node released shares.
+        """
         totals: dict[bytes, int] = {}
+        accesses = {entry.access.access_id for entry in entries if entry.label.purpose == "record"}
+        heights = {access_id: height for access_id in accesses if (height := self._height_of(access_id))}
 
         def write() -> None:
-            totals.update(self.releases.add(entries))
+            totals.update(self.releases.add(entries, heights))
 
         await self.environment.disk(write)
         if self.keeper is not None:
             self.keeper.entered(totals)
+
+    def _height_of(self, access_id: bytes) -> int | None:
+        """Return the height of an access, 0 if it was decided before ids could be reused, or None if there is none."""
+        engine = self.engine
+        access = access_of(access_id, engine.executor.state)
+        if access is None:
+            return None
+        rules = engine.charters.at(access.height).rules if access.height > engine.executor.genesis else 0
+        return access.height if rules >= EXPIRING_RULES_FIRST else 0
+
+    async def _abandon_expired(self, keeper: KeyKeeper) -> None:
+        """Give up the reports for accesses that have left the state, as they do if this node is down for a week."""
+        last = self.engine.executor.last
+        if last.version < EXPIRING_RULES_FIRST or last.time_ms < self._expiry_check_ms:
+            return
+        self._expiry_check_ms = last.time_ms + EXPIRY_CHECK_MS
+        for access_id, records in self.releases.unreported().items():
+            height = self.releases.height_of(access_id)
+            if height is not None and height <= last.height and self._height_of(access_id) != height:
+                log.warning("release_report_expired", records=records)
+                keeper.abandon(access_id)
+                await self.environment.disk(partial(self.releases.reported, {access_id: records}))
 
     async def run(self) -> None:
         """Take part in key generation and report key releases until cancelled. Raises StoreError, which
@@ -101,6 +135,7 @@ class ThresholdKeyTask:
             for wish in self.files.wishes() - self._wishes:
                 self._wishes.add(wish)
                 self.keeper.wished(wish)
+            await self._abandon_expired(self.keeper)
             for effect in self.keeper.step(self._sight()):
                 await self._perform(effect)
             self._update_gauges(self.keeper)

@@ -21,12 +21,14 @@ from p2pledger.consensus.journal import ForkRecord, HaltRecord
 from p2pledger.consensus.messages import Certificate
 from p2pledger.engine.epochs import load_epoch_configs
 from p2pledger.engine.executor import Executor, RootMismatch
+from p2pledger.engine.lines.store import VERIFIED
 from p2pledger.engine.ports import LiftHalt, PutJournal
 from p2pledger.execution.contract import Rulebook
 from p2pledger.node.chain_recovery.state_handover import first_flush
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import open_ledger
 from p2pledger.node.maintenance import snapshot as snapshots
+from p2pledger.node.maintenance.line_files import log_format_in, stored_lines
 from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError, StoreError, Unavailable, UnusableStore
 from p2pledger.primitives.ids import BlockHash, Height
 from p2pledger.state.tree import root
@@ -50,6 +52,8 @@ class VerifiedState:
     proven: Height
     """Every block up to this height is covered by a verified commit certificate."""
     keys: int
+    missing_lines: int = 0
+    """The number of log lines that are absent or damaged. A running node fetches them from its peers."""
 
 
 def halt_mark(ledger: LmdbLedgerStore) -> HaltRecord | None:
@@ -89,11 +93,21 @@ class StoppedNode:
             if state.is_new:
                 return "the state store is empty"
             _audit(state)
+            with state.snapshot() as snapshot:
+                is_verified = snapshot.lines.get(VERIFIED) is not None
+            if is_verified and (missing := self._missing_lines(state)):
+                return f"{missing} log lines do not match the heads of their logs"
         except StoreError as error:
             return str(error)
         finally:
             state.close()
         return None
+
+    def _missing_lines(self, state: LmdbStateStore) -> int:
+        charters = load_epoch_configs(self._home.founding, self._ledger)
+        logs = log_format_in(self._home.founding, charters.newest.rules)
+        with state.snapshot() as snapshot:
+            return 0 if logs is None else stored_lines(logs, snapshot).count_missing()
 
     def prove(self, progress: Progress) -> VerifiedState:
         """Verify that a node can run from these stores, executing blocks up to the ledger's tip.
@@ -109,7 +123,7 @@ class StoppedNode:
             stack.callback(executor.close)
             for header in executor.replay(self.tip):
                 progress("executing", header.height, self.tip)
-            return VerifiedState(self.tip, state.height(), proven, keys)
+            return VerifiedState(self.tip, state.height(), proven, keys, self._missing_lines(state))
 
     def rebuild(self, progress: Progress) -> VerifiedState:
         """Execute the ledger again, replace the state store with the result, and lift the halt.
@@ -182,7 +196,7 @@ class StoppedNode:
                 progress("executing", header.height, self.tip)
             if self.halt is not None and self.halt.disputed is not None:
                 self._compare_disputed(executor, self.halt.disputed)
-            return VerifiedState(self.tip, fresh.height(), proven, _audit(fresh))
+            return VerifiedState(self.tip, fresh.height(), proven, _audit(fresh), self._missing_lines(fresh))
 
     def _is_pruned(self) -> bool:
         """Return whether any block has been pruned by the members or archived by this node."""

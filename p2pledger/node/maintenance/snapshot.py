@@ -4,16 +4,19 @@ A snapshot serves nodes that cannot execute the chain because earlier blocks wer
 store. Nothing in the file is trusted. The headers must link from the genesis to a commit certificate, batches (whole or
 pruned) must belong to their blocks, receipts must be the leaves of the headers' effects roots, and the state must have
 the root that a header lists for the checkpoint. Only the index from used nonces to receipts cannot be proven; it is
-checked for consistency.
+checked for consistency. Log lines must hash to their heads in that state. A node fetches any that the file lacks.
 
-The state and all receipts are held in memory while a snapshot is verified and installed.
+The state, the log lines and all receipts are held in memory while a snapshot is verified and installed.
 """
 
 import shutil
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from contextlib import closing, suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import BinaryIO, TypeAlias
+
+from msgspec import structs
 
 from p2pledger.chain.block import Header
 from p2pledger.chain.epoch_config import EpochConfigs, NextEpochConfig
@@ -26,6 +29,8 @@ from p2pledger.consensus.epoch_change import EpochChangeProof, follow
 from p2pledger.consensus.journal import CommittedRecord, HaltRecord, ViewRecord
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine.epochs import entering, load_epoch_configs
+from p2pledger.engine.lines.export import VerifiedLines, check_lines
+from p2pledger.engine.lines.store import LineStore
 from p2pledger.engine.ports import (
     AppendBlock,
     KeepCertificate,
@@ -39,13 +44,15 @@ from p2pledger.engine.statesync.install import batch_writes
 from p2pledger.execution import keys
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import is_new, open_ledger
+from p2pledger.node.maintenance.line_files import LogLines, log_format_in, stored_lines, write_lines
 from p2pledger.node.maintenance.part_files import read_parts, write_part
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape, decode, encode
 from p2pledger.primitives.crypto import sha256
-from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError, Unavailable, UnusableStore
+from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError, StoreError, Unavailable, UnusableStore
 from p2pledger.primitives.ids import U64, AccountKey, ChainId, Height
 from p2pledger.state import tree
+from p2pledger.state.ordered import OrderedMap
 from p2pledger.storage.files import make_folder
 from p2pledger.storage.home_lock import exclusive_lock
 from p2pledger.storage.ledger import LmdbLedgerStore
@@ -59,6 +66,8 @@ BARE_FORMAT = 5
 """The format version of a snapshot whose first blocks are headers only, because the node that wrote it had archived
 their contents.
 """
+LINES_FORMAT = 6
+"""The format version of a snapshot with log lines outside the state. Its first blocks may be headers only."""
 ROWS_EACH = 1_000
 
 
@@ -103,7 +112,7 @@ class LastBlock(Record, frozen=True, tag=5):
     charter: NextEpochConfig
 
 
-Part: TypeAlias = Head | KeptBlock | HeightOutcome | Rows | LastBlock
+Part: TypeAlias = Head | KeptBlock | HeightOutcome | Rows | LastBlock | LogLines
 _PART: Shape[Part] = Shape(Part)
 
 
@@ -115,6 +124,8 @@ class SnapshotSummary:
     checkpoint: Height
     tip: Height
     keys: int
+    missing_lines: int = 0
+    """The number of log lines that the state counts, but that are absent."""
 
 
 # Saving
@@ -152,7 +163,8 @@ def write(
     charters = {charter.first - 1: charter for charter in ledger.charters() if charter.first <= tip + 1}
     gone = max(base, ledger.gone(), snapshot.gone())
     form = BARE_FORMAT if gone > base else LATER_FORMAT if charters else FORMAT
-    write_part(target, Head(form, founding.chain, checkpoint, Height(tip)))
+    logs = log_format_in(founding, _record(ledger, checkpoint + 1).header.version)
+    write_part(target, Head(form if logs is None else LINES_FORMAT, founding.chain, checkpoint, Height(tip)))
     for height in range(base + 1, tip + 1):
         record = _record(ledger, height)
         whole = tuple(ledger.body(key) for key in record.header.batches)
@@ -176,7 +188,9 @@ def write(
             write_part(target, Rows(tuple(rows)))
             rows = []
     write_part(target, Rows(tuple(rows)))
-    return SnapshotSummary(founding.chain, checkpoint, Height(tip), count)
+    lines = None if logs is None else stored_lines(logs, snapshot)
+    write_lines(target, lines or ())
+    return SnapshotSummary(founding.chain, checkpoint, Height(tip), count, 0 if lines is None else lines.missing)
 
 
 def _outcome(
@@ -223,6 +237,7 @@ class VerifiedSnapshot:
     flush: StateFlush
     gone: Height
     """Blocks up to this height have headers only."""
+    lines: VerifiedLines | None = None
 
 
 def parts(source: BinaryIO) -> Iterator[tuple[bytes, Part]]:
@@ -266,13 +281,14 @@ class _SnapshotChecker:
     gone: Height = Height(0)  # noqa: RUF009 - a NewType of int
     """The height just below the first one that has receipts."""
     rows: dict[bytes, bytes] = field(default_factory=dict)
+    lines: dict[bytes, bytes] = field(default_factory=dict)
 
     def take(self, part: Part) -> None:
         if (self.head is None) != isinstance(part, Head):
             raise ProofError("a snapshot must have exactly one header, at its start")
         match part:
             case Head():
-                if part.format not in (FORMAT, LATER_FORMAT, BARE_FORMAT) or part.chain != self.charters.chain:
+                if not FORMAT <= part.format <= LINES_FORMAT or part.chain != self.charters.chain:
                     raise ProofError(
                         f"the snapshot has an unknown format or belongs to another chain: format {part.format}, chain "
                         f"{part.chain.hex()}"
@@ -288,6 +304,8 @@ class _SnapshotChecker:
                 self._outcome(part)
             case Rows():
                 self.rows.update(part.rows)
+            case LogLines():
+                self.lines.update(part.lines)
 
     def _block(self, block: KeptBlock) -> None:
         header, parent = block.record.header, self.headers[-1]
@@ -309,7 +327,7 @@ class _SnapshotChecker:
                 raise ProofError(f"a batch of block {header.height} is missing, or is both whole and pruned")
             kept.append(whole if pruned is None else pruned)  # type: ignore[arg-type]
         assert self.head is not None, "it comes first"
-        is_bare = self.head.format == BARE_FORMAT and not self.outcomes and not kept
+        is_bare = self.head.format >= BARE_FORMAT and not self.outcomes and not kept
         found = [] if is_bare else check_batches(self.charters.chain, header, kept)
         self.bodies = {one.id: decode(Body, one.body, limits.TRANSACTION_BYTES_MAX) for one in found}
         first = parent.executed_height + 1
@@ -326,7 +344,7 @@ class _SnapshotChecker:
     def _outcome(self, outcome: HeightOutcome) -> None:
         height = outcome.height
         assert self.head is not None, "it comes first"
-        if self.head.format == BARE_FORMAT and not self.outcomes:
+        if self.head.format >= BARE_FORMAT and not self.outcomes and height > self.headers[0].height + 1:
             self.gone = Height(height - 1)
         following = max(self.gone, self.headers[0].height) + len(self.outcomes) + 1
         if height != self.headers[-1].height or height != following or len(outcome.leaves) % 32:
@@ -374,9 +392,13 @@ class _SnapshotChecker:
         if self.states.get(head.checkpoint) != root:
             raise ProofError(f"the state has root {root.hex()}, which no header lists for checkpoint {head.checkpoint}")
         records |= {_root_key(height): listed for height, listed in self.states.items() if height <= head.checkpoint}
-        saved = SnapshotSummary(head.chain, head.checkpoint, tip, len(self.rows))
+        logs = log_format_in(self.charters.founding, self.headers[head.checkpoint + 1 - first].version)
+        state = OrderedMap(self.rows)
+        saved = SnapshotSummary(head.chain, head.checkpoint, tip, len(state), check_lines(logs, state, self.lines))
+        lines = None if logs is None else VerifiedLines(logs, state, self.lines.get)
+        flush = structs.replace(self._flush(head, records), lines={} if lines is None else lines.packed())
         hashes: dict[int, bytes] = {header.height: header.hash for header in self.headers}
-        return VerifiedSnapshot(saved, hashes, self.digests, self._flush(head, records), self.gone)
+        return VerifiedSnapshot(saved, hashes, self.digests, flush, self.gone, lines)
 
     def _flush(self, head: Head, records: Mapping[bytes, bytes | None]) -> StateFlush:
         receipts = [executed for outcome in self.outcomes for executed in outcome.receipts]
@@ -408,7 +430,7 @@ def install(home: Home, source: BinaryIO) -> SnapshotSummary:
     founding, layout = home.founding, home.layout
     make_folder(home.data)
     with exclusive_lock(layout.lock):
-        checked = check(founding, source)
+        checked = _with_own_lines(home, check(founding, source))
         floor = SignFloor(layout.sign_floor)
         if floor.exists and not home.ledger.exists():
             raise ConfigError(
@@ -430,6 +452,23 @@ def install(home: Home, source: BinaryIO) -> SnapshotSummary:
         finally:
             ledger.close()
     return checked.saved
+
+
+def _with_own_lines(home: Home, checked: VerifiedSnapshot) -> VerifiedSnapshot:
+    """Complete a snapshot with lines from the state store that it replaces, which may have the last copy of them."""
+    theirs = checked.lines
+    if theirs is None or not checked.saved.missing_lines or not home.state.exists():
+        return checked
+    with (
+        suppress(StoreError, ConfigError),  # A damaged store is the usual reason for installing a snapshot.
+        closing(LmdbStateStore(home.state, home.founding.chain, home.map_size)) as store,
+        store.snapshot() as old,
+    ):
+        own = LineStore(theirs.logs, old.lines)
+        both = replace(theirs, source=lambda key: theirs.source(key) or own.get(key) or old.get(key))
+        flush = structs.replace(checked.flush, lines=both.packed())
+        return replace(checked, flush=flush, saved=replace(checked.saved, missing_lines=both.missing))
+    return checked
 
 
 def _note_start(home: Home, ledger: LmdbLedgerStore, floor: SignFloor) -> None:

@@ -111,6 +111,7 @@ class HealthMonitor:
             unserved=self.unserved(),
             is_stale=is_stale(-ahead_ms, parameters.heartbeat_ms),
             unsigned=self.unsigned(),
+            incomplete_logs=engine.lines.incomplete_logs,
         )
 
     def _seen(self, node: NodeId, now: Now) -> ValidatorHealth:

@@ -115,6 +115,7 @@ class Ledger:
         """Commit a block of one batch; a second passes."""
         effects = self.effects(*transactions)
         self.state.apply(effects.writes, effects.memory)
+        self.state.apply(effects.lines)  # Tests read logs from this state, as a node does from `Executor.with_lines`.
         self.height += 1
         self.now_ms += 1_000
         return effects

@@ -16,6 +16,7 @@ from p2pledger.engine.events import (
     EngineEffect,
     Flush,
     Flushed,
+    LinesWritten,
     Now,
     OwnSigned,
     SignMessage,
@@ -23,6 +24,7 @@ from p2pledger.engine.events import (
     Submitted,
     WakeUpFired,
     Write,
+    WriteLines,
 )
 from p2pledger.execution.contract import Rulebook
 from p2pledger.node.chain_recovery.state_handover import first_flush
@@ -92,6 +94,9 @@ class Lone:
                 self.state.flush(effect.flush)
                 self.dies_before_commit |= self.loses_quorum_at_flush
                 return self.engine.handle(Flushed(effect.flush.height), self.now)
+            case WriteLines():
+                self.state.write_lines(effect.rows)
+                return self.engine.handle(LinesWritten(), self.now)
             case Archive():
                 return self.engine.handle(Archived(self._archive(effect)), self.now)
             case Answer():
