@@ -18,6 +18,7 @@ from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.receipt import Executed
 from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.client.bulk import BulkSubmission, UnprovenOutcome, UnprovenResult, requests
+from p2pledger.client.commit_tracing import trace_commits
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.links import Links, Node
 from p2pledger.client.nonces import AllNonces, Lane, NonceAllocator
@@ -26,6 +27,7 @@ from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.client.transaction_time import ChainTime
 from p2pledger.consensus.anchor import Anchor, ReceiptEvidence, check_receipt
 from p2pledger.network.api import Accepted, AwaitReceipt, ReceiptReply, Submit
+from p2pledger.network.tracing import call_span
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
@@ -151,7 +153,8 @@ class Submitter(Asker):
         transaction = parse(data)
         objections = self.objections()
         first = await anext(self.in_turn())
-        with trio.move_on_after(self._patience.total_s):
+        with trio.move_on_after(self._patience.total_s), call_span("submit"):
+            await trace_commits(self._links, [transaction])
             try:
                 return await self._decided_at(first, transaction, is_repeated=False)
             except FAULTS as error:
@@ -303,10 +306,12 @@ class Submitter(Asker):
                 place, told = unproven.pop()
                 settle(place, await self._proven(told.node, transactions[place]))
 
-        async with trio.open_nursery() as nursery:
-            for places in requests(transactions):
-                sending = BulkSubmission(self._links, self._patience, places, note, self.epochs.faulty_max)
-                nursery.start_soon(sending.run)
+        with call_span("submit"):
+            await trace_commits(self._links, transactions)
+            async with trio.open_nursery() as nursery:
+                for places in requests(transactions):
+                    sending = BulkSubmission(self._links, self._patience, places, note, self.epochs.faulty_max)
+                    nursery.start_soon(sending.run)
         async with trio.open_nursery() as nursery:
             for _ in range(min(_PROOFS_AT_ONCE, len(unproven))):
                 nursery.start_soon(fetch_proofs)

@@ -57,6 +57,7 @@ from p2pledger.network.status_api import (
     MemberReply,
     StatusReply,
 )
+from p2pledger.network.trace_api import TraceCommits, TraceReply
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, Height
@@ -200,6 +201,7 @@ Query: TypeAlias = (
     | GetErasures
     | GetAlerts
     | GetPassages
+    | TraceCommits
     | JudgeQuery
     | LeaseQuery
     | MedicineQuery
@@ -353,6 +355,7 @@ Reply: TypeAlias = (
     | ErasuresReply
     | AlertsReply
     | PassagesReply
+    | TraceReply
     | ForeseeReply
     | HoldersReply
     | PackContentsReply

@@ -11,6 +11,7 @@ import trio
 
 from p2pledger.network.connection import AccountMultiplexer, authenticated, refusal
 from p2pledger.network.conversation import Conversation
+from p2pledger.network.tracing import call_span
 from p2pledger.network.transport import TLS_TO_VAULTS
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import SigningKey
@@ -78,7 +79,8 @@ class VaultConnection:
         body = encode(question)
         if isinstance(question, CustodianRequest):  # Other requests carry only our own data, often megabytes of it.
             decode(QUESTION, body, MEMBER_FRAME_BYTES_MAX)
-        body = await self._conversation.ask(body if reader is None else self._speaker.in_name_of(reader, body))
+        with call_span("vault service"):
+            body = await self._conversation.ask(body if reader is None else self._speaker.in_name_of(reader, body))
         try:
             answer: Answer = decode(ANSWER, body, MEMBER_FRAME_BYTES_MAX)
         except InvalidInput as error:

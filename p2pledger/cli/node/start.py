@@ -42,6 +42,7 @@ def start(session: CommandContext, accept_resign_risk: bool) -> None:
     """
     import trio
 
+    from p2pledger.network.tracing import start_tracing
     from p2pledger.node.home.home import Home
     from p2pledger.node.maintenance.compaction import compact_between_runs
     from p2pledger.node.monitoring.logs import configure_logs
@@ -52,6 +53,7 @@ def start(session: CommandContext, accept_resign_risk: bool) -> None:
     become_daemon()
     home = Home.load(session.home, os.environ)
     configure_logs(home.config.node.log_level, home.config.node.log_format)
+    start_tracing("node")
     gc.set_threshold(GC_YOUNG, 20, 100)
     sys.setswitchinterval(SWITCH_S)
     should_restart = True

@@ -22,6 +22,7 @@ from p2pledger.execution.execute import NOT_INDEXED
 from p2pledger.network import ledger_api
 from p2pledger.network.clients import Decided, Session
 from p2pledger.node.client_port.archived_blocks import ArchivedBlocks
+from p2pledger.node.client_port.commit_spans import CommitSpans
 from p2pledger.primitives import merkle
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
@@ -105,6 +106,7 @@ class Receipts:
         self.unindexed: OrderedDict[tuple[AccountKey, Nonce], Executed] = OrderedDict()
         """Receipts of transactions submitted here that used no nonce, such as a refused registration."""
         self.old_blocks = ArchivedBlocks(engine, ledger)
+        self.spans = CommitSpans()
         self.post: Callable[[ProofWanted], None] = _discard
         """Hands an event to the engine's driver."""
         self._given_up = Height(0)
@@ -229,6 +231,7 @@ class Receipts:
 
     def on_executed(self, block: BlockExecuted) -> None:
         """Notify the requests that wait for receipts of this durable block, each with a single call."""
+        self.spans.on_executed(block)
         if self._awaited or self._submitted:
             found: dict[ReceiptWaiter, list[tuple[int, Executed]]] = {}
             for executed, key in zip(block.receipts, block.keys, strict=True):
@@ -250,6 +253,7 @@ class Receipts:
     def expire(self, live: Container[Session]) -> None:
         """Time out overdue requests, and drop those whose connection has closed. Call this periodically."""
         now_ms = self.now().monotonic_ms
+        self.spans.expire(now_ms)
         for waiting in list(self.waiting):
             if waiting.session.connection not in live:
                 waiting.decided = _discard

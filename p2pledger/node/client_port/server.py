@@ -10,6 +10,7 @@ from p2pledger.health.records import integrity
 from p2pledger.network import api, bulk_read_api, dry_run_api, lease_api, medicine_api, patient_api
 from p2pledger.network.clients import Session
 from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
+from p2pledger.network.trace_api import TraceCommits, TraceReply
 from p2pledger.node.client_port.bulk_reads import BulkReadHandler
 from p2pledger.node.client_port.feed import Feed
 from p2pledger.node.client_port.lease_watch import LeaseWatch
@@ -118,6 +119,8 @@ class Server(LedgerServer):
                         "decisions, readers must request access",
                     )
                 return await self.releasing.foresee(request)
+            case TraceCommits():
+                return self._trace(session, request)
             case api.GetErasures():
                 return self._erasures(session, request)
             case medicine_api.GetHolders():
@@ -126,6 +129,11 @@ class Server(LedgerServer):
                 return self._pack_contents(session, request)
             case _:
                 return await super().handle(session, request)
+
+    def _trace(self, session: Session, request: TraceCommits) -> TraceReply:
+        if self.role_of(session.account) != queries.STRANGER:  # Strangers must not be able to fill the collector.
+            self.receipts.spans.begin(request, self.receipts.now().monotonic_ms)
+        return TraceReply(request.id)
 
     # State and logs
 
