@@ -1,12 +1,14 @@
 """Marks in access ids, by which the log shows that records left without a key release.
 
 A gateway in front of a FHIR server hands records out by itself, so no validator reports anything about them. The log
-line has no field for this, but the reader chooses the access id, on every protocol version. An id has one of three
+line has no field for this, but the reader chooses the access id, on every protocol version. An id has one of five
 forms, and `web/src/core/log.ts` reads them too:
 
     16 random bytes                             records in a vault, which need key shares
     GATEWAY, 12 random bytes                    a gateway hands the records out if the chain allows it
     OUTAGE, seconds (4 bytes), 8 random bytes   a gateway handed them out at that time, before the chain could decide
+    LEASE, 12 random bytes                      a gateway may hand out records for a few minutes
+    CLOSE, the same 12 bytes                    the end of that lease (see `health/access/leases.py`)
 
 A late report of an access keeps the last 8 bytes of its id. A mark never changes a decision. It is the reader's own
 signed statement, and can only admit that more was shown.
@@ -14,6 +16,7 @@ signed statement, and can only admit that more was shown.
 
 import secrets
 
+from p2pledger.health.access.leases import CLOSE, LEASE
 from p2pledger.primitives.ids import Bytes16
 
 GATEWAY, OUTAGE = b"p2gw", b"p2go"
@@ -33,7 +36,7 @@ def outage_access_id(access_id: bytes, shown_ms: int) -> Bytes16:
 
 def needs_no_keys(access_id: bytes) -> bool:
     """Return whether a gateway hands out the records of this access by itself."""
-    return access_id.startswith((GATEWAY, OUTAGE))
+    return access_id.startswith((GATEWAY, OUTAGE, LEASE, CLOSE))
 
 
 def shown_in_outage_ms(access_id: bytes) -> int | None:

@@ -192,6 +192,17 @@ class LimitsSection(_Section, frozen=True):
     """The timeout of one request to the upstream server."""
 
 
+class LeasesSection(_Section, frozen=True):
+    """In overlay mode, the chain decides once for each reader, patient and purpose, and not for each read."""
+
+    length_s: Annotated[float, Meta(ge=0, le=300)] = 300.0
+    """How long a lease lasts, unless the reader's token or the chain parameter `lease_ms` ends it sooner. 0: send a
+    transaction for each read.
+    """
+    trust_s: Annotated[float, Meta(ge=0, le=1)] = 1.0
+    """The longest time between a revocation at your node and the last answer. 0: ask the node before every answer."""
+
+
 class GatewayConfig(_Section, frozen=True):
     """All settings of one gateway."""
 
@@ -229,6 +240,7 @@ class GatewayConfig(_Section, frozen=True):
     """A PEM file with the TLS certificate and key. Without one, run the gateway behind a TLS proxy."""
     certificate_key: str = ""
     """A PEM file with the certificate's key, if that is not in `certificate`."""
+    leases: LeasesSection = LeasesSection()
     limits: LimitsSection = LimitsSection()
     log_level: Literal["debug", "info", "warning", "error"] = "info"
     """The least severe level that is logged."""

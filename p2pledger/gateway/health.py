@@ -162,6 +162,9 @@ def ops_app(running: Running) -> Starlette:
     Gauge(
         "p2pledger_gateway_details_waiting", "Access details not yet stored by the vault service.", registry=registry
     ).set_function(lambda: float(len(running.details)))
+    Gauge(
+        "p2pledger_gateway_leases_waiting", "Ended leases that could not be closed yet.", registry=registry
+    ).set_function(lambda: float(running.lease_closer.waiting))
 
     async def livez(request: Request) -> Response:
         return PlainTextResponse("ok\n")

@@ -41,6 +41,7 @@ async def run(setup: GatewaySetup, task_status: trio.TaskStatus[list[str]] = tri
         nursery.start_soon(running.details.send_always)
         nursery.start_soon(running.subscription_sender.tell_always)
         nursery.start_soon(NodeWatch(running.ledger, setup.own_node).watch_always)
+        await nursery.start(running.lease_closer.close_always)
         await nursery.start(running.exports.clean_always)
         await nursery.start(serve_at, ops_app(running), _server(config.ops_listen, config, is_open=False))
         async with trio.open_nursery() as open_port:
@@ -54,6 +55,8 @@ async def run(setup: GatewaySetup, task_status: trio.TaskStatus[list[str]] = tri
             stopping.set()
         with trio.move_on_after(_STOP_S), suppress(P2PLedgerError):  # What is left is sent after the next start.
             await running.details.send()
+        with trio.move_on_after(config.limits.decision_s), suppress(P2PLedgerError, trio.TooSlowError):
+            await running.lease_closer.close_all()
         _log.info("gateway_stopped", waiting=running.journal.shown)
         nursery.cancel_scope.cancel()
 

@@ -29,6 +29,10 @@ from p2pledger.gateway.access.detail_queue import DetailQueue
 from p2pledger.gateway.access.enrolment import UpstreamPatients
 from p2pledger.gateway.access.handles import CompartmentHandles
 from p2pledger.gateway.access.journal import Journal
+from p2pledger.gateway.access.lease_closer import LeaseCloser
+from p2pledger.gateway.access.lease_keeper import LeaseKeeper
+from p2pledger.gateway.access.lease_lookups import LeaseLookups
+from p2pledger.gateway.access.leases import Leases
 from p2pledger.gateway.access.ledgers import Ledgers
 from p2pledger.gateway.access.member_directory import MemberDirectory
 from p2pledger.gateway.access.query import RecordReading
@@ -109,6 +113,13 @@ class GatewaySetup:
     """By the organisation for which each serves."""
     further_services: Mapping[VaultAddress, Sequence[VaultAddress]] = field(default_factory=dict)
     """The other vault services of the custodian at each address, our own included."""
+    worker: int = 0
+    """The number of this process among those that share the gateway's folder."""
+
+    @property
+    def journal_folder(self) -> Path:
+        """The folder for this process's journal, access details and leases."""
+        return self.folder / (f"journal-{self.worker}" if self.worker else "journal")
 
     @property
     def own_node(self) -> Node | None:
@@ -184,6 +195,7 @@ class Running:
     test_patient: str = ""
     enrolment_tried: trio.Event = field(default_factory=trio.Event)
     """Set once the gateway has tried to register its own key, which it does in the background."""
+    lease_closer: LeaseCloser = field(kw_only=True)
 
     @property
     def details(self) -> DetailQueue:
@@ -195,7 +207,7 @@ class Running:
 async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
     """Build all parts of a gateway and open their connections. Raises ConfigError."""
     config, limits = setup.config, setup.config.limits
-    staff_keys, judges, journal = setup.staff_keys(), setup.judges(), Journal(setup.folder / "journal")
+    staff_keys, judges, journal = setup.staff_keys(), setup.judges(), Journal(setup.journal_folder)
     own = staff_keys.persona("", GATEWAY)
     epochs = Epochs(setup.founding, setup.folder / "passages")
     nodes = sorted(setup.nodes, key=lambda node: node != setup.own_node)
@@ -210,9 +222,10 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
         marking = CompartmentHandles(office.organisation, office.handles, upstream)
         enrolment = setup.patients(upstream, office)
         directory = MemberDirectory(office, setup.card.account, ledger, staff_keys, marking, setup.people, enrolment)
-        tried, details = trio.Event(), DetailQueue(setup.folder / "journal", staff_keys.details_key(), office)
-        nursery.start_soon(_enter, directory, staff_keys, tried)
-        decisions, sessions = _deciders(setup, ledger, journal)
+        tried, details = trio.Event(), DetailQueue(setup.journal_folder, staff_keys.details_key(), office)
+        decisions, sessions, leases = _deciders(setup, directory, journal, details)
+        closer = LeaseCloser(leases, LeaseKeeper(leases, nursery), journal)
+        nursery.start_soon(_enter, directory, staff_keys, closer.keeper, tried)
         base = config.base.rstrip("/")
         writer = Writer(base, None if upstream is None else upstream.base)
         records: OverlayReading | VaultReading
@@ -220,7 +233,8 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
         guests: list[Routed] = []
         if config.mode == "overlay" and upstream is not None:
             labeller = Labeller(upstream, judges, limits.request_s / 2, limits.listed_records)
-            records = OverlayReading(upstream, directory, decisions, labeller, SharedAccesses(decisions))
+            accesses, leased = SharedAccesses(decisions), LeaseLookups(leases)
+            records = OverlayReading(upstream, directory, decisions, labeller, accesses, leases.pace, leased=leased)
             changes = OverlayWriting(upstream, directory, records, base)
             if setup.welcome:
                 key, log = staff_keys.offer_key(), Disclosures(details, directory, base)
@@ -259,7 +273,18 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
         with closing(details):
             yield Running(
-                fhir, directory, ledger, journal, decisions, upstream, registry, exports, sender, patient, tried
+                fhir,
+                directory,
+                ledger,
+                journal,
+                decisions,
+                upstream,
+                registry,
+                exports,
+                sender,
+                patient,
+                tried,
+                lease_closer=closer,
             )
         nursery.cancel_scope.cancel()
 
@@ -280,12 +305,15 @@ def _subscription_sender(
     return SubscriptionSender(folder, directory, http, allowed_by(setup.config.subscriptions), setup.now_s)
 
 
-def _deciders(setup: GatewaySetup, ledger: LedgerClient, journal: Journal) -> tuple[Decisions, VaultSessions]:
-    """Return what asks the chain about accesses, and what keeps the accesses to vaults."""
-    ledgers = Ledgers(ledger)
+def _deciders(
+    setup: GatewaySetup, directory: MemberDirectory, journal: Journal, details: DetailQueue
+) -> tuple[Decisions, VaultSessions, Leases]:
+    """Return what asks the chain about accesses, what keeps the accesses to vaults, and what keeps the leases."""
+    ledgers = Ledgers(directory.ledger)
     decisions = Decisions(ledgers, journal, setup.own_node)
     is_merged = setup.config.vault.merge or setup.custodians or any(one.is_merged for one in setup.houses)
-    return decisions, VaultSessions(setup.founding.chain, ledgers, decisions, DENIAL_EVERY_MS if is_merged else 0)
+    sessions = VaultSessions(setup.founding.chain, ledgers, decisions, DENIAL_EVERY_MS if is_merged else 0)
+    return decisions, sessions, Leases(setup.config.leases, directory, decisions, ledgers, details, setup.own_node)
 
 
 @dataclass(frozen=True, slots=True)
@@ -391,12 +419,13 @@ async def hand_over(setup: GatewaySetup, cards: Sequence[ConsentCard]) -> None:
             await office.keep_card(card)
 
 
-async def _enter(directory: MemberDirectory, staff_keys: StaffKeys, tried: trio.Event) -> None:
-    """Register the gateway's own key on the chain, because nodes give unknown keys a low rate limit."""
+async def _enter(directory: MemberDirectory, staff_keys: StaffKeys, keeper: LeaseKeeper, tried: trio.Event) -> None:
+    """Register the gateway's own key on the chain, because it closes leases, and unknown keys have a low rate limit."""
     try:
         await directory.enrol(staff_keys.persona("", GATEWAY), GATEWAY, staff_keys.attestation("", GATEWAY))
     except P2PLedgerError as error:
         _log.warning("gateway_not_enrolled", reason=str(error))
+    await keeper.refresh()
     tried.set()
 
 

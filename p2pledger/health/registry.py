@@ -16,7 +16,7 @@ from typing import TypeAlias, get_args
 from p2pledger.execution import addresses, governance
 from p2pledger.execution.evidence import EquivocationRecorded, ValidatorEvidence
 from p2pledger.health import pruning, trials, vitals
-from p2pledger.health.access import break_glass, emergency
+from p2pledger.health.access import break_glass, emergency, leases
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.consent import blocks, proxies
 from p2pledger.health.consent import contracts as consent_contracts
@@ -95,6 +95,7 @@ Operation: TypeAlias = (
     | merges.PatientMerge
     | merges.PatientSeparate
     | paper_policy.PaperConsentVote
+    | leases.LeaseClose
     | erasure.EraseRequest
     | erasure.EraseDecision
     | erasure.EraseCertificate
@@ -230,6 +231,8 @@ def _check_together(operations: tuple[AnyOperation, ...]) -> None:
             Code.E_ALONE,
             f"the transaction has {len(operations)} operations, but an access request must be the only one",
         )
+    if len(operations) > 1 and leases.LeaseClose in map(type, operations):
+        raise Rejected(Code.E_ALONE, f"the transaction has {len(operations)} operations, but a lease is closed alone")
 
 
 _ALL = OperationDecoder(get_args(AnyOperation))

@@ -30,7 +30,7 @@ class LeasesChanged(Record, frozen=True, tag=130):
 
     id: U64
     changed: tuple[tuple[Bytes16, U64 | None], ...]
-    """Each with its new version, or with None if the node has no such open lease of this key."""
+    """Each with its new version, or with None if this key has no such open lease or the node has no quorum."""
 
 
 class GetLeases(Record, frozen=True, tag=131):

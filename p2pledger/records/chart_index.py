@@ -76,6 +76,10 @@ class ChartIndex:
         chosen = tuple(entry for entry in self.entries if entry.resource_class in classes)
         return ChartIndex(self.pid, self.custodian, chosen)
 
+    def at(self, places: Iterable[int]) -> "ChartIndex":
+        """Return an index of only the records at these positions."""
+        return ChartIndex(self.pid, self.custodian, tuple([self.entries[place] for place in places]))
+
     def of_records(self, refs: Iterable[RecordRef]) -> "ChartIndex":
         """Return an index of only these records. Raises InvalidInput if one of them is not listed."""
         by_ref = {(entry.ref.batch_id, entry.ref.index): entry for entry in self.entries}

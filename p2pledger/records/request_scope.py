@@ -4,6 +4,7 @@ The chain assumes that an undeclared attribute could have any value. But all mem
 so a request declares only the attributes by which the reader's consent is limited.
 """
 
+from functools import lru_cache
 from typing import Literal, TypeAlias
 
 from p2pledger.fhir.pcf import PcfConsent, read_consent
@@ -53,6 +54,7 @@ def _has_room(said: DeclaredAttribute, entries: tuple[IndexEntry, ...]) -> bool:
             return True
 
 
+@lru_cache(256)  # A gateway tries the same card several times for each answer.
 def _read(document: str) -> PcfConsent | None:
     try:
         return read_consent(document.encode())

@@ -1,15 +1,17 @@
 """Keep access details on the gateway's disk until the custodian service has them.
 
 A detail is synced before its answer leaves, and concurrent answers share a sync. Reading therefore goes on while the
-custodian service is down, and nothing is lost in a crash.
+custodian service is down, and nothing is lost in a crash. The same sync extends the hash chains of the answer's leases.
 """
 
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from itertools import chain, compress
 from pathlib import Path
 from threading import Lock
+from typing import TypeVar
 
 import structlog
 import trio
@@ -17,10 +19,12 @@ from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
 from p2pledger.custodian.client import CustodianClient
+from p2pledger.gateway.access.lease_chains import SCHEMA, LeaseChains
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import P2PLedgerError, StoreError
 from p2pledger.vault.details_wire import DETAILS_BYTES, AccessDetail
 
+T = TypeVar("T")
 FILE = "details.db"
 SEND_EVERY_S = 1.0
 _log = structlog.get_logger()
@@ -30,8 +34,9 @@ _log = structlog.get_logger()
 class _Batch:
     """The details that one sync will make durable."""
 
-    rows: list[bytes] = field(default_factory=list)
-    is_written: bool = False
+    answers: list[Sequence[AccessDetail]] = field(default_factory=list)
+    kept: list[bool] | None = None
+    """For each answer, whether it was written. None if the sync failed."""
 
 
 class DetailQueue:
@@ -41,20 +46,30 @@ class DetailQueue:
         self._path, self._box, self._office = folder / FILE, SecretBox(key), office
         self._store: sqlite3.Connection | None = None
         self._store_lock, self._writing, self._sending = Lock(), trio.Lock(), trio.Lock()
-        self._next = _Batch()
+        self._next, self._key = _Batch(), key
 
     async def keep(self, details: Sequence[AccessDetail]) -> None:
         """Return once the details are on disk, even if the request is cancelled meanwhile."""
-        batch = self._next
-        batch.rows += (bytes(self._box.encrypt(encode(one))) for one in details)
+        batch, place = self._next, len(self._next.answers)
+        batch.answers.append(details)
         with trio.CancelScope(shield=True):
             async with self._writing:
                 if batch is self._next:
                     self._next = _Batch()
-                    await trio.to_thread.run_sync(self._insert, batch.rows)
-                    batch.is_written = True
-        if not batch.is_written:
+                    batch.kept = await trio.to_thread.run_sync(self._insert, batch.answers)
+        if batch.kept is None:
             raise StoreError(f"{self._path} cannot be written")
+        if not batch.kept[place]:
+            raise StoreError("the request outlasted its lease, which is being closed")
+
+    async def with_chains(self, work: Callable[[LeaseChains], T]) -> T:
+        """Read or change the leases' chains in one durable transaction."""
+
+        def run() -> T:
+            with self._transaction() as store:
+                return work(LeaseChains(store, self._key))
+
+        return await trio.to_thread.run_sync(run)
 
     async def send(self) -> None:
         """Deliver the details that are waiting now. Raises what the custodian service does."""
@@ -87,9 +102,16 @@ class DetailQueue:
                 self._store.close()
                 self._store = None
 
-    def _insert(self, rows: Sequence[bytes]) -> None:
+    def _insert(self, answers: Sequence[Sequence[AccessDetail]]) -> list[bool]:
+        """Write the details of each answer, unless one of its leases is sealed. Return which were written."""
         with self._transaction() as store:
-            store.executemany("INSERT INTO details (sealed) VALUES (?)", [(row,) for row in rows])
+            store.execute("BEGIN IMMEDIATE")
+            chains = LeaseChains(store, self._key)
+            kept = [all(map(chains.takes, details)) for details in answers]
+            for detail in chain.from_iterable(compress(answers, kept)):
+                store.execute("INSERT INTO details (sealed) VALUES (?)", (bytes(self._box.encrypt(encode(detail))),))
+                chains.append(detail)
+        return kept
 
     def _newest(self) -> int:
         with self._transaction() as store:
@@ -131,4 +153,5 @@ def _opened(path: Path) -> sqlite3.Connection:
     store.execute("PRAGMA journal_mode = WAL")
     store.execute("PRAGMA synchronous = FULL")
     store.execute("CREATE TABLE IF NOT EXISTS details (number INTEGER PRIMARY KEY AUTOINCREMENT, sealed BLOB)")
+    store.executescript(SCHEMA)
     return store

@@ -22,6 +22,8 @@ MERGE_LINKS = ("replaces", "replaced-by")
 _ID = re.compile(r"(?!\.+$)[A-Za-z0-9.-]{1,64}")
 _NOBODY = "p2pledger-nobody"
 _RECORDS_MAX = 2 * LINKS_MAX
+Replies = dict[tuple[PatientEntry, ...], Sequence[EnrolledPatient] | None]
+"""The custodian service's replies, by the entries that it was sent."""
 
 
 def is_fhir_id(text: object) -> bool:
@@ -75,23 +77,29 @@ class UpstreamPatients:
     wait_s: float
     """How long a request waits for the chain to confirm an enrolment."""
 
-    async def enrol(self, patient: str) -> EnrolledPatient | None:
+    async def enrol(self, patient: str, replies: Replies | None = None) -> EnrolledPatient | None:
         """Enrol a patient and those linked with them, if necessary. Return None if the server has no such patient.
 
         The Patient resources are read every time, because after a merge on the server a duplicate's records may already
-        lie in the survivor's chart, and the duplicate's objections must then apply to them.
+        lie in the survivor's chart, and the duplicate's objections must then apply to them. The custodian service
+        is asked only what is not in `replies`, to which its new replies are added.
         """
         entries = await self._entries([patient])
         read, found = {patient}, None
         while True:
             wanted = {one for entry in entries for one in (*entry.replaces, *entry.replaced_by)}
             if wanted <= read or len(read) >= _RECORDS_MAX:
-                found = next(iter(await self.office.enrol_patients(self.system, entries, self.wait_s) or ()), None)
+                found = next(iter(await self._enrolled(entries, {} if replies is None else replies)), None)
                 wanted = set() if found is None else set(found.merged)  # Their links may have been removed.
             if wanted <= read or len(read) >= _RECORDS_MAX:
                 return found
             entries += await self._entries(sorted(wanted - read))
             read |= wanted
+
+    async def _enrolled(self, entries: Sequence[PatientEntry], replies: Replies) -> Sequence[EnrolledPatient]:
+        if (key := tuple(entries)) not in replies:
+            replies[key] = await self.office.enrol_patients(self.system, entries, self.wait_s)
+        return replies[key] or ()
 
     async def enrol_namesakes(self, identifiers: Sequence[tuple[str, str]]) -> None:
         """Enrol the server's patients who have one of these identifiers, before a client writes it into a Patient.

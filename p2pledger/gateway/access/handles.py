@@ -9,17 +9,20 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import TypeAlias
+from functools import partial
+from typing import TypeAlias, get_args
 
 from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
 from p2pledger.custodian.ingest.seal import compartment_name
 from p2pledger.fhir.clinical_dates import months_of
-from p2pledger.fhir.compartments import RELATED_CLASSES, class_of
+from p2pledger.fhir.compartments import CLASSES, RELATED_CLASSES, class_of
 from p2pledger.fhir.origins import IN_THE_NAME_OF, UNKNOWN, OriginResolver
+from p2pledger.fhir.sensitivity import Label
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.chart_labels import UNRESOLVED
 from p2pledger.gateway.access.origins import Origins
 from p2pledger.gateway.access.precheck import NamedByConsents
+from p2pledger.gateway.access.single_flight import SingleFlight
 from p2pledger.gateway.upstream import Upstream
 from p2pledger.health.consent.contracts import Consent, PolicyException
 from p2pledger.health.records.commitments import AUTHORS_MAX, RecordRef
@@ -31,10 +34,17 @@ from p2pledger.records.consent_names import upstream_ref
 from p2pledger.records.manifest import LASTING, copies_name, encounter_name
 from p2pledger.vault.custodian_wire import HANDLE_NAME_MAX, HandleKind
 
-_CHARTS_MAX = 1_024
+_CHARTS_MAX = 4_096
 Names: TypeAlias = tuple[HandleKind, str]
 _SOMETHING: Names = ("class", "other")
 """Requested when no handle is missing, so that a hidden record does not cause an extra request."""
+_COMMON: tuple[Names, ...] = (
+    *(("compartment", one) for one in CLASSES),
+    *(("class", one) for one in CLASSES),
+    *(("label", one) for one in (*get_args(Label), UNRESOLVED) if one != "N"),
+)
+"""The handles that suffice to check any record against plain consents."""
+_NOBODY = NamedByConsents.of(())
 MakeHandles: TypeAlias = Callable[[bytes, Sequence[Names]], Awaitable[Sequence[bytes]]]
 """Returns the handles for a pid and some names, in the order of the names."""
 
@@ -46,6 +56,7 @@ class CompartmentHandles:
         self._organisation, self._make, self._upstream = organisation, make, upstream
         self._charts: OrderedDict[bytes, dict[Names, bytes]] = OrderedDict()
         """The handles of patients' records, which never change."""
+        self._prefetched, self._flights = set[bytes](), SingleFlight()
 
     async def index(
         self,
@@ -83,15 +94,86 @@ class CompartmentHandles:
 
     async def of_type(self, pid: bytes, resource_type: str) -> ChartIndex:
         """Return the index of an imaginary normal record, so that a request that finds nothing can be logged."""
-        item = ExtractedResource(0, resource_type.encode(), {"resourceType": resource_type})
-        return await self.index(pid, [item], (), [("N",)])
+        return await self.index(pid, [_ordinary(resource_type)], (), [("N",)])
+
+    # For plain consents (see `is_plain`)
+
+    def has(self, pid: bytes) -> bool:
+        """Return whether `prefetch` would ask for nothing."""
+        return pid in self._prefetched
+
+    async def prefetch(self, pid: bytes) -> None:
+        """Fetch the handles that every chart has. The request is the same whatever this chart contains."""
+        if not self.has(pid):
+            made = await self._flights.run(pid, partial(self._make, pid, _COMMON))
+            self._handles(pid).update(zip(_COMMON, made, strict=True))
+            self._prefetched.add(pid)
+
+    async def classes(self, pid: bytes) -> list[tuple[bytes, bytes]]:
+        """Return the handles of each class's normal compartment, and of the class itself."""
+        await self.prefetch(pid)
+        handles = self._handles(pid)
+        return [(handles["compartment", one], handles["class", one]) for one in CLASSES]
+
+    def draft_index(
+        self,
+        pid: bytes,
+        items: Sequence[ExtractedResource],
+        consents: Sequence[Consent],
+        labels: Sequence[Sequence[str]],
+    ) -> ChartIndex:
+        """Return entries that suffice to predict decisions, without any request. Call `prefetch` first.
+
+        Sensitive compartments may have placeholders, because fetching a hidden record's handle would reveal it.
+        """
+        marks = self._plain_marks(pid, consents)
+        entries = marks.entries(items, labels, self._organisation)
+        assert all(kind == "compartment" and "/" in name for kind, name in marks.missing), (
+            "a deciding handle is missing"
+        )
+        return ChartIndex(pid, self._organisation, entries)
+
+    async def plain_index(
+        self,
+        pid: bytes,
+        items: Sequence[ExtractedResource],
+        consents: Sequence[Consent],
+        labels: Sequence[Sequence[str]],
+    ) -> ChartIndex:
+        """Return entries without placeholders, for records that the reader may see."""
+        await self.prefetch(pid)
+        marks = self._plain_marks(pid, consents)
+        entries = marks.entries(items, labels, self._organisation)
+        if names := sorted(marks.missing):
+            marks.handles.update(zip(names, await self._make(pid, names), strict=True))
+            entries = marks.entries(items, labels, self._organisation)
+        return ChartIndex(pid, self._organisation, entries)
+
+    async def plain_of_type(self, pid: bytes, resource_type: str) -> ChartIndex:
+        """Return the index of an imaginary normal record, like `of_type`."""
+        return await self.plain_index(pid, [_ordinary(resource_type)], (), [("N",)])
+
+    def _plain_marks(self, pid: bytes, consents: Sequence[Consent]) -> "_Marks":
+        return _Marks(self._handles(pid), set(), (), (), _denials(consents), None, limits_classes(consents), _NOBODY)
 
     def _handles(self, pid: bytes) -> dict[Names, bytes]:
         found = self._charts.setdefault(pid, {})
         self._charts.move_to_end(pid)
         if len(self._charts) > _CHARTS_MAX:
-            self._charts.popitem(last=False)
+            self._prefetched.discard(self._charts.popitem(last=False)[0])
         return found
+
+
+def _ordinary(resource_type: str) -> ExtractedResource:
+    return ExtractedResource(0, resource_type.encode(), {"resourceType": resource_type})
+
+
+def is_plain(consents: Sequence[Consent]) -> bool:
+    """Return whether a record's class, month and labels are all that these consents can decide by."""
+    if NamedByConsents.of(consents) != _NOBODY or excluded(consents) or excluded_months(consents):
+        return False
+    terms = (one.terms for one in consents if one.revoked is None)
+    return all(one.compartments is None or (one.base == "permit" and one.labels == ()) for one in terms)
 
 
 def has_readable_date(item: ExtractedResource) -> bool:
@@ -134,7 +216,8 @@ class _Marks:
     excluded: Collection[bytes]
     excluded_months: Collection[Months]
     denials: Sequence[PolicyException]
-    origins: Origins
+    origins: Origins | None
+    """None if the entries need no authors and encounters."""
     limits_classes: bool
     named: NamedByConsents
 
@@ -144,7 +227,7 @@ class _Marks:
         found = self.handles.get((kind, name))
         if found is None:
             self.missing.add((kind, name))
-        return found or bytes(16)
+        return found or sha256(name.encode())[:16]
 
     def entries(
         self, items: Sequence[ExtractedResource], labels: Sequence[Sequence[str]], organisation: bytes
@@ -170,8 +253,8 @@ class _Marks:
             class_handle=self.of("class", resource_class),
             compartments=(compartment, *dict.fromkeys(further)),
             labels=tuple(sorted(label_handles)),
-            authors=self._authors(item) or (organisation,),
-            encounter=self._encounter(item),
+            authors=() if self.origins is None else self._authors(item, self.origins) or (organisation,),
+            encounter=None if self.origins is None else self._encounter(item, self.origins),
             month=first,
             related_classes=tuple(self.of("class", one) for one in related),
         )
@@ -182,18 +265,18 @@ class _Marks:
             return RecordRef(sha256(item.data)[:16], 0)
         return upstream_ref(self.of("author", copies_name(f"{item.resource_type}/{item.resource.get('id') or ''}")))
 
-    def _authors(self, item: ExtractedResource) -> tuple[bytes, ...]:
+    def _authors(self, item: ExtractedResource, origins: Origins) -> tuple[bytes, ...]:
         """Return the authors. A consent for a person holds for any employer, so an employer counts only if named."""
-        found = {name: self.of("author", name) for name in self.origins.resolver.authors(item.resource, AUTHORS_MAX)}
+        found = {name: self.of("author", name) for name in origins.resolver.authors(item.resource, AUTHORS_MAX)}
         return tuple(
             sorted({one for name, one in found.items() if one in self.named.authors or name[:1] != IN_THE_NAME_OF})
         )
 
-    def _encounter(self, item: ExtractedResource) -> bytes:
+    def _encounter(self, item: ExtractedResource, origins: Origins) -> bytes:
         """Return the one handle that a request declares for an encounter and those that enclose it."""
         if not self.named.encounters:
-            return self.of("encounter", encounter_name(self.origins.resolver.encounter(item.resource)))
-        nested = [self.of("encounter", encounter_name(one)) for one in self.origins.encounters(item.resource)]
+            return self.of("encounter", encounter_name(origins.resolver.encounter(item.resource)))
+        nested = [self.of("encounter", encounter_name(one)) for one in origins.encounters(item.resource)]
         excluded = [one for one in nested if any(one in denial.encounters for denial in self.denials)]
         if len(excluded) > 1:  # Every exclusion of an encounter also applies to an unknown one.
             return self.of("encounter", encounter_name(UNKNOWN))

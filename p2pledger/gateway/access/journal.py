@@ -12,12 +12,13 @@ from tempfile import TemporaryFile
 from threading import Lock
 
 from p2pledger.chain.transaction import Transaction, parse
+from p2pledger.client.times import instant
 from p2pledger.node.home.home import read_bounded, write_new
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 
 _WAITING, _CONTRADICTED = "waiting", "contradicted"
-_SHOWN, _REFUSED = ".shown", ".refused"
+_SHOWN, _REFUSED, _LEASE = ".shown", ".refused", ".lease"
 
 
 class JournalledReader(Record, frozen=True):
@@ -102,6 +103,13 @@ class Journal:
         shown.rename(self._contradicted / shown.name)
         return False
 
+    def contradict_lease(self, access_id: bytes, revoked_ms: int, last_ms: int) -> None:
+        """Durably note that a lease was used after its consent had been revoked. Raises InvalidInput."""
+        path = self._contradicted / f"{access_id.hex()}{_LEASE}"
+        if not path.exists():
+            times = f"consent revoked: {instant(revoked_ms)}\nlast answer: {instant(last_ms)}\n"
+            write_new(path, f"access: {access_id.hex()}\n{times}".encode(), 0o600)
+
     def check(self) -> None:
         """Raises OSError where nothing can be written."""
         with TemporaryFile(dir=self._waiting) as file:
@@ -117,8 +125,8 @@ class Journal:
 
     @property
     def contradicted(self) -> int:
-        """Return the number of journalled accesses that the chain denied, which the privacy officer should review."""
-        return sum(1 for _ in self._files(self._contradicted))
+        """Return the number of accesses that showed what the chain denies, which the privacy officer should review."""
+        return len([*self._files(self._contradicted), *self._contradicted.glob(f"*{_LEASE}")])
 
     @staticmethod
     def _files(folder: Path) -> Iterator[Path]:

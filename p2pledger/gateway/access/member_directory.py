@@ -20,9 +20,10 @@ from p2pledger.custodian.client import CustodianClient, DescribedChart, StaffKin
 from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.cached_directory import ANSWER_S
-from p2pledger.gateway.access.enrolment import UpstreamPatients, is_fhir_id
+from p2pledger.gateway.access.enrolment import Replies, UpstreamPatients, is_fhir_id
 from p2pledger.gateway.access.handles import CompartmentHandles
 from p2pledger.gateway.access.precheck import Chart, Colleague
+from p2pledger.gateway.access.single_flight import SingleFlight
 from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.gateway.http.errors import DENIED, NOT_ENROLLED, Ended
@@ -66,13 +67,14 @@ class _Kept(Generic[K, V]):
 
     def __init__(self) -> None:
         self._found: OrderedDict[K, tuple[int, V]] = OrderedDict()
+        self._flights = SingleFlight()
 
     async def get(self, key: K, now_ms: int, ask: Callable[[], Awaitable[tuple[int, V]]]) -> V:
         """What was answered before, or is now; `ask` says until when that is good."""
         until_ms, value = self._found.get(key, (0, None))
         if until_ms > now_ms and value is not None:
             return value
-        until_ms, found = await ask()
+        until_ms, found = await self._flights.run(key, ask)
         self._found[key] = until_ms, found
         if len(self._found) > _KEPT:
             self._found.popitem(last=False)
@@ -98,7 +100,7 @@ class MemberDirectory:
     ) -> None:
         """Take one of the organisation's account keys, and in `people` the system of the upstream server's ids."""
         self.office, self.ledger, self.enrolment = office, ledger, enrolment
-        self._house, self._staff_keys, self._marking, self.people = house, staff_keys, marking, people
+        self._house, self._staff_keys, self.handles, self.people = house, staff_keys, marking, people
         self._staff: _Kept[str, Practitioner] = _Kept()
         self._enrolments: dict[str, EnrolledReply] = {}
         self._groups: dict[bytes, tuple[bytes, ...]] = {}
@@ -200,9 +202,9 @@ class MemberDirectory:
         enrolled = await self.enrolment.enrol(patient)
         return None if enrolled is None else enrolled.pid
 
-    async def merged(self, patient: str) -> tuple[str, ...]:
+    async def merged(self, patient: str, replies: Replies | None = None) -> tuple[str, ...]:
         """Follow a patient's links on the upstream server, and return the FHIR ids of their other records."""
-        enrolled = None if self.enrolment is None else await self.enrolment.enrol(patient)
+        enrolled = None if self.enrolment is None else await self.enrolment.enrol(patient, replies)
         return () if enrolled is None else enrolled.merged
 
     async def pid_at(self, custodian: bytes, system: str, patient: str) -> bytes | None:
@@ -249,20 +251,20 @@ class MemberDirectory:
         labels: Sequence[Sequence[str]],
     ) -> ChartIndex:
         """Return the handles by which consents refer to these records, which have these labels."""
-        return await self._marking.index(pid, items, consents, labels)
+        return await self.handles.index(pid, items, consents, labels)
 
     async def ordinary(self, pid: bytes, resource_type: str) -> ChartIndex:
         """One ordinary record, as every chart might have."""
         now = datetime.now(UTC)  # it is of this month, and its handles never change
 
         async def ask() -> tuple[int, ChartIndex]:
-            return FOREVER_MS, await self._marking.of_type(pid, resource_type)
+            return FOREVER_MS, await self.handles.of_type(pid, resource_type)
 
         return await self._ordinary.get((pid, resource_type, now.year, now.month), self.ledger.time.now_ms(), ask)
 
     async def index_nothing(self, resource_type: str) -> None:
         """Send the vault service as many requests as `index` would, so a missing record looks like a hidden one."""
-        await self._marking.of_type(_NOBODY, resource_type)
+        await self.handles.of_type(_NOBODY, resource_type)
 
 
 def deciding(found: DescribedChart, ledger: LedgerClient) -> Chart:

@@ -2,7 +2,7 @@
 
 The contract's own `decide` is called for each kind of record under each consent that the reader can open. Records that
 are allowed together go into one request, so usually only one is sent. The prediction grants nothing: only the chain's
-decision does.
+decision does. It works on unsigned trials, because keys and signatures would cost far more than the decisions.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -15,17 +15,19 @@ from p2pledger.gateway.auth.role_limits import EVERYTHING, RoleLimits
 from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.health.consent import evaluator
 from p2pledger.health.consent.contracts import AccessRequest, Consent, ConsentGrant, PolicyException
-from p2pledger.health.consent.evaluator import EvaluationContext, Reader
+from p2pledger.health.consent.evaluator import Decision, EvaluationContext, Reader
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.enrolment import decisions
 from p2pledger.health.enrolment.decisions import PatientConsents
 from p2pledger.health.records.commitments import record_handle
 from p2pledger.primitives.errors import Code, InvalidInput
-from p2pledger.primitives.ids import AccountKey, ChainId
+from p2pledger.primitives.ids import AccountKey, ChainId, Millis
 from p2pledger.primitives.limits import BREAK_GLASS_RECORDS_MAX
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.records.reader import ask_for
+from p2pledger.records.request_scope import DECLARED, declaration, months_of, needed
 from p2pledger.records.tickets import Ticket
+from p2pledger.wallet.consents import EVERYTHING as WHOLE_SCOPE
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import Persona
 
@@ -33,6 +35,7 @@ KINDS_MAX = 8_192
 """Kinds of records in one answer that are told apart; those beyond are left out."""
 _NAMED_RECORDS_MAX = 256
 """How many records one request can list."""
+_BLANK = b"\xff" * 32
 _PARTLY = frozenset({Code.OK, Code.E_SCOPE, Code.E_LABEL})
 """What a consent says that means this reader and this purpose, whatever it says of the record."""
 
@@ -111,6 +114,16 @@ class _Basis:
 
 
 @dataclass(frozen=True, slots=True)
+class Trial:
+    """An unsigned request for some records, with the decision that the chain should make."""
+
+    operation: AccessRequest
+    places: frozenset[int]
+    is_foreseen: bool
+    basis: _Basis
+
+
+@dataclass(frozen=True, slots=True)
 class Chart:
     """What decides about one patient's records."""
 
@@ -134,7 +147,7 @@ class Chart:
         return any(self._says_something(asker, ordinary, card) for card in (None, *self.cards))
 
     def _says_something(self, asker: Requester, ordinary: ChartIndex, card: ConsentCard | None) -> bool:
-        request, _ = self._operation(asker, ordinary, _Basis(card, declared=False))
+        request = _unsigned(asker, ordinary, _Basis(card, declared=False))
         if asker.purpose == "BTG":  # for which no consent is needed
             return self._allows(asker, request)
         if self._is_objected_to(asker, ordinary, card):
@@ -146,7 +159,7 @@ class Chart:
             meant = [consent for consent in self._candidates(asker) if consent.terms.consent_id == card.consent_id]
         if not meant:
             if self.held is not None:  # A merged identity's excluded period denies any request that declares no months.
-                request, _ = self._operation(asker, ordinary, _Basis(card, declared=True))
+                request = _unsigned(asker, ordinary, _Basis(card, declared=True))
             return self._allows(asker, request)
         return any(evaluator.judge(consent, request, actor, time_ms) in _PARTLY for consent in meant)
 
@@ -154,8 +167,8 @@ class Chart:
         """Return whether a paper objection, or one under a merged identity, denies even an ordinary record."""
         if self.held is None:
             return False
-        request, _ = self._operation(asker, ordinary, _Basis(card, declared=True))
-        return self._decide(asker, request) is Code.E_OBJECTION
+        request = _unsigned(asker, ordinary, _Basis(card, declared=True))
+        return self.decide(asker, request).code is Code.E_OBJECTION
 
     def _candidates(self, asker: Requester) -> Sequence[Consent]:
         """Return the consents that can permit something to this reader."""
@@ -167,23 +180,33 @@ class Chart:
 
     def plan(self, asker: Requester, index: ChartIndex) -> list[Request]:
         """Requests for all that is allowed; where nothing is, one that will be denied, for the patient's log."""
-        left, found = frozenset(range(len(index.entries))), list[Request]()
+        return [self._signed(asker, index, one) for one in self.trials(asker, index) or [self._denied(asker, index)]]
+
+    def foresee(self, asker: Requester, index: ChartIndex) -> frozenset[int]:
+        """Return the places of the records that the chain should allow."""
+        return frozenset[int]().union(*(one.places for one in self.trials(asker, index)))
+
+    def trials(self, asker: Requester, index: ChartIndex) -> list[Trial]:
+        """Return as few unsigned requests as possible for all the records that the chain should allow."""
+        left, found = frozenset(range(len(index.entries))), list[Trial]()
         for declared in (False, True):
             for card in (None, *self.cards):
+                if not left:
+                    return found
                 basis = _Basis(card, declared)
                 for request in self._allowed(asker, index, left, basis):
                     found.append(request)
                     left -= request.places
-        return found or [self._denied(asker, index)]
+        return found
 
-    def _allowed(self, asker: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Iterator[Request]:
+    def _allowed(self, asker: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Iterator[Trial]:
         """As few requests as possible for those of the records that this basis allows."""
         named = NamedByConsents.of(self.consents).records
         most = (
             BREAK_GLASS_RECORDS_MAX if asker.purpose == "BTG" else _NAMED_RECORDS_MAX if named else len(index.entries)
         )
         kinds = [part for kind in _kinds(index, places, basis, named) for part in _parts(kind, most)]
-        allowed = [one for kind in kinds if (one := self._request(asker, index, kind, basis)).is_foreseen]
+        allowed = [one for kind in kinds if (one := self._trial(asker, index, kind, basis)).is_foreseen]
         if len(allowed) <= 1:
             yield from allowed
             return
@@ -196,56 +219,91 @@ class Chart:
 
     def _folded(
         self, asker: Requester, index: ChartIndex, kinds: Sequence[frozenset[int]], basis: _Basis
-    ) -> Iterator[Request]:
+    ) -> Iterator[Trial]:
         """Kinds that are allowed each, and not all together: an exception may touch only what two of them say."""
-        so_far = self._request(asker, index, kinds[0], basis)
+        so_far = self._trial(asker, index, kinds[0], basis)
         for kind in kinds[1:]:
             wider = self._together(asker, index, so_far.places | kind, basis)
             if wider is not None:
                 so_far = wider
             else:
                 yield so_far
-                so_far = self._request(asker, index, kind, basis)
+                so_far = self._trial(asker, index, kind, basis)
         yield so_far
 
-    def _together(self, asker: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Request | None:
+    def _together(self, asker: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Trial | None:
         """Return one request for all these records, or None if it would be denied or would declare too much."""
         try:
-            request = self._request(asker, index, places, basis)
+            request = self._trial(asker, index, places, basis)
         except InvalidInput:
             return None
         return request if request.is_foreseen else None
 
-    def _denied(self, asker: Requester, index: ChartIndex) -> Request:
+    def _denied(self, asker: Requester, index: ChartIndex) -> Trial:
         everything = frozenset(range(len(index.entries)))
-        return self._request(asker, index, everything, _Basis(None, declared=False))
+        return self._trial(asker, index, everything, _Basis(None, declared=False))
 
-    def _request(self, asker: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Request:
-        part = ChartIndex(index.pid, index.custodian, tuple(index.entries[place] for place in sorted(places)))
-        operation, ticket = self._operation(asker, part, basis)
-        slip = slip_of(ticket, asker.reason, with_records=False)  # which have names for this answer only
-        return Request(operation, places, self._allows(asker, operation), slip, self.is_waiting)
+    def _trial(self, asker: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Trial:
+        operation = _unsigned(asker, index.at(sorted(places)), basis)
+        return Trial(operation, places, self._allows(asker, operation), basis)
 
-    def _operation(self, asker: Requester, part: ChartIndex, basis: _Basis) -> tuple[AccessRequest, Ticket]:
-        return ask_for(
+    def _signed(self, asker: Requester, index: ChartIndex, trial: Trial) -> Request:
+        operation, ticket = ask_for(
             asker.persona,
             self.chain,
-            part,
+            index.at(sorted(trial.places)),
             asker.purpose,
             asker.not_after_ms,
-            card=basis.card,
+            card=trial.basis.card,
             reason=asker.reason,
-            declared=basis.declared,
+            declared=trial.basis.declared,
             access_id=gateway_access_id(),
         )
+        slip = slip_of(ticket, asker.reason, with_records=False)  # which have names for this answer only
+        return Request(operation, trial.places, self._allows(asker, operation), slip, self.is_waiting)
 
     def _allows(self, asker: Requester, operation: AccessRequest) -> bool:
-        return self._decide(asker, operation) is Code.OK
+        return self.decide(asker, operation).code is Code.OK
 
-    def _decide(self, asker: Requester, operation: AccessRequest) -> Code:
+    def decide(self, asker: Requester, operation: AccessRequest) -> Decision:
+        """Return the decision that the chain should make on a request, signed or not."""
         if self.held is None:
-            return evaluator.decide(operation, asker.reader, self.consents, self.setting).code
-        return decisions.decide(operation, asker.reader, self.held, self.setting).code
+            return evaluator.decide(operation, asker.reader, self.consents, self.setting)
+        return decisions.decide(operation, asker.reader, self.held, self.setting)
+
+    @property
+    def all_consents(self) -> list[Consent]:
+        """The consents of this identity and of those merged with it."""
+        merged = () if self.held is None else self.held.merged
+        return [*self.consents, *(one for _, other in merged for one in other.consents)]
+
+
+def _unsigned(asker: Requester, part: ChartIndex, basis: _Basis) -> AccessRequest:
+    """Return the request that `ask_for` would build, with blanks for its id, key, commitments and signature."""
+    card = basis.card
+    said = needed(card, part) | (DECLARED if basis.declared else frozenset())
+    named = declaration(part, said) if said else WHOLE_SCOPE
+    return AccessRequest(
+        access_id=bytes(16),
+        organisation=asker.persona.organisation,
+        pid=part.pid,
+        basis=None if card is None else card.consent_id,
+        purpose=asker.purpose,
+        actor_opening=None if card is None else card.actor,
+        scope_commit=_BLANK,
+        n_records=len(part.entries),
+        compartments=tuple(sorted({handle for entry in part.entries for handle in entry.compartments})),
+        labels=tuple(sorted({handle for entry in part.entries for handle in entry.labels})),
+        months=months_of(part) if "months" in said else None,
+        reader_eph_x25519=_BLANK,
+        pop=bytes(64),
+        not_after_ms=Millis(asker.not_after_ms),
+        reason_commit=None if asker.reason is None else _BLANK,
+        classes=tuple(sorted(named.classes)),
+        records=tuple(sorted(named.records)),
+        authors=tuple(sorted(named.authors)),
+        encounters=tuple(sorted(named.encounters)),
+    )
 
 
 def _kinds(index: ChartIndex, places: frozenset[int], basis: _Basis, named: frozenset[bytes]) -> list[frozenset[int]]:

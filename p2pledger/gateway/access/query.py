@@ -33,6 +33,8 @@ class RecordQuery:
     """Whether records may be sent before the chain has decided, with the access kept in the journal."""
     trail: Trail = field(default_factory=Trail, compare=False)
     """Records what the request shows or writes."""
+    may_lease: bool = False
+    """Whether the request only reads. A write always gets a decision and a log entry of its own."""
 
     @property
     def named_purpose(self) -> str | None:

@@ -15,7 +15,8 @@ from msgspec.structs import replace
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.detail_queue import DetailQueue
-from p2pledger.gateway.http.errors import Ended, Fault
+from p2pledger.gateway.access.lease import Lease
+from p2pledger.gateway.http.errors import DENIED, Ended, Fault
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Bytes16, Millis
@@ -68,6 +69,8 @@ class Trail:
     request: str = ""
     """The method, path and query as they were sent."""
     purpose: str = ""
+    leases: set[Lease] = field(default_factory=set)
+    """The leases under which it has opened records."""
     _opened: dict[bytes, _Opened] = field(default_factory=dict)
 
     def fork(self) -> "Trail":
@@ -97,7 +100,13 @@ class Trail:
     async def shown(
         self, action: Action, items: Iterable[ExtractedResource], search: str = "", *, may_name_others: bool = False
     ) -> None:
-        """Durably record the answer for each chart that was opened, even if it has no records. Raises NOT_RECORDED."""
+        """Durably record the answer for each chart that was opened, even if it has no records.
+
+        Raises NOT_RECORDED, or DENIED if a lease was revoked while the answer was put together.
+        """
+        for lease in list(self.leases):
+            if lease.trust_s and not await lease.confirm() and lease.is_denied:
+                raise Ended(DENIED)
         names = list(dict.fromkeys(map(_name, items)))
         details = [
             replace(self._detail(pid, action, part), search=cut(search), may_name_others=may_name_others)
@@ -158,6 +167,8 @@ class Trail:
                 await self.origin.queue.keep(details)
             except StoreError as error:
                 _log.error("access_details_not_kept", reason=str(error))
+                for lease in self.leases:  # Its chain may be sealed, so the next request must not use it.
+                    lease.is_over = True
                 raise Ended(NOT_RECORDED) from error
 
 

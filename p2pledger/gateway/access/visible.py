@@ -5,15 +5,15 @@ chart might have, so neither the answer nor the log reveals that hidden records 
 """
 
 import json
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.chart_labels import UNRESOLVED, LabelLookup
 from p2pledger.gateway.access.coalescing import Asked
-from p2pledger.gateway.access.handles import has_readable_date
+from p2pledger.gateway.access.handles import has_readable_date, is_plain
 from p2pledger.gateway.access.member_directory import MemberDirectory
-from p2pledger.gateway.access.precheck import Chart, Request, Requester
+from p2pledger.gateway.access.precheck import Chart, Requester
 from p2pledger.gateway.access.query import Slice, name_of
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.records.chart_index import ChartIndex
@@ -31,9 +31,12 @@ _WITHHELD = ExtractedResource(0, json.dumps(_OUTCOME).encode(), _OUTCOME)
 class ChartSelection:
     """Before the chain has decided."""
 
-    asked: Asked
+    rules: Chart
+    asker: Requester
+    index: ChartIndex
+    """The records to ask the chain about."""
     items: Sequence[ExtractedResource] = ()
-    """The records that the requests number."""
+    """The same records, unless the index has only the ordinary one."""
     page: frozenset[int] = frozenset()
     """Those of them that the answer should have."""
     total: int = 0
@@ -42,6 +45,11 @@ class ChartSelection:
     """A warning, if a record is withheld that might have been shown had a lookup of labels not failed."""
     order: tuple[str, ...] = ()
     """The names of those records."""
+
+    @property
+    def asked(self) -> Asked:
+        """Newly signed requests for the records."""
+        return Asked(self.index, self.rules.plan(self.asker, self.index))
 
     def shown(self, decided: Collection[int]) -> list[ExtractedResource]:
         """What may leave, by the numbers that the chain has allowed."""
@@ -61,11 +69,20 @@ class PatientChart:
     rules: Chart
     ordinary: ChartIndex
     """One ordinary record of the type that was asked for."""
+    is_plain: bool = False
+    """Whether records are checked without asking the custodian service for their handles."""
 
     @staticmethod
     async def of(directory: MemberDirectory, pid: bytes, resource_type: str) -> "PatientChart":
         """Fetch the current state from the vault service. Raise Unavailable."""
         return PatientChart(directory, pid, await directory.chart(pid), await directory.ordinary(pid, resource_type))
+
+    @staticmethod
+    async def for_lease(directory: MemberDirectory, pid: bytes, resource_type: str, rules: Chart) -> "PatientChart":
+        """Return a chart with this state, which asks the vault service as little as its consents allow."""
+        if not is_plain(rules.all_consents):
+            return PatientChart(directory, pid, rules, await directory.ordinary(pid, resource_type))
+        return PatientChart(directory, pid, rules, await directory.handles.plain_of_type(pid, resource_type), True)
 
     def is_open_to(self, asker: Requester) -> bool:
         """Whether there may be anything to see; depends on no record."""
@@ -73,20 +90,37 @@ class PatientChart:
 
     def nothing(self, asker: Requester) -> ChartSelection:
         """For an answer without records."""
-        return ChartSelection(Asked(self.ordinary, self.rules.plan(asker, self.ordinary)))
+        return ChartSelection(self.rules, asker, self.ordinary)
 
     async def select(self, asker: Requester, lookup: LabelLookup, part: Slice) -> ChartSelection:
         """Return a page of the lookup's records that the reader should be allowed to see."""
         places = await self._candidates(asker, lookup)
         items, labels = [lookup.items[place] for place in places], await lookup.complete(places)
-        index = await self.directory.index(self.pid, items, deciding_consents(self.rules, asker), labels)
-        requests = self.rules.plan(asker, index) if items else []
-        foreseen = _foreseen(requests)
+        index = await self._index(items, deciding_consents(self.rules, asker), labels)
+        foreseen = self.rules.foresee(asker, index)
         withheld = [places[number] for number, own in enumerate(labels) if UNRESOLVED in own and number not in foreseen]
         # A warning about a record that is hidden whatever it inherits, for example by its class, would reveal it.
         is_incomplete = lookup.has_failed and bool(await self._allowed_by_own_labels(asker, lookup, withheld))
-        selection = self._page(asker, items, Asked(index, requests), part)
-        return replace(selection, remarks=(_WITHHELD,) if is_incomplete else ())
+        remarks, allowed = (_WITHHELD,) if is_incomplete else (), sorted(foreseen)
+        if not allowed:
+            return replace(self.nothing(asker), remarks=remarks)
+        page = part.of(allowed, lambda place: name_of(items[place]))
+        asked = page if 0 < len(page) < len(allowed) else allowed  # A bare total is logged as an access to all.
+        shown, index = [items[place] for place in asked], index.at(asked)
+        if self.is_plain and any(entry.labels for entry in index.entries):
+            own = [labels[place] for place in asked]
+            index = await self.directory.handles.plain_index(self.pid, shown, self.rules.consents, own)
+        order = tuple(name_of(items[place]) for place in allowed)
+        on_page = frozenset(range(len(page)))
+        return ChartSelection(self.rules, asker, index, shown, on_page, len(allowed), remarks, order)
+
+    async def _index(
+        self, items: Sequence[ExtractedResource], consents: Sequence[Consent], labels: Sequence[Sequence[str]]
+    ) -> ChartIndex:
+        if not self.is_plain:
+            return await self.directory.index(self.pid, items, consents, labels)
+        await self.directory.handles.prefetch(self.pid)
+        return self.directory.handles.draft_index(self.pid, items, consents, labels)
 
     async def _candidates(self, asker: Requester, lookup: LabelLookup) -> list[int]:
         """Return the places of the records that their own content does not hide.
@@ -99,23 +133,12 @@ class PatientChart:
 
     async def _allowed_by_own_labels(self, asker: Requester, lookup: LabelLookup, places: Sequence[int]) -> set[int]:
         """Return those of these places whose records would be allowed if they inherited no label."""
+        if self.is_plain and not places:
+            return set()
         own = lookup.own
         items, labels = [lookup.items[place] for place in places], [own[place] for place in places]
-        index = await self.directory.index(self.pid, items, self.rules.consents, labels)
-        return {places[number] for number in _foreseen(self.rules.plan(asker, index) if items else [])}
-
-    def _page(self, asker: Requester, items: Sequence[ExtractedResource], whole: Asked, part: Slice) -> ChartSelection:
-        index, foreseen = whole.index, sorted(_foreseen(whole.requests))
-        if not foreseen:
-            return self.nothing(asker)
-        order = tuple(name_of(items[place]) for place in foreseen)
-        page = part.of(foreseen, lambda place: name_of(items[place]))
-        if not 0 < len(page) < len(foreseen):
-            return ChartSelection(whole, items, frozenset(page), len(foreseen), order=order)
-        some = ChartIndex(index.pid, index.custodian, tuple(index.entries[place] for place in page))
-        shown = [items[place] for place in page]
-        asked = Asked(some, self.rules.plan(asker, some))
-        return ChartSelection(asked, shown, frozenset(range(len(shown))), len(foreseen), order=order)
+        index = await self._index(items, self.rules.consents, labels)
+        return {places[number] for number in self.rules.foresee(asker, index)}
 
 
 def deciding_consents(chart: Chart, asker: Requester) -> Sequence[Consent]:
@@ -125,12 +148,7 @@ def deciding_consents(chart: Chart, asker: Requester) -> Sequence[Consent]:
 
 def decidable(chart: Chart, asker: Requester, items: Sequence[ExtractedResource]) -> list[int]:
     """Return the places of all records, except those with an unreadable date if a consent depends on dates."""
-    merged = () if chart.held is None or asker.purpose == "BTG" else chart.held.merged
-    consents = [*deciding_consents(chart, asker), *(one for _, other in merged for one in other.consents)]
+    consents = () if asker.purpose == "BTG" else chart.all_consents
     terms = [one.terms for one in consents if one.revoked is None]
     needs_dates = any(one.months or any(part.months for part in one.exceptions) for one in terms)
     return [place for place, item in enumerate(items) if not needs_dates or has_readable_date(item)]
-
-
-def _foreseen(requests: Iterable[Request]) -> frozenset[int]:
-    return frozenset[int]().union(*(one.places for one in requests if one.is_foreseen))

@@ -13,8 +13,11 @@ from p2pledger.custodian.service.patient_index import identifiers_in
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.break_glass import refusal, requester
 from p2pledger.gateway.access.chart_labels import Labeller
-from p2pledger.gateway.access.coalescing import Asked, SharedAccesses
+from p2pledger.gateway.access.coalescing import SharedAccesses
 from p2pledger.gateway.access.decisions import AccessOutcome, Decisions
+from p2pledger.gateway.access.handles import is_plain
+from p2pledger.gateway.access.lease_lookups import LeaseLookups
+from p2pledger.gateway.access.leases import Visit
 from p2pledger.gateway.access.member_directory import MemberDirectory, Practitioner
 from p2pledger.gateway.access.precheck import Chart, Requester
 from p2pledger.gateway.access.query import WHOLE, RecordQuery, Slice, Visible, name_of
@@ -32,6 +35,7 @@ from p2pledger.gateway.http.errors import NEEDS_PATIENT, NOT_FOUND, STRANGERS, E
 from p2pledger.gateway.r4 import OVERLAY, finds
 from p2pledger.gateway.requests import NOBODY
 from p2pledger.gateway.upstream import FORBIDDEN_UPSTREAM, Upstream, UpstreamResult
+from p2pledger.records.chart_index import ChartIndex
 
 MERGED_NOT_COVERED = "This patient is merged with another Patient, whose records this token does not cover."
 _PATIENTS_AT_ONCE = 16
@@ -50,6 +54,7 @@ class OverlayReading:
     accesses: SharedAccesses
     pace: DecisionTiming = field(default_factory=DecisionTiming)
     documents: BinaryDocuments = field(default_factory=BinaryDocuments)
+    leased: LeaseLookups | None = None
 
     async def read(self, enquiry: RecordQuery, *path: str) -> Visible:
         """Return a resource or one version of it. Raises NOT_FOUND whether it is hidden or does not exist."""
@@ -109,6 +114,9 @@ class OverlayReading:
         if member is None and is_theirs:
             _note_own(enquiry, await self.directory.pid(patient), items)
             return Visible(tuple(items), len(items))
+        visit = self._visit(enquiry, member, patient) if is_theirs else None
+        if visit is not None and (leased := await self._under_lease(enquiry, visit, items)) is not None:
+            return leased
         pid, chart = await self._chart_of(member, patient if is_theirs else None, kind)
         assert member is not None, "patients have no other chart"
         asker = requester(enquiry, member, self.directory, _ACCESS_MS)
@@ -121,13 +129,61 @@ class OverlayReading:
             await self._planned(chart, asker, pid, items, lookup.own)
             if await self.directory.merged(patient):  # A link that is new brings a duplicate's objections.
                 chart = await self.directory.chart(pid)
-            asked = await self._planned(chart, asker, pid, items, await lookup.complete(range(len(items))))
-        decided = await self._decided(enquiry, asker, chart, asked)
-        shown = tuple(items[place] for place in sorted(decided.places))
+            allowed, index = await self._planned(chart, asker, pid, items, await lookup.complete(range(len(items))))
+        selection = ChartSelection(chart, asker, index, allowed, frozenset(range(len(allowed))))
+        return await self._read_selected(enquiry, patient, selection)
+
+    async def _under_lease(
+        self, enquiry: RecordQuery, visit: Visit, items: Sequence[ExtractedResource]
+    ) -> Visible | None:
+        """Return the records if there is a lease and they are visible, and otherwise None.
+
+        Nobody is asked before the records are known to have been visible. A hidden record thus takes the same way as
+        without a lease, on which it looks like a missing one.
+        """
+        assert self.leased is not None
+        asker, handles, lease = visit.asker, self.directory.handles, next(iter(self.leased.leases.of(visit)), None)
+        if lease is None or not handles.has(lease.request.pid) or not is_plain(lease.last_chart.all_consents):
+            return None
+        pid, known = lease.request.pid, lease.last_chart
+        lookup = await self.labeller.begin(visit.patient, items, asker.purpose)
+        foreseen = known.foresee(asker, handles.draft_index(pid, items, known.consents, lookup.own))
+        if foreseen.isdisjoint(decidable(known, asker, items)) or await self.directory.pid(visit.patient) != pid:
+            return None
+        await self.leased.merged(visit)
+        selection = await (await self._chart(visit, pid, items[0].resource_type)).select(asker, lookup, WHOLE)
+        return await self._read_selected(enquiry, visit.patient, selection) if selection.items else None
+
+    async def _read_selected(self, enquiry: RecordQuery, patient: str, selection: ChartSelection) -> Visible:
+        """Return the records of a read by id that the chain allows. Raises NOT_FOUND if there are none."""
+        decided = await self._decided(enquiry, patient, selection)
+        shown = tuple(selection.shown(decided.places))
         if not shown:
             raise Ended(NOT_FOUND)
-        enquiry.trail.opened(pid, shown, decided.access_ids, is_journalled=decided.is_journalled)
+        enquiry.trail.opened(selection.index.pid, shown, decided.access_ids, is_journalled=decided.is_journalled)
         return Visible(shown, len(shown), decided.is_journalled)
+
+    def _may_lease(self, enquiry: RecordQuery) -> bool:
+        """Return False for writes, exports and emergencies, and wherever leases are switched off."""
+        is_eligible = enquiry.may_lease and enquiry.may_wait and enquiry.named_purpose != "BTG"
+        is_recorded = enquiry.trail.origin is not None
+        return is_eligible and is_recorded and self.leased is not None and self.leased.leases.length_ms > 0
+
+    def _visit(self, enquiry: RecordQuery, member: Practitioner | None, patient: str) -> Visit | None:
+        """Return what identifies the leases that this request may use, or None if it may use none."""
+        if member is None or not self._may_lease(enquiry):
+            return None
+        return Visit(enquiry.requester(member, _ACCESS_MS), patient, enquiry.trail)
+
+    async def _chart(self, visit: Visit | None, pid: bytes, resource_type: str) -> PatientChart:
+        if visit is None or self.leased is None:
+            return await PatientChart.of(self.directory, pid, resource_type)
+        return await PatientChart.for_lease(self.directory, pid, resource_type, await self.leased.chart(visit, pid))
+
+    async def _merged(self, visit: Visit | None, patient: str) -> tuple[str, ...]:
+        if visit is None or self.leased is None:
+            return await self.directory.merged(patient)
+        return await self.leased.merged(visit)
 
     async def _planned(
         self,
@@ -136,15 +192,15 @@ class OverlayReading:
         pid: bytes,
         items: Sequence[ExtractedResource],
         labels: Sequence[Sequence[str]],
-    ) -> Asked:
-        """Return the access requests to send. If none would be allowed, queue the denial and raise NOT_FOUND."""
+    ) -> tuple[list[ExtractedResource], ChartIndex]:
+        """Return the records that should be allowed. If there are none, queue the denial and raise NOT_FOUND."""
         index = await self.directory.index(pid, items, deciding_consents(chart, asker), labels)
-        requests = chart.plan(asker, index)
-        if not any(one.is_foreseen for one in requests):
-            await self.decisions.later(asker, requests)
+        allowed = sorted(chart.foresee(asker, index))
+        if not allowed:
+            await self.decisions.later(asker, chart.plan(asker, index))
             await self.pace.wait()
             raise Ended(NOT_FOUND)
-        return Asked(index, requests)
+        return [items[place] for place in allowed], index.at(allowed)
 
     async def _chart_of(
         self, member: Practitioner | None, patient: str | None, resource_type: str
@@ -194,7 +250,7 @@ class OverlayReading:
         pid, asker = await self.directory.pid(patient), requester(enquiry, member, self.directory, _ACCESS_MS)
         if pid is None or resource_type is None or not enquiry.is_about(patient):
             return Visible((), 0)
-        chart = await PatientChart.of(self.directory, pid, resource_type)
+        chart = await self._chart(self._visit(enquiry, member, patient), pid, resource_type)
         if not chart.is_open_to(asker):
             return Visible((), 0)
         selection = await self._select(chart, asker, patient, items, WHOLE)
@@ -213,7 +269,8 @@ class OverlayReading:
         if member is None or not enquiry.is_about(patient):
             return enquiry.is_about(patient)
         pid, asker = await self.directory.pid(patient), requester(enquiry, member, self.directory, _ACCESS_MS)
-        return pid is not None and (await PatientChart.of(self.directory, pid, resource_type)).is_open_to(asker)
+        visit = self._visit(enquiry, member, patient)
+        return pid is not None and (await self._chart(visit, pid, resource_type)).is_open_to(asker)
 
     async def require_reader(self, enquiry: RecordQuery) -> None:
         """Raise Ended unless the caller is a patient, or is on the staff list and has a usable purpose."""
@@ -246,8 +303,8 @@ class OverlayReading:
 
         An export fetches a chart in batches, and passes each as `fetched` in place of the search's results.
         """
-        await self._member(enquiry, resource_types[0])
-        others = await self.directory.merged(patient) if enquiry.is_about(patient) else ()
+        visit = self._visit(enquiry, await self._member(enquiry, resource_types[0]), patient)
+        others = await self._merged(visit, patient) if enquiry.is_about(patient) else ()
         if not others or fetched is not None or tuple(resource_types) == ("Patient",):
             return await self._search_chart(enquiry, resource_types, patient, parameters, part, fetched)
         if enquiry.caller.patient is not None:  # A merge must not widen a token that names one patient.
@@ -317,15 +374,16 @@ class OverlayReading:
             return replace(part.page(items), remarks=remarks)
         asker = requester(enquiry, member, self.directory, _ACCESS_MS)
         with self.accesses.coming(asker, pid):
-            chart = await PatientChart.of(self.directory, pid, resource_types[0])
+            chart = await self._chart(self._visit(enquiry, member, patient), pid, resource_types[0])
             is_open = chart.is_open_to(asker)
             if is_open:
                 items, remarks = await self._found(enquiry, member, resource_types, patient, parameters, fetched)
                 selection = await self._select(chart, asker, patient, part.ranked(items), part)
             else:
                 selection = chart.nothing(asker)
-        decided = await self._decided(enquiry, asker, chart.rules, selection.asked)
-        if not is_open:
+        decided = await self._decided(enquiry, patient, selection)
+        # If the chain denies what the consents allow, as for a suspended reader, an empty list would mislead.
+        if not is_open or (not decided.places and chart.rules.foresee(asker, selection.index)):
             raise refusal(enquiry, member)
         shown = selection.shown(decided.places)
         enquiry.trail.opened(pid, shown, decided.access_ids, is_journalled=decided.is_journalled)
@@ -426,9 +484,15 @@ class OverlayReading:
             requester(enquiry, member, self.directory, _ACCESS_MS)
         return member
 
-    async def _decided(self, enquiry: RecordQuery, asker: Requester, chart: Chart, asked: Asked) -> AccessOutcome:
-        began, enquiry.trail.purpose = trio.current_time(), asker.purpose
-        decided = await self.accesses.on(asker, chart, asked, may_wait=enquiry.may_wait)
+    async def _decided(self, enquiry: RecordQuery, patient: str, selection: ChartSelection) -> AccessOutcome:
+        """Cover the records with leases if possible, and otherwise have the chain decide on this answer."""
+        asker, chart, enquiry.trail.purpose = selection.asker, selection.rules, selection.asker.purpose
+        if self.leased is not None and self._may_lease(enquiry):
+            leased = await self.leased.leases.cover(Visit(asker, patient, enquiry.trail), chart, selection.index)
+            if leased is not None:
+                return leased
+        began = trio.current_time()
+        decided = await self.accesses.on(asker, chart, selection.asked, may_wait=enquiry.may_wait)
         self.pace.took(trio.current_time() - began)
         return decided
 

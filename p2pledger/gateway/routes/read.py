@@ -202,7 +202,8 @@ class Fhir:
             )
             _require_scope(caller, kind, deed)
         purpose, reason = request.headers.get("purpose-of-use"), _header_text(request, "break-glass-reason")
-        return RecordQuery(caller, purpose, now_ms, reason, trail=self._trail(request, caller, reader))
+        trail = self._trail(request, caller, reader)
+        return RecordQuery(caller, purpose, now_ms, reason, trail=trail, may_lease=deed in ("r", "s"))
 
     def _trail(self, request: Request, caller: Bearer, reader: Reader | None) -> Trail:
         if self.details is None:

@@ -25,6 +25,7 @@ ABOUT_SOMEBODY = frozenset(
     + state_keys.CREDENTIAL
     + state_keys.PATIENT_STATUS
     + state_keys.CONSENT
+    + state_keys.HAS_BLOCKS
     + state_keys.PROXY
     + state_keys.DECEASED
     + state_keys.GUARDIANSHIP
@@ -55,6 +56,8 @@ class LeaseWatch:
     is_fresh: Callable[[], bool]
     """Returns whether the node is recent enough to judge an access."""
     time_of: Callable[[Height], Millis | None]
+    is_cut_off: Callable[[], bool] = lambda: False
+    """Returns whether the node cannot reach a quorum, and so would not hear of a revocation."""
     _noted: int = -1
     """The last height whose writes were noted."""
     _floor: int = 0
@@ -87,6 +90,8 @@ class LeaseWatch:
             return LeasesReply(request.id, tuple(self._status(account, one) for one in request.leases))
         deadline, checked = trio.current_time() + request.wait_ms / 1000, None
         while True:
+            if self.is_cut_off():
+                return LeasesChanged(request.id, tuple((access_id, None) for access_id, _ in request.leases))
             if not self.is_fresh():
                 raise Rejected(Code.E_STALE, "this node may be behind the chain, so it cannot vouch for leases")
             if self._noted != self.history.executed:  # The node has just started, or has installed a snapshot.

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 from itertools import islice
 
+from p2pledger.engine.diagnosis import ProblemKind
 from p2pledger.health import queries
 from p2pledger.health.access.log import decode_line
 from p2pledger.health.medicines import stock
@@ -49,10 +50,16 @@ class Server(LedgerServer):
             first,
             receipts.old_blocks.demand,
         )
-        self.leases = LeaseWatch(self.engine.executor, receipts.next_block, self._is_fresh, self._time_of)
+        self.leases = LeaseWatch(
+            self.engine.executor, receipts.next_block, self._is_fresh, self._time_of, self._is_cut_off
+        )
+        self.engine.executor.on_written = self.leases.note
 
     def _is_fresh(self) -> bool:
         return self.releasing.is_fresh()
+
+    def _is_cut_off(self) -> bool:
+        return any(one.kind == ProblemKind.QUORUM_MISSING for one in self.reports.own.watch.troubles)
 
     def _time_of(self, height: Height) -> Millis | None:
         record = self.ledger.block(height)

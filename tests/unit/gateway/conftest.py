@@ -7,7 +7,7 @@ import pytest
 import structlog
 
 from tests.unit.gateway.frozen_time import FrozenTime
-from tests.unit.gateway.place import Place, place_in
+from tests.unit.gateway.place import ASK_EVERY_TIME, NO_LEASES, Place, place_in
 
 
 @pytest.fixture(autouse=True)
@@ -30,7 +30,13 @@ def frozen_time(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest)
 
 
 @pytest.fixture
-async def place(tmp_path: Path) -> AsyncIterator[Place]:
+def without_leases() -> None:
+    """Make the gateway of `place` send a transaction for each read."""
+
+
+@pytest.fixture
+async def place(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Place]:
     """With its gateway, while the test runs."""
-    async with place_in(tmp_path) as made:
+    leases = NO_LEASES if "without_leases" in request.fixturenames else ASK_EVERY_TIME
+    async with place_in(tmp_path, leases=leases) as made:
         yield made

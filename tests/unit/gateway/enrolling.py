@@ -148,7 +148,7 @@ async def first_day(hospital: Hospital, store: Store, patients: int) -> None:
     await hospital.directory("object", f"Patient/{twin}", *hospital.form())
     assert [(await hospital.pulses(name)).status_code for name in (ann, twin)] == [403, 403]
     assert len(ids(await hospital.in_emergency(f"Observation?patient={ann}"))) == 3
-    assert hospital.log(ann) == [("TREAT", 0), ("TREAT", 0), ("TREAT", Code.E_OBJECTION), ("BTG", 0)]
+    assert hospital.log(ann) == [("TREAT", 0), ("TREAT", Code.E_OBJECTION), ("BTG", 0)]
     await _claim(hospital, ann, twin)
 
 

@@ -18,10 +18,11 @@ _MARGIN_S = 20.0
 
 
 class FrozenTime(trio.abc.Clock):
-    """A clock that stands still. It also replaces everything in the gateway that waits for time to pass."""
+    """A clock that moves only if a test sets `now_s`. It also replaces the gateway's waits for time to pass."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, timeout_s: float) -> None:
         self._give_up_at = monotonic() + timeout_s - _MARGIN_S
+        self.now_s = 0.0
         self.decision_waits = 0
         """How often the gateway would have waited as long as a decision takes."""
         self._export_ended = trio.Event()
@@ -53,11 +54,11 @@ class FrozenTime(trio.abc.Clock):
         pass
 
     def current_time(self) -> float:
-        return 0.0
+        return self.now_s
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
         assert monotonic() < self._give_up_at, "the test seems to wait for time to pass, but the clock is frozen"
-        return 0.0 if deadline <= 0 else 1.0
+        return 0.0 if deadline <= self.now_s else 1.0
 
     async def exports_finished(self) -> None:
         """Wait for the export that was started last, without sending requests."""

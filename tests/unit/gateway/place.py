@@ -4,7 +4,7 @@ gateway between them, all over loopback.
 
 import json
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -12,6 +12,7 @@ from typing import Any
 
 import httpx2
 import trio
+from msgspec.structs import replace
 
 from p2pledger.chain.receipt import Executed
 from p2pledger.chain.transaction import parse
@@ -24,6 +25,7 @@ from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.issuer import Issuer
 from p2pledger.demo.r4_server import BASE, R4Server
+from p2pledger.execution.execute import BlockEffects
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.fhir.subjects import ABOUT
 from p2pledger.gateway.config import GatewayConfig, checked
@@ -36,15 +38,17 @@ from p2pledger.health.access import log
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.key_release import policy
 from p2pledger.health.key_release.policy import ReleaseClock
-from p2pledger.network.api import JudgeReply, Reply, Request, Submit, SubmitMany
+from p2pledger.network.api import GetCondition, JudgeReply, Reply, Request, Submit, SubmitMany
 from p2pledger.network.clients import ClientServer, Decided, Session
 from p2pledger.network.dry_run_api import JudgeAccess
+from p2pledger.network.lease_api import LeaseQuery
+from p2pledger.node.client_port.lease_watch import LeaseWatch
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.primitives.ids import AccountKey, Bytes16, Height
 from p2pledger.records.vault import Vault
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.custodian_wire import CustodianRequest
@@ -54,13 +58,32 @@ from p2pledger.vault.service import Caller, vault_port
 from p2pledger.vault.wire import Answer, Question
 from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent, revoke_consent
 from p2pledger.wallet.keyring import OrganisationWallet, Persona, Wallet
-from tests.unit.cli.town import NAMES, HomesChain, TownNode
+from tests.unit.cli.town import NAMES, HomesChain, TownNode, condition_of
 from tests.unit.execution.ledger import GENESIS_MS
 
 AUDIENCE = "https://fhir.city.example/r4"
 HOUR_MS = 3_600_000
 PATIENT = ClientTimeouts(silence_s=60.0, busy_first_s=0.01, busy_most_s=0.05, total_s=60.0)
 _STUCK_S = 1.0
+ASK_EVERY_TIME: Mapping[str, float] = {"trust_s": 0}
+"""Leases without the second in which a change may go unnoticed, so that a test can expect its effect at once."""
+NO_LEASES: Mapping[str, float] = {"length_s": 0}
+DEFAULT_LEASES: Mapping[str, float] = {}
+
+
+class WatchedChain(HomesChain):
+    """Reports the keys that each block writes, as a node's executor does."""
+
+    on_written: Callable[[Height, Iterable[bytes]], None] = staticmethod(lambda *_: None)
+
+    def run(self, *transactions: bytes) -> BlockEffects:
+        effects = super().run(*transactions)
+        self.on_written(self.executed, effects.writes)
+        return effects
+
+    def tick(self) -> None:
+        super().tick()
+        self.on_written(self.executed, ())
 
 
 class StoppableNode(TownNode):
@@ -73,6 +96,12 @@ class StoppableNode(TownNode):
         """Those of the node's clients. They are short while it is stuck, and otherwise too long for load to matter."""
         self.asked: Counter[str] = Counter()
         """By whom, and what."""
+        self.release_rules = 3
+        """The newest protocol version of the node's software."""
+        self.leases = LeaseWatch(
+            chain, self.next_block, lambda: not self.is_stuck, lambda height: chain.headers[height - 1].time_ms
+        )
+        chain.on_written = self.leases.note
 
     @property
     def is_stuck(self) -> bool:
@@ -97,11 +126,19 @@ class StoppableNode(TownNode):
         return super().outcome(place, data)
 
     async def _answer(self, session: Session, request: Request) -> Reply:
+        if isinstance(request, LeaseQuery):  # These are not counted, because no request waits for them.
+            assert self.release_rules >= 3, "an older node would end the session"
+            return await self.leases.answer(session.account, request)
+        if isinstance(request, GetCondition):
+            reply = condition_of(self.chain, request.id)
+            return replace(reply, machine=replace(reply.machine, rules=self.release_rules))
         self.asked[f"chain: {type(request).__name__}"] += 1
         if self.is_stuck and isinstance(request, Submit):
             raise Rejected(Code.E_BUSY, "no quorum")
         if not isinstance(request, JudgeAccess):
             return await super()._answer(session, request)
+        if self.is_stuck:
+            return JudgeReply(request.id, int(Code.E_STALE))
         now_ms, parameters = self.chain.now_ms - 1_000, self.chain.founding.parameters
         moment = ReleaseClock(now_ms, now_ms, parameters.drift_ms, parameters.heartbeat_ms)
         return JudgeReply(request.id, int(policy.judge_access(self.chain.state, request.access_id, moment)))
@@ -222,7 +259,7 @@ class Place:
         return [log.decode_line(line) for line in log.lines(pid, state)]
 
 
-def _settings(base: str, issuer: str, upstream: str, told_at: int) -> GatewayConfig:
+def _settings(base: str, issuer: str, upstream: str, told_at: int, leases: Mapping[str, float]) -> GatewayConfig:
     return checked(
         {
             "base": base,
@@ -230,6 +267,7 @@ def _settings(base: str, issuer: str, upstream: str, told_at: int) -> GatewayCon
             "overlay": {"upstream": upstream},
             "ledger": {"nodes": ["127.0.0.1:1=here"], "office": "127.0.0.1:1=here"},
             "limits": {"request_s": 120, "decision_s": 60, "upstream_s": 100},
+            "leases": dict(leases),
             "relay": True,
             "cors_origins": ["https://app.example"],
             "services": {"payer": {"types": ["Claim"], "months": 24, "purposes": ["HPAYMT"]}},
@@ -241,7 +279,12 @@ def _settings(base: str, issuer: str, upstream: str, told_at: int) -> GatewayCon
 
 @asynccontextmanager
 async def place_in(
-    folder: Path, other: str | None = None, provider: str | None = None, **genesis: Any
+    folder: Path,
+    other: str | None = None,
+    provider: str | None = None,
+    leases: Mapping[str, float] = ASK_EVERY_TIME,
+    node_rules: int = 3,
+    **genesis: Any,
 ) -> AsyncIterator[Place]:
     """The hospital, while the block lasts; everybody's clock is the chain's.
 
@@ -250,10 +293,11 @@ async def place_in(
     members = [(NAMES[0], "hospital"), (NAMES[1], "hospital"), (NAMES[2], "insurer"), (NAMES[3], "agency")]
     made = create_consortium(folder / "homes", members, name="Town", created_ms=GENESIS_MS, base_port=0, **genesis)
     homes = [Home.load(one.home, {}) for one in made]
-    home, chain = homes[0], HomesChain(homes)
+    home, chain = homes[0], WatchedChain(homes)
     chain.tick()
     chain.tick()
     node, own = StoppableNode(chain), folder / "gateway"
+    node.release_rules = node_rules
     wallet = OrganisationWallet.load(home.card.organisation, home.layout.office)
 
     def now_s() -> float:
@@ -274,7 +318,7 @@ async def place_in(
             nursery, home, chain, nodes, own, account, now_s, office_port, node.asked, home.layout.office_tables
         )
         told_at = await free_port()
-        settings = _settings(base, issuer.url, upstream, told_at)
+        settings = _settings(base, issuer.url, upstream, told_at, leases)
         welcome = frozenset({homes[1].card.organisation})
         house = GatewaySetup(own, settings, home.founding, home.card, nodes, office, welcome=welcome, now_s=now_s)
         (own / "staff.csv").write_text("subject,role,until\ngateway,clerk,\n")

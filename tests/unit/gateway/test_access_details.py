@@ -196,6 +196,7 @@ async def test_details_survive_a_restart_and_a_lost_reply_exactly_once(
     restarted.close()
 
 
+@pytest.mark.usefixtures("without_leases")
 async def test_a_long_list_of_patients_tells_nothing_about_anybody_whose_log_lacks_it(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -48,6 +48,7 @@ async def sentences(place: Place) -> list[str]:
     return [explainer.visit(line, log.released.of_line(line), None)["what"] for line in log.lines[1:]]
 
 
+@pytest.mark.usefixtures("without_leases")
 async def test_an_access_that_the_chain_denies_afterwards_is_logged_as_shown(place: Place) -> None:
     place.revoke("ann", await outage(place))
     place.node.is_stuck = False

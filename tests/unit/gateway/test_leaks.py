@@ -22,7 +22,7 @@ from structlog.testing import capture_logs
 
 from p2pledger.gateway.health import ops_app
 from tests.unit.gateway.frozen_time import FrozenTime
-from tests.unit.gateway.place import Place, about_ann, observation, place_in
+from tests.unit.gateway.place import DEFAULT_LEASES, NO_LEASES, Place, about_ann, observation, place_in
 from tests.unit.gateway.test_overlay import HIV, shown
 
 VERSION = {"meta": {"versionId": "1", "lastUpdated": "2024-01-01T00:00:00Z"}}
@@ -117,9 +117,16 @@ def steps_of_type(kind: str, interactions: set[str]) -> list[Step]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(1_200)  # It needs a minute of CPU time, which a busy machine can stretch tenfold.
-async def test_hidden_records_leave_no_trace_in_any_interaction(tmp_path: Path, frozen_time: FrozenTime) -> None:
-    without = await world(tmp_path / "without", frozen_time, has_hidden_records=False)
-    found = await world(tmp_path / "with", frozen_time, has_hidden_records=True)
+@pytest.mark.parametrize(
+    "leases",
+    [DEFAULT_LEASES, pytest.param(NO_LEASES, marks=pytest.mark.extended("hospital"))],
+    ids=["leases", "no-leases"],
+)
+async def test_hidden_records_leave_no_trace_in_any_interaction(
+    tmp_path: Path, frozen_time: FrozenTime, leases: Mapping[str, float]
+) -> None:
+    without = await world(tmp_path / "without", frozen_time, leases, has_hidden_records=False)
+    found = await world(tmp_path / "with", frozen_time, leases, has_hidden_records=True)
     assert len(found) > 400
     for (step, before), (_, after) in zip(without, found, strict=True):
         assert after.answers == before.answers, step
@@ -127,10 +134,12 @@ async def test_hidden_records_leave_no_trace_in_any_interaction(tmp_path: Path, 
         assert after.log == before.log, step
 
 
-async def world(folder: Path, time: FrozenTime, *, has_hidden_records: bool) -> list[tuple[Step, Trace]]:
+async def world(
+    folder: Path, time: FrozenTime, leases: Mapping[str, float], *, has_hidden_records: bool
+) -> list[tuple[Step, Trace]]:
     """Run all steps in a new hospital."""
     folder.mkdir()
-    async with place_in(folder) as place:
+    async with place_in(folder, leases=leases) as place:
         place.patient("ann", observation("pulse"))
         place.consent("ann", purposes=("TREAT", "HPAYMT"))
         place.staff("dr-weber,physician,", "clerk,clerk,", "audit,auditor,", "payer,claims,")

@@ -22,6 +22,7 @@ async def works_elsewhere(place: Place) -> None:
 
 
 @pytest.mark.parametrize("is_degraded", [False, True])
+@pytest.mark.usefixtures("without_leases")
 async def test_numbers_that_another_gateway_has_left_behind_are_skipped(place: Place, is_degraded: bool) -> None:
     """The first request is answered and logged, also where it goes through the journal."""
     place.patient("ann", observation("pulse"))

@@ -126,6 +126,7 @@ async def test_records_of_somebody_else_end_the_request(place: Place) -> None:
     assert "secret" not in answer.text
 
 
+@pytest.mark.usefixtures("without_leases")
 async def test_a_long_answer_comes_in_pages_that_only_its_reader_can_turn(place: Place) -> None:
     """Pages hold what may be seen, each with an access of its own."""
     place.patient("ann", *(observation(f"o{number}", **(HIV if number % 2 else {})) for number in range(10)))

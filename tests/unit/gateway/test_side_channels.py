@@ -58,6 +58,7 @@ async def test_a_vault_withholds_an_invoice_under_a_limit_on_classes_and_says_so
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("without_leases")
 async def test_a_total_is_logged_for_every_patient_whom_it_counts(place: Place) -> None:
     for name in ("ann", "ben"):
         place.patient(name, observation(f"{name}s"))
