@@ -48,6 +48,9 @@ class CodeTable:
     beginnings: Mapping[str, Mapping[str, Labels]]
     """Labels by code system and code prefix."""
 
+    def __hash__(self) -> int:
+        return hash(self.name)
+
     @staticmethod
     def of(name: str, rows: Iterable[tuple[str, str, Labels]]) -> "CodeTable":
         """Build a table from rows of system, code (`F1*` for a prefix) and labels. The last of duplicate rows wins."""
@@ -95,7 +98,8 @@ def codings(value: Any) -> Iterator[tuple[str, str]]:
         if isinstance(system, str) and isinstance(code, str):
             yield system, code
         for member in value.values():
-            yield from codings(member)
+            if not isinstance(member, str):
+                yield from codings(member)
     elif isinstance(value, list):
         for item in value:
             yield from codings(item)

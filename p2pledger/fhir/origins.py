@@ -182,7 +182,8 @@ def _actors(value: Any) -> Iterator[Mapping[str, Any]]:
             if name in _AUTHOR_ELEMENTS:
                 for item in member if isinstance(member, list) else (member,):
                     yield from _references(item)
-            yield from _actors(member)
+            if not isinstance(member, str):
+                yield from _actors(member)
 
 
 def _references(item: Any) -> Iterator[Mapping[str, Any]]:
@@ -204,10 +205,10 @@ def _visits(value: Any) -> Iterator[Mapping[str, Any]]:
             yield from _visits(item)
     elif isinstance(value, dict):
         for name, member in value.items():
-            for item in member if isinstance(member, list) else (member,):
-                if name in ("encounter", "context") and _is_reference(item):
-                    yield item
-            yield from _visits(member)
+            if name in ("encounter", "context"):
+                yield from filter(_is_reference, member if isinstance(member, list) else (member,))
+            if not isinstance(member, str):
+                yield from _visits(member)
 
 
 def _contained(name: str, container: Resource) -> Resource | None:

@@ -163,13 +163,15 @@ def _marks(value: Any) -> Iterator[tuple[Label, ...]]:
         if isinstance(value.get("code"), str):
             yield _coded(value)
         meta = value.get("meta")
-        if isinstance(meta, dict):
+        if isinstance(meta, dict) and "security" in meta:
             yield from map(_mark, _each(_reasons(meta.get("security"))))
-        yield from map(_mark, _each(_reasons(value.get("securityLabel"))))
+        if "securityLabel" in value:
+            yield from map(_mark, _each(_reasons(value["securityLabel"])))
         if "confidentiality" in value:
             yield _mark({"system": _CONFIDENTIALITY, "code": value["confidentiality"]})
         for name, member in value.items():
-            yield from _marks(_reasons(member) if name in _MARKED else member)
+            if not isinstance(member, str):
+                yield from _marks(_reasons(member) if name in _MARKED else member)
 
 
 def _reasons(marks: Any) -> Any:

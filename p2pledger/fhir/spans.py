@@ -11,9 +11,11 @@ stored. Entries that contain no record are reported.
 
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, NoReturn, TypeAlias
+from typing import Any, NoReturn, TypeAlias, TypeVar
+
+import msgspec
 
 from p2pledger.moved import names_of
 from p2pledger.primitives import limits
@@ -21,6 +23,7 @@ from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.json_text import SURROGATE_ESCAPE, is_unicode, no_constant, unique_members
 from p2pledger.primitives.text import text_of
 
+T = TypeVar("T")
 Resource: TypeAlias = Mapping[str, Any]
 """A parsed resource, for reading only. Decimal numbers are kept as their text."""
 
@@ -38,6 +41,8 @@ _RESPONSE_BUNDLES = frozenset({"searchset", "history", "batch-response", "transa
 """Bundle types that merely carry resources. Any other nested Bundle, such as a document, is itself one record."""
 _STORING_METHODS = frozenset({"POST", "PUT", None})
 _DECODER = json.JSONDecoder(object_pairs_hook=unique_members, parse_float=str, parse_constant=no_constant)
+_MEMBERS, _ITEMS = msgspec.json.Decoder(dict[str, msgspec.Raw]), msgspec.json.Decoder(list[msgspec.Raw])
+_MALFORMED = (ValueError, RecursionError, msgspec.MsgspecError, Rejected)
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +60,25 @@ class ExtractedResource:
     """The resource's position for error messages, such as "line 7" or "line 7, entry 2". Entries count from 0."""
     media_type: str = "application/fhir+json"
     """The media type of `data`. If that is not a FHIR resource, `resource` describes it."""
+    _derived: dict[Hashable, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
+    """Not an argument, so that a copy made by `replace`, whose content may differ, starts without these values."""
+
+    def derived(self, compute: Callable[..., T], *arguments: Hashable) -> T:
+        """Return `compute(self, *arguments)`, computing it only once. Callers must not change the result.
+
+        It may depend on the resource and its `full_url`, but not on `around`, `index` or the time.
+        """
+        key = (compute, *arguments) if arguments else compute
+        if key not in self._derived:
+            self._derived[key] = compute(self, *arguments)
+        found: T = self._derived[key]
+        return found
+
+    def within(self, around: Resource, index: int) -> "ExtractedResource":
+        """Return the same resource as an entry of another Bundle. The two share their derived values."""
+        moved = ExtractedResource(index, self.data, self.resource, self.full_url, around, self.place, self.media_type)
+        object.__setattr__(moved, "_derived", self._derived)
+        return moved
 
     @property
     def resource_type(self) -> str:
@@ -164,6 +188,45 @@ def read(pieces: Iterable[str]) -> Iterator[FileItem]:
         for one in seen:
             yield replace(one, index=number) if isinstance(one, ExtractedResource) else one
             number += 1
+
+
+def split_bundle(data: bytes) -> tuple[Resource, list[msgspec.Raw]] | None:
+    """Return a Bundle's head and its unparsed entries, or None for anything else, which `read` must judge."""
+    try:
+        members = _MEMBERS.decode(data)
+        if bytes(members.get("resourceType", b"")) != b'"Bundle"':
+            return None
+        entries = bytes(members.get("entry", b"[]"))
+        # msgspec overlooks duplicate keys, so the strict parser gets everything around the entries.
+        start = data.find(entries[:_AHEAD])
+        if start >= 0 and data.startswith(entries, start):
+            data = data[:start] + b"[]" + data[start + len(entries) :]
+        head = _strictly(data)
+        return (head, _ITEMS.decode(entries)) if head.pop("entry", []) == [] else None
+    except _MALFORMED:
+        return None
+
+
+def plain_entry(data: bytes) -> tuple[ExtractedResource | LeftOut, bool] | None:
+    """Return an entry's resource and whether it is a search match, or None if `read` must judge the entry."""
+    try:
+        parts = _object(_strictly(data))
+        value, full_url = _object(parts.get("resource")), parts.get("fullUrl")
+        if value.get("resourceType", "Bundle") == "Bundle" or not isinstance(full_url, str | None):
+            return None
+        if _why_no_record(_object(parts.get("request")), _object(parts.get("response")), has_resource=True):
+            return None
+        exact = bytes(_MEMBERS.decode(data)["resource"]).decode()
+        return _extracted("", value, exact, full_url), _object(parts.get("search")).get("mode", "match") == "match"
+    except _MALFORMED:
+        return None
+
+
+def _strictly(data: bytes) -> Any:
+    text = data.decode()
+    value = _DECODER.decode(text)
+    _check_value(value, text, "")
+    return value
 
 
 def _is_bundle(text: "_Text") -> bool:
@@ -318,10 +381,7 @@ class _Text:
         except ValueError as error:
             _refuse(where, f"not valid JSON: {_message_of(error)}")
         exact = self._buffer[self._at : end]
-        if exact.count("{") + exact.count("[") > limits.FHIR_DEPTH_MAX:
-            _check_depth(exact, where)
-        if SURROGATE_ESCAPE.search(exact) and not is_unicode(value):
-            _refuse(where, "a string contains half a character (an unpaired surrogate escape)")
+        _check_value(value, exact, where)
         self._pass(end)
         return value, exact
 
@@ -395,6 +455,13 @@ class _Text:
 def _message_of(error: ValueError) -> str:
     """Return the decoder's message without its position, which is relative to the buffer and not to the file."""
     return error.msg if isinstance(error, json.JSONDecodeError) else str(error)
+
+
+def _check_value(value: Any, exact: str, where: str) -> None:
+    if exact.count("{") + exact.count("[") > limits.FHIR_DEPTH_MAX:
+        _check_depth(exact, where)
+    if SURROGATE_ESCAPE.search(exact) and not is_unicode(value):
+        _refuse(where, "a string contains half a character (an unpaired surrogate escape)")
 
 
 def _check_depth(text: str, where: str) -> None:

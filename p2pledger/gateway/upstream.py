@@ -15,13 +15,13 @@ import httpx2
 import trio
 
 from p2pledger.fhir.code_tables import codings
-from p2pledger.fhir.spans import BundleEnd, ExtractedResource, LeftOut, read
+from p2pledger.fhir.spans import BundleEnd, ExtractedResource, LeftOut
 from p2pledger.fhir.subjects import UNKNOWN, subjects_inside, subjects_of
 from p2pledger.gateway.http.client import get_with_headers
 from p2pledger.gateway.http.errors import FHIR_JSON, NO_UPSTREAM, NOT_FOUND, TOO_MANY, Ended, Fault
+from p2pledger.gateway.record_cache import RESPONSE_BYTES_MAX, RecordCache
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.primitives.text import text_of
 
 SEARCH_REFUSED = Fault(
     400,
@@ -44,7 +44,6 @@ _FAULTS = {
 _UNAUTHORISED = "the upstream server refuses the gateway's credentials; check overlay.oauth or overlay.authorization"
 _PAGE = 500
 _SEARCHES_AT_ONCE = 4
-_BYTES_MAX = 256 * 1024 * 1024
 _SHORT = 256 * 1024
 """A response of this size is parsed in milliseconds, so it needs no thread."""
 _REDIRECTS = (301, 302, 303, 307, 308)
@@ -123,10 +122,13 @@ class Upstream:
     """The base URL, without a trailing slash."""
     records_max: int
     _stated: _Stated = field(default_factory=_Stated)
+    cache: RecordCache = field(default_factory=RecordCache)
 
     async def stated(self) -> Mapping[str, Any]:
         """Return the CapabilityStatement, from the cache while the server is down. Raises NO_UPSTREAM without one."""
         stated = self._stated
+        if stated.known and trio.current_time() < stated.until_s:
+            return stated.known
         async with stated.lock:
             if trio.current_time() >= stated.until_s:
                 try:
@@ -140,7 +142,7 @@ class Upstream:
 
     async def read(self, *path: str) -> ExtractedResource:
         """Return a resource, or one version of it. Raises NOT_FOUND if it does not exist or was deleted."""
-        page = await _parsed(await self._get(self._address(path)))
+        page = await _parsed(await self._get(self._address(path)), self.cache)
         if len(page.items) != 1:
             raise Ended(NO_UPSTREAM)
         return page.items[0]
@@ -163,7 +165,7 @@ class Upstream:
             for item in page.items:  # A server that pages by offset repeats a record when another one is added.
                 found[len(found) if path[-1] == "_history" else (item.resource_type, item.resource.get("id"))] = item
             size, warnings = size + page.size, warnings or page.warnings
-            if len(found) > self.records_max or size > _BYTES_MAX:
+            if len(found) > self.records_max or size > RESPONSE_BYTES_MAX:
                 raise Ended(TOO_MANY)
             page = await self.next_page(page)
         return UpstreamResult([*found.values()], warnings)
@@ -183,7 +185,7 @@ class Upstream:
         return await self._result_page(page.resource_type, url, await self._get_later_page(url), page.urls)
 
     async def _result_page(self, resource_type: str, url: str, data: bytes, earlier: frozenset[str]) -> ResultPage:
-        page = await _parsed(data)
+        page = await _parsed(data, self.cache)
         if page.end is None:
             raise Ended(NO_UPSTREAM)
         following, stated = self._next_url(url, page.end), page.end.head.get("total")
@@ -234,14 +236,7 @@ class Upstream:
         A patient who is not named by an id of this server keeps the name that the record uses. A contained resource
         whose subject has only a display text counts as being about the record's own patient.
         """
-        address = f"{self.base}/{item.resource_type}/{item.resource.get('id')}"
-        inside = {name for subjects in subjects_inside(item.resource, address) for name in subjects.names} - {UNKNOWN}
-        return frozenset(map(self._person, subjects_of(item.resource, address).names | inside))
-
-    def _person(self, names: str) -> str:
-        """Return this server's id for a patient for whom a record has several names."""
-        first = names.split("\n", 1)[0]
-        return first.removeprefix(f"{self.base}/Patient/")
+        return item.derived(_owners, self.base)
 
     def _address(self, path: Sequence[str]) -> str:
         return "/".join((self.base, *(quote(part, safe="$") for part in path)))
@@ -298,20 +293,26 @@ def upstream_fault(status: int, headers: Mapping[str, str]) -> Fault:
     return fault
 
 
-async def _parsed(data: bytes) -> _Page:
+def _owners(item: ExtractedResource, base: str) -> frozenset[str]:
+    address = f"{base}/{item.resource_type}/{item.resource.get('id')}"
+    inside = {name for subjects in subjects_inside(item.resource, address) for name in subjects.names} - {UNKNOWN}
+    people = subjects_of(item.resource, address).names | inside
+    # Of several names for one patient, the first is the id.
+    return frozenset(names.split("\n", 1)[0].removeprefix(f"{base}/Patient/") for names in people)
+
+
+async def _parsed(data: bytes, cache: RecordCache) -> _Page:
     """Parse a response; a long one in a thread, so that other requests can go on."""
-    return _read(data) if len(data) < _SHORT else await trio.to_thread.run_sync(_read, data)
+    return _read(data, cache) if len(data) < _SHORT else await trio.to_thread.run_sync(_read, data, cache)
 
 
-def _read(data: bytes) -> _Page:
+def _read(data: bytes, cache: RecordCache) -> _Page:
     try:
-        seen = list(read([text_of(data, "answer", _BYTES_MAX)]))
+        seen = cache.read(data)
     except InvalidInput as error:
         raise Ended(NO_UPSTREAM) from error
     end = next((one for one in seen if isinstance(one, BundleEnd)), None)
-    found = [
-        one if end is None else replace(one, around=end.head) for one in seen if isinstance(one, ExtractedResource)
-    ]
+    found = [one for one in seen if isinstance(one, ExtractedResource)]
     issues = (issue for one in seen if isinstance(one, LeftOut) for issue in _issues(one))
     return _Page(found, end, any(map(_means_incomplete, issues)))
 

@@ -12,5 +12,5 @@ def require_pages(assets: Path = ASSETS) -> None:
     """Raises ConfigError naming what is missing to serve them."""
     if not (assets / "index.html").exists():
         raise ConfigError("the portal is not built: run 'make pages' in a checkout, or install a wheel that has it")
-    if not all(map(find_spec, ("anycorn", "httpx2", "starlette"))):
+    if not all(map(find_spec, ("anycorn", "httptools", "httpx2", "starlette"))):
         raise ConfigError("the portal needs a web server: run pip install 'p2pledger[gateway]'")

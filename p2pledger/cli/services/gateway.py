@@ -30,7 +30,7 @@ _OVERRIDES = click.option(
     help="Use this value instead of the one in gateway.toml, such as listen=0.0.0.0:8443. Can be repeated.",
 )
 _HEADER = "Authorization: Bearer "
-_LIBRARIES = ("anycorn", "starlette", "httpx2")
+_LIBRARIES = ("anycorn", "starlette", "httptools", "httpx2")
 
 
 @click.group(cls=CommandGroup)

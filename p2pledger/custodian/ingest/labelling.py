@@ -103,9 +103,9 @@ class LabellingPolicy:
 
         The second value says whether the record has clinical codes that neither a code table nor the program knows.
         """
-        found, is_unjudged = judge(item.resource, self.tables)
-        marked = marks(item.resource) | marks({"meta": item.around.get("meta")})
-        return (found | marked | set(answer or ())) - {"N"}, is_unjudged and answer is None
+        found, is_unjudged = item.derived(_by_content, self.tables)
+        marked = marks({"meta": item.around["meta"]}) if "meta" in item.around else set()
+        return marked.union(found, answer or ()) - {"N"}, is_unjudged and answer is None
 
     def ask(self, items: Sequence[ExtractedResource]) -> Sequence[Labels | None]:
         """Run the organisation's labelling program, and return its labels for each record.
@@ -143,6 +143,11 @@ class LabellingPolicy:
             labels_in(answer, f"{self.program}, line {number}") if answer.strip() else None
             for number, answer in enumerate(answers, start=1)
         ]
+
+
+def _by_content(item: ExtractedResource, tables: Sequence[CodeTable]) -> tuple[Labels, bool]:
+    found, is_unjudged = judge(item.resource, tables)
+    return tuple(found | marks(item.resource)), is_unjudged
 
 
 def _line(item: ExtractedResource) -> bytes:

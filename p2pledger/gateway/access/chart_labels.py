@@ -1,8 +1,9 @@
 """Find the sensitivity labels of upstream records, by looking up only the records that they can inherit labels from.
 
 A bill says little, but the condition that it refers to says everything. The rules are in `fhir.inheritance`, and
-`record ingest` applies them too; this module fetches the part of the chart that they need. Nothing is kept between
-requests, so a record is hidden as soon as the upstream server has whatever makes it sensitive.
+`record ingest` applies them too; this module fetches the part of the chart that they need. They are fetched for every
+answer, so a record is hidden as soon as the upstream server has whatever makes it sensitive. Only what follows from a
+record's own bytes is kept between requests (`record_cache`).
 
 If a reference leads nowhere, or a lookup fails or runs out of time, the records that depend on it are labelled
 `UNRESOLVED`, and the other records are not affected. No lookup ever fails a request.
@@ -43,8 +44,8 @@ _NAMES_AT_ONCE = 40
 """Ids in one search. Forty ids of the greatest length keep the URL below 4 KiB."""
 SHORT_LIST = 499
 """By default, a patient's records of one type are listed if there are at most this many, which takes one page."""
-_QUICK_BYTES = 16 * 1024
-"""Records up to this total size are labelled without switching to a thread."""
+_QUICK_RECORDS, _QUICK_BYTES = 500, 128 * 1024
+"""Records up to this number and total size are labelled without switching to a thread."""
 _ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
 _TYPE = re.compile(r"[A-Z][A-Za-z]{1,63}")
 _WITHOUT_PATIENT = frozenset({"Medication", "Substance"})
@@ -135,7 +136,7 @@ class LabelLookup:
             new = new or _with_other_identifiers(records)
         if self.has_failed:
             _log.warning("labels_not_resolved")
-        is_quick = len(records) <= _NAMES_AT_ONCE
+        is_quick = len(records) <= _QUICK_RECORDS
         labels = _labels(records) if is_quick else await trio.to_thread.run_sync(_labels, records)
         return [labels[record.key] for record in answer]
 
@@ -151,8 +152,8 @@ class LabelLookup:
             return [
                 _Record(
                     _key(item),
-                    RecordLinks.of(item),
-                    links(item),
+                    item.derived(RecordLinks.of),
+                    item.derived(links),
                     self._judges.own_labels(item, answer)[0],
                     is_unresolved=answers is None,
                 )
@@ -179,6 +180,8 @@ def _with_other_identifiers(records: Sequence[_Record]) -> list[_Record]:
 
 def _labels(records: Sequence[_Record]) -> Mapping[_Key, tuple[str, ...]]:
     """Return the labels by type and id. Doubt spreads as labels do, and all versions of a record share both."""
+    if not any(record.own or record.is_unresolved or record.key[0] == "Binary" for record in records):
+        return {record.key: ("N",) for record in records}  # There is nothing to inherit.
     related = [record.related for record in records]
     labels = inherited(related, [record.own for record in records])
     doubts = inherited(related, [{"R"} if record.is_unresolved else set() for record in records])
@@ -218,14 +221,16 @@ class _Fetcher:
                     wanted[key[0]].add(key[1])
             for kind in REFERRERS.get(record.key[0], ()):
                 referred[kind].append(record)
-        async with trio.open_nursery() as nursery:
-            for kind, targets in referred.items():
-                nursery.start_soon(self._find_referrers, kind, targets)
-            for kind, names in wanted.items():
-                for ids in _batches(name for name in names if "|" not in name):
-                    nursery.start_soon(self._find_by_id, kind, ids)
-                for identifiers in _batches(name for name in names if "|" in name):
-                    nursery.start_soon(self._find_by_identifier, kind, identifiers)
+        lookups = [
+            partial(self._find_referrers, kind, some)
+            for kind, some in referred.items()
+            if not self._is_listed.get(kind)
+        ]
+        for kind, names in wanted.items():
+            ids, identifiers = (one for one in names if "|" not in one), (one for one in names if "|" in one)
+            lookups += (partial(self._find_by_id, kind, some) for some in _batches(ids))
+            lookups += (partial(self._find_by_identifier, kind, some) for some in _batches(identifiers))
+        await _together(lookups)
         return [item for record in records for item in (*self._targets(record, known), *self._referring(record))]
 
     def _targets(self, record: _Record, known: Collection[_Key]) -> Iterator[ExtractedResource]:
@@ -251,12 +256,8 @@ class _Fetcher:
         parameters = [("_id", ",".join(ids)), *([("_summary", "true")] if kind == "Binary" else [])]
         search = replace(self._upstream, records_max=len(ids)).search  # The server might ignore `_id`.
         found = {_key(item): item for item in await self._request(partial(search, (kind,), parameters)) or ()}
-        async with trio.open_nursery() as nursery:
-            for name in ids:
-                if (kind, name) in found:
-                    self._named[kind, name] = [found[kind, name]]
-                else:
-                    nursery.start_soon(self._read, kind, name)
+        self._named.update({(kind, name): [found[kind, name]] for name in ids if (kind, name) in found})
+        await _together([partial(self._read, kind, name) for name in ids if (kind, name) not in found])
 
     async def _read(self, kind: str, name: str) -> None:
         async def read() -> list[ExtractedResource]:
@@ -336,7 +337,7 @@ class _Fetcher:
 
     async def _keep(self, items: Sequence[ExtractedResource]) -> None:
         """Index records by their ids and by the names that they refer to."""
-        related = await _computed(lambda: [RecordLinks.of(item) for item in items], items)
+        related = await _computed(lambda: [item.derived(RecordLinks.of) for item in items], items)
         for item, record in zip(items, related, strict=True):
             self._named.setdefault(_key(item), [item])
             for kind, name in record.references:
@@ -384,8 +385,12 @@ def _keys(link: Link) -> list[_Key]:
 
 
 def _categories(items: Sequence[ExtractedResource]) -> set[str]:
-    observations = (item.resource for item in items if item.resource_type == "Observation")
-    return {*_CATEGORIES, *(code for one in observations for _, code in codings(one.get("category")))}
+    observations = (item for item in items if item.resource_type == "Observation")
+    return {*_CATEGORIES, *(code for one in observations for code in one.derived(_category_codes))}
+
+
+def _category_codes(item: ExtractedResource) -> tuple[str, ...]:
+    return tuple(code for _, code in codings(item.resource.get("category")))
 
 
 def _lists_type(statement: Mapping[str, Any], kind: str) -> bool:
@@ -404,6 +409,16 @@ def _key(item: ExtractedResource) -> _Key:
 def _batches(names: Iterable[str]) -> Iterator[Sequence[str]]:
     ordered = sorted(names)
     return (ordered[start : start + _NAMES_AT_ONCE] for start in range(0, len(ordered), _NAMES_AT_ONCE))
+
+
+async def _together(lookups: Sequence[Callable[[], Awaitable[None]]]) -> None:
+    """Run lookups concurrently. Most answers need one or none, which saves the cost of tasks."""
+    if len(lookups) == 1:
+        await lookups[0]()
+    elif lookups:
+        async with trio.open_nursery() as nursery:
+            for lookup in lookups:
+                nursery.start_soon(lookup)
 
 
 async def _computed(compute: Callable[[], T], items: Sequence[ExtractedResource]) -> T:

@@ -39,7 +39,7 @@ class ProviderKeys:
         self._keys: list[jwk.Key] = []
         self._description: Mapping[str, Any] = {}
         self._fetched_s = float("-inf")
-        self._failure = ""
+        self._failure, self._edition = "", 0
         self._lock = trio.Lock()
 
     async def described(self) -> Mapping[str, Any]:
@@ -47,6 +47,11 @@ class ProviderKeys:
         if not self._description:
             await self._refresh()
         return self._description
+
+    @property
+    def edition(self) -> int | None:
+        """A number that changes whenever the keys are fetched; None if it is time to fetch them again."""
+        return self._edition if self._now_s() - self._fetched_s < _REFRESH_S else None
 
     async def verified_claims(self, token: str) -> dict[str, Any]:
         """Verify a token's signature and return its claims. Raise BAD_TOKEN or NO_PROVIDER."""
@@ -95,6 +100,7 @@ class ProviderKeys:
             self._fetched_s = self._now_s()
             try:
                 self._description, self._keys = await self._download()
+                self._edition += 1
             except Ended as ended:
                 self._failure = ended.reason
                 raise

@@ -6,10 +6,12 @@ never names a person.
 """
 
 import re
+from collections import OrderedDict
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
+from hashlib import sha256
 from typing import Any, Protocol
 
 from joserfc import jwt
@@ -22,6 +24,7 @@ from p2pledger.gateway.config import TokensSection
 from p2pledger.gateway.http.errors import BAD_TOKEN, NO_TOKEN, Ended
 
 _LEEWAY_S = 30
+_ACCEPTED_MAX = 10_000
 _SECOND_FACTORS = ("mfa", "otp", "hwk", "swk", "http://schemas.microsoft.com/claims/multipleauthn")
 """Values of `amr`: those of RFC 8176, and the one that AD FS uses."""
 _CLIENT_CLAIMS = ("client_id", "appid", "azp", "cid")
@@ -79,6 +82,11 @@ class Provider:
         self._config, self._now_s, self._services = config, now_s, services
         self._servers = {url.rstrip("/") for url in servers}
         self._keys = ProviderKeys(config, fetch, now_s)
+        self._accepted: OrderedDict[tuple[int | None, bytes], tuple[float, Bearer]] = OrderedDict()
+        """When each valid token was checked, by the edition of the provider's keys and the token's hash.
+
+        Until a token expires or the keys are fetched again, another check could only give the same result.
+        """
 
     async def described(self) -> Mapping[str, Any]:
         """Return the provider's discovery document. Raise NO_PROVIDER."""
@@ -89,7 +97,15 @@ class Provider:
         scheme, _, token = (authorization or "").partition(" ")
         if scheme.lower() != "bearer" or not token:
             raise Ended(NO_TOKEN, "the request has no Authorization header with a bearer token")
-        return self.caller_of(await self.claims(token.strip()))
+        edition, digest, now_s = self._keys.edition, sha256(token.encode()).digest(), self._now_s()
+        if (known := self._accepted.get((edition, digest))) and known[0] <= now_s < known[1].ends_s:
+            return known[1]
+        caller = self.caller_of(await self.claims(token.strip()))
+        if edition is not None:
+            self._accepted[edition, digest] = self._now_s(), caller
+            if len(self._accepted) > _ACCEPTED_MAX:
+                self._accepted.popitem(last=False)
+        return caller
 
     async def claims(self, token: str) -> Mapping[str, Any]:
         """Return the claims of a token that is valid here and now. Raise BAD_TOKEN or NO_PROVIDER."""

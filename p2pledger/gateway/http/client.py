@@ -8,6 +8,7 @@ import httpx2
 
 from p2pledger.gateway.http.errors import Ended, Fault
 from p2pledger.gateway.http.limits import hold
+from p2pledger.gateway.http.transport import PooledTransport
 
 ANSWER_BYTES_MAX = 64 * 1024 * 1024
 
@@ -20,7 +21,8 @@ def _trusted() -> ssl.SSLContext:
 
 def client(timeout_s: float, auth: httpx2.Auth | None = None) -> httpx2.AsyncClient:
     """Create a client with its own pool of connections."""
-    return httpx2.AsyncClient(auth=auth, timeout=timeout_s, follow_redirects=False, trust_env=False, verify=_trusted())
+    transport = PooledTransport(_trusted(), timeout_s)
+    return httpx2.AsyncClient(auth=auth, transport=transport, follow_redirects=False, trust_env=False)
 
 
 async def get(http: httpx2.AsyncClient, url: str, headers: dict[str, str], failure: Fault) -> tuple[int, bytes]:

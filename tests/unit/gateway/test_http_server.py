@@ -16,12 +16,12 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from prometheus_client import CollectorRegistry
 from starlette.applications import Starlette
 from starlette.requests import Request
-from starlette.responses import Response
+from starlette.responses import FileResponse, Response
 from starlette.routing import Route
 
 from p2pledger.demo.gateway import served
 from p2pledger.gateway.config import LimitsSection
-from p2pledger.gateway.http import server
+from p2pledger.gateway.http import connection, server
 from p2pledger.gateway.http.limits import Bounded, Room, hold
 from p2pledger.gateway.http.middleware import Gate, HttpReply
 from p2pledger.gateway.routes.write import body_of
@@ -77,7 +77,7 @@ async def test_whoever_sends_too_much_hears_so() -> None:
 
 async def test_a_client_that_takes_nothing_loses_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     """Then what it was to have is free for others, who are told meanwhile that there is no room."""
-    monkeypatch.setattr(server, "STALL_S", 0.5)
+    monkeypatch.setattr(connection, "STALL_S", 0.5)
     room = Room(64 * MIB)
     async with trio.open_nursery() as nursery, httpx2.AsyncClient(timeout=60) as http:
         url = await served(nursery, app(room))
@@ -86,7 +86,7 @@ async def test_a_client_that_takes_nothing_loses_its_connection(monkeypatch: pyt
             await one.receive_some(1)
             assert room.held == len(LONG)
             await is_free(room)
-        monkeypatch.setattr(server, "STALL_S", 60)
+        monkeypatch.setattr(connection, "STALL_S", 60)
         assert (await http.get(url)).content == LONG
         nursery.cancel_scope.cancel()
 
@@ -158,6 +158,40 @@ async def test_tls_is_spoken_and_nobody_ends_it_for_others(tmp_path: Path) -> No
                 await one.send_all(said)
         assert (await http.post(url, content=b"{}")).status_code == 200
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+async def test_http_2_carries_concurrent_requests(
+    nursery: trio.Nursery, tmp_path: Path, version: ssl.TLSVersion
+) -> None:
+    async def echo(request: Request) -> Response:
+        return Response(await request.body() * 100_000)
+
+    async def ask(letter: bytes) -> None:
+        answer = await http.post(url, content=letter)
+        assert (answer.http_version, answer.content) == ("HTTP/2", letter * 100_000)
+
+    (pem := tmp_path / "tls.pem").write_bytes(own_certificate())
+    settings, trusting = config(certfile=str(pem), keyfile=str(pem)), ssl.create_default_context(cafile=pem)
+    trusting.maximum_version = version
+    (url,) = await nursery.start(server.serve_at, Starlette(routes=[Route("/", echo, methods=["POST"])]), settings)
+    async with httpx2.AsyncClient(timeout=60, verify=trusting, http2=True) as http, trio.open_nursery() as requests:
+        for letter in b"a", b"b", b"c":
+            requests.start_soon(ask, letter)
+
+
+async def test_pipelined_requests_head_files_and_failures_are_answered(nursery: trio.Nursery, tmp_path: Path) -> None:
+    async def fail(request: Request) -> Response:
+        raise ValueError
+
+    (tmp_path / "file").write_text("the file")
+    url = await served(nursery, Starlette(routes=[Route("/", FileResponse(tmp_path / "file")), Route("/fail", fail)]))
+    async with await trio.open_tcp_stream("127.0.0.1", int(url.rpartition(":")[2])) as one:
+        requests = (b"%s HTTP/1.1\r\nHost: here\r\n\r\n" % line for line in (b"HEAD /", b"GET /fail", b"GET /", b"?"))
+        await one.send_all(b"".join(requests))
+        answers = b"".join([data async for data in one]).split(b"HTTP/1.1 ")[1:]
+    assert [answer[:3] for answer in answers] == [b"200", b"500", b"200", b"400"]
+    assert answers[0].endswith(b"\r\n\r\n") and answers[2].endswith(b"the file")
 
 
 def own_certificate() -> bytes:

@@ -147,3 +147,23 @@ async def test_the_reason_of_a_401_is_logged_and_not_sent(place: Place) -> None:
         "the request has no Authorization header with a bearer token",
     ]
     assert "fhirUser" not in answers[1].text
+
+
+@pytest.mark.parametrize("change", ["expiry", "hourly refresh", "unknown key"])
+async def test_an_accepted_token_is_remembered_only_while_it_is_valid(change: str) -> None:
+    login, clock = Login(), [NOW_S]
+    provider = Provider(TokensSection(issuer=ISSUER, audience=BASE), login.fetch, lambda: clock[0])
+    claims = json.dumps(
+        {"iss": ISSUER, "aud": BASE, "sub": "weber", "exp": NOW_S + (60 if change == "expiry" else 9_000)}
+    )
+    token, other = (
+        f"Bearer {jws.serialize_compact({'alg': 'ES256', 'kid': kid}, claims, KEY)}" for kid in ("new", "x")
+    )
+    await provider.described()
+    assert await provider.caller(token) is await provider.caller(token)
+    clock[0] += 3_600 if change == "hourly refresh" else 100
+    if change != "expiry":
+        login.keys.pop()
+    for refused in [other, token] if change == "unknown key" else [token]:
+        with pytest.raises(Ended):
+            await provider.caller(refused)

@@ -1,0 +1,197 @@
+"""An httpx transport that reads responses with llhttp, the parser of Node.js, over a pool of HTTP/1.1 connections.
+
+One search through the gateway makes several upstream requests, and httpx's own transport was the largest part of their
+cost. httpx still builds the requests, authenticates them and decompresses the responses; llhttp does all framing.
+"""
+
+import re
+import ssl
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import contextmanager
+from math import inf
+
+import httptools
+import httpx2
+import trio
+
+from p2pledger.network.streams import RECEIVE_BYTES, TcpStream
+
+CONNECTIONS_MAX, _IDLE_MAX = 100, 32
+_IDLE_S = 4.0
+"""Many servers close an idle connection after five seconds."""
+_OVERHEAD_BYTES_MAX = 128 * 1024
+"""How much a server may send, such as headers, without any of it being body."""
+_TOKEN, _VALUE = re.compile(rb"[-!#$%&'*+.^_`|~0-9A-Za-z]+"), re.compile(rb"[^\x00\r\n]*")
+_PORTS = {"http": 80, "https": 443}
+
+
+class PooledTransport(httpx2.AsyncBaseTransport):
+    """Sends requests whose bodies are in memory. `timeout_s` limits each wait for the server."""
+
+    def __init__(self, tls: ssl.SSLContext, timeout_s: float) -> None:
+        self._tls, self._timeout_s = tls, timeout_s
+        self._idle: list[_Link] = []
+        self._turns = trio.Semaphore(CONNECTIONS_MAX)
+
+    async def handle_async_request(self, request: httpx2.Request) -> httpx2.Response:
+        """Return the response once its head has arrived. Raise httpx2.TransportError."""
+        data, url = _head(request) + request.content, request.url
+        if url.scheme not in _PORTS:
+            raise httpx2.UnsupportedProtocol("only http and https are supported")
+        origin = url.scheme, url.raw_host.decode(), url.port or _PORTS[url.scheme]
+        await trio.lowlevel.checkpoint_if_cancelled()
+        if self._turns.value:
+            self._turns.acquire_nowait()
+        else:
+            with _within(self._timeout_s):
+                await self._turns.acquire()
+        try:
+            if (link := self._reusable(origin)) is not None:
+                try:
+                    return await self._exchange(link, request.method, data)
+                except httpx2.NetworkError:  # The server may have closed the idle connection at this very moment.
+                    if request.method != "GET":
+                        raise
+            return await self._exchange(await self._connect(origin), request.method, data)
+        except BaseException:
+            self._turns.release()
+            raise
+
+    async def aclose(self) -> None:
+        while self._idle:
+            self._idle.pop().socket.close()
+
+    async def _exchange(self, link: "_Link", method: str, data: bytes) -> httpx2.Response:
+        reply = _Reply(link, method, self._timeout_s, self._release)
+        try:
+            with _within(self._timeout_s) as limit:
+                for start in range(0, len(data), RECEIVE_BYTES):
+                    await link.stream.send_all(data[start : start + RECEIVE_BYTES])
+                    limit.relative_deadline = self._timeout_s
+                while not reply.status:
+                    await reply.receive()
+        except BaseException:
+            link.socket.close()
+            raise
+        return httpx2.Response(reply.status, headers=reply.headers, stream=reply)
+
+    async def _connect(self, origin: tuple[str, str, int]) -> "_Link":
+        scheme, host, port = origin
+        with _within(self._timeout_s):
+            link = _Link(origin, await trio.open_tcp_stream(host, port))
+        if scheme == "https":  # The first write performs the handshake.
+            link.stream = trio.SSLStream(link.stream, self._tls, server_hostname=host, https_compatible=True)
+        return link
+
+    def _reusable(self, origin: tuple[str, str, int]) -> "_Link | None":
+        for link in self._idle[::-1]:
+            if link.origin == origin:
+                self._idle.remove(link)
+                if trio.current_time() < link.usable_until and not link.socket.is_readable():
+                    return link
+                link.socket.close()
+        return None
+
+    def _release(self, link: "_Link", is_reusable: bool) -> None:
+        self._turns.release()
+        if not is_reusable:
+            link.socket.close()
+            return
+        link.usable_until = trio.current_time() + _IDLE_S
+        self._idle.append(link)
+        if len(self._idle) > _IDLE_MAX:
+            self._idle.pop(0).socket.close()
+
+
+class _Link:
+    """A connection to a scheme, host and port."""
+
+    def __init__(self, origin: tuple[str, str, int], tcp: trio.SocketStream) -> None:
+        self.origin, self.socket, self.usable_until = origin, tcp.socket, -inf
+        self.stream: trio.abc.Stream = TcpStream(tcp)
+
+
+class _Reply(httpx2.AsyncByteStream):
+    """One response as it arrives. llhttp calls the `on_` methods."""
+
+    def __init__(self, link: _Link, method: str, timeout_s: float, release: Callable[[_Link, bool], None]) -> None:
+        self.status, self.headers = 0, list[tuple[bytes, bytes]]()
+        self._link, self._method, self._timeout_s, self._release = link, method, timeout_s, release
+        self._parser = httptools.HttpResponseParser(self)
+        self._chunks, self._overhead = list[bytes](), 0
+        self._is_complete = self._is_reusable = False
+
+    async def receive(self) -> None:
+        data = await self._link.stream.receive_some()
+        if not data:
+            is_framed = any(name.lower() in (b"content-length", b"transfer-encoding") for name, _ in self.headers)
+            if is_framed or not self.status:
+                raise httpx2.ReadError("the server closed the connection before its response was complete")
+            self._is_complete = True
+            return
+        self._overhead += len(data)
+        try:
+            self._parser.feed_data(data)
+        except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
+            self._is_reusable = False
+            if not self._is_complete:
+                raise httpx2.RemoteProtocolError(f"the response is not valid HTTP: {error}") from error
+        if self._overhead > _OVERHEAD_BYTES_MAX:
+            raise httpx2.RemoteProtocolError("the response's headers are too long")
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        while self._chunks or not self._is_complete:
+            if self._chunks:
+                data, self._chunks = b"".join(self._chunks), []
+                yield data
+            else:
+                with _within(self._timeout_s):
+                    await self.receive()
+
+    async def aclose(self) -> None:
+        del self._parser  # It refers back to us, and cycles make work for the garbage collector.
+        self._release(self._link, self._is_reusable)
+
+    def on_message_begin(self) -> None:
+        if self._is_complete:
+            raise ValueError("a second response to one request")
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        if not self.status:  # Trailers are not headers.
+            self.headers.append((name, value.rstrip()))
+
+    def on_headers_complete(self) -> None:
+        if (status := self._parser.get_status_code()) >= 200:
+            self.status, self._is_complete = status, self._method == "HEAD"
+        else:
+            self.headers.clear()
+
+    def on_body(self, data: bytes) -> None:
+        self._chunks.append(data)
+        self._overhead = 0
+
+    def on_message_complete(self) -> None:
+        if self.status:
+            self._is_complete, self._is_reusable = True, self._parser.should_keep_alive()
+
+
+def _head(request: httpx2.Request) -> bytes:
+    """Return the request line and headers. httpx has percent-encoded the path, but does not check headers."""
+    method, headers = request.method.encode(), request.headers.raw
+    if not _TOKEN.fullmatch(method) or not all(
+        _TOKEN.fullmatch(name) and _VALUE.fullmatch(text) for name, text in headers
+    ):
+        raise httpx2.LocalProtocolError("a header of the request has a character that HTTP does not allow")
+    return b"\r\n".join([b"%s %s HTTP/1.1" % (method, request.url.raw_path), *map(b": ".join, headers), b"\r\n"])
+
+
+@contextmanager
+def _within(timeout_s: float) -> Iterator[trio.CancelScope]:
+    """Limit the time of network operations, and raise their failures as httpx's errors."""
+    try:
+        with trio.move_on_after(timeout_s) as limit:
+            yield limit
+    except (OSError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
+        raise httpx2.NetworkError(str(error) or str(error.__cause__)) from error
+    if limit.cancelled_caught:
+        raise httpx2.TimeoutException(f"the server did not answer within {timeout_s:g} s")
