@@ -13,6 +13,7 @@ from p2pledger.audit.balp_details import detail_event
 from p2pledger.audit.disclosures import PART2_NOTICE, PART2_NOTICE_REFERENCE, DescribedLine
 from p2pledger.audit.words import DENIALS, PURPOSES
 from p2pledger.client.times import instant
+from p2pledger.health.access.leases import is_close
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import ChainId
 from p2pledger.vault.details_wire import AccessDetail
@@ -46,6 +47,8 @@ def audit_bundle(rows: Sequence[DescribedLine], chain: ChainId, details: Sequenc
 
 def audit_events(row: DescribedLine, chain: ChainId, patient: str | None = None) -> list[Resource]:
     """Return the FHIR AuditEvents for one entry of the access log. `patient` is the FHIR id, if it is known."""
+    if is_close(row.line):  # It is no decision and no read. The events of its lease say how that was closed.
+        return []
     events = [_decision(row, chain)]
     if row.is_open:
         if not (row.is_by_gateway and row.has_details):  # The details say whether it was a read, a search or a write.

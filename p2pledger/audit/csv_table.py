@@ -42,10 +42,11 @@ def _values(row: DescribedLine) -> list[object]:
         None if line.actor is None else line.actor.hex(),
         line.reader.hex(),
         line.purpose,
-        words.decision(line.decision),
+        words.answer(line),
         row.basis,
         row.description,
-        "; ".join(row.records) or line.n_records,
+        "; ".join(row.records)
+        or (line.n_records if row.release is None or not row.release.is_lease else row.release.shown),
         row.reason,
         " ".join(row.labels),
         (row.exemption or "no") if row.is_disclosure else None,

@@ -187,7 +187,7 @@ class DescribedLine:
             self,
             language=language,
             recipient=language.say("accounting.patient") if self.line.basis == "owner" else self.recipient,
-            description=document_terms.disclosed(language, self.line, self.parts),
+            description=document_terms.disclosed(language, self.line, self.parts, self.release),
             released=document_terms.released(language, self.line, self.release),
         )
 
@@ -291,7 +291,7 @@ def _named(
         custodian=custodian[1],
         custodian_id=custodian[0],
         is_outside=not is_owner and line.organisation != custodian[0],
-        description=document_terms.disclosed(ENGLISH, line, parts),
+        description=document_terms.disclosed(ENGLISH, line, parts, releases.of_line(line)),
         parts=parts,
         has_details=bool(details),
         records=records,

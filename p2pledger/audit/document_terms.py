@@ -2,6 +2,7 @@
 
 from p2pledger.client.releases import Release
 from p2pledger.client.times import instant
+from p2pledger.health.access.leases import WHOLE_CHART, is_close, is_opening
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.vocabulary import BasisKind
@@ -21,17 +22,38 @@ def basis(language: Language, kind: BasisKind, consent_id: bytes | None) -> str:
     return f"{language.say('terms.bases.paper' if kind == 'paper' else 'terms.bases.consent')} {consent_id.hex()}"
 
 
-def disclosed(language: Language, line: LogLine, parts: tuple[str, ...]) -> str:
+def disclosed(language: Language, line: LogLine, parts: tuple[str, ...], release: Release | None = None) -> str:
     """Describe how many records were requested, and from which parts of the chart."""
+    if is_close(line):
+        return lease(language, line, line.n_records)
     unknown = len(line.compartments) - len(parts)
     others = [language.say("accounting.unnamed", count=unknown)] if unknown else []
-    return f"{language.say('common.count', count=line.n_records)}: {', '.join([*parts, *others])}"
+    scope, count = ", ".join([*parts, *others]), line.n_records
+    if is_opening(line):  # Its own count is only that of the first answer.
+        if not line.labels and len(line.compartments) in (0, WHOLE_CHART):
+            scope = language.say("leases.whole")
+        if release is None or release.shown is None:
+            return scope
+        count = release.shown
+    return f"{language.say('common.count', count=count)}: {scope}".removesuffix(": ")
+
+
+def lease(language: Language, line: LogLine, shown: int | None) -> str:
+    """Describe the opening or the close of a lease. `shown` counts its records, if it is closed."""
+    if shown is None:
+        return language.say("leases.open")
+    if not shown and not is_close(line):
+        return language.say("leases.empty")
+    records = language.say("common.count", count=shown)
+    return language.say("leases.end" if is_close(line) else "leases.closed", records=records)
 
 
 def released(language: Language, line: LogLine, release: Release | None) -> str:
-    """Describe whether the reader got the keys. The English text equals that of `Releases.told`."""
+    """Describe whether the reader got the keys. Except for leases, the English text equals that of `Releases.told`."""
     if release is None:
         return "-"
+    if release.is_lease:
+        return lease(language, line, release.shown)
     if not release.validators and line.basis == "owner":
         return language.say("accounting.released.own")
     if line.basis == "btg" and not line.compartments:

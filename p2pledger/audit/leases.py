@@ -11,7 +11,7 @@ from functools import reduce
 from typing import Literal
 
 from p2pledger.audit.access_details import is_write
-from p2pledger.health.access.leases import LEASE, close_id, is_close, is_opening
+from p2pledger.health.access.leases import LEASE, closes_in, is_opening
 from p2pledger.health.access.log import LogLine
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import Domain, tagged_hash
@@ -55,13 +55,11 @@ class CheckedLease:
 
 def check_leases(lines: Sequence[LogLine], details: Iterable[AccessDetail]) -> list[CheckedLease]:
     """Return every lease in a proven log. `details` must be in the order in which the custodian lists them."""
-    closes = {line.access_id: line for line in lines if is_close(line)}
+    closes = closes_in(lines)
     answers = defaultdict[bytes, list[AccessDetail]](list)
     for detail in details:
         for lease_id in leases_in(detail):
             answers[lease_id].append(detail)
     return [
-        CheckedLease(line, closes.get(close_id(line.access_id)), answers[line.access_id])
-        for line in lines
-        if is_opening(line)
+        CheckedLease(line, closes.get(line.sequence), answers[line.access_id]) for line in lines if is_opening(line)
     ]

@@ -85,6 +85,8 @@ class Explainer:
 
     def _deed(self, line: LogLine, release: Release | None) -> str:
         say, records = self.language.say, self._count(line.n_records)
+        if release is not None and release.is_lease:
+            return document_terms.lease(self.language, line, release.shown)
         if release is not None and release.outage_ms is not None:
             shown = say("looked.outage", records=records, when=moment(release.outage_ms))
             return shown if line.decision == Code.OK else f"{shown} {say('looked.refusedLater')}"

@@ -20,6 +20,7 @@ from p2pledger.client.time_display import moment
 from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.health.access.contracts import AccessDecided
 from p2pledger.health.access.emergency import EmergencyAnchored
+from p2pledger.health.access.leases import CLOSE, is_close
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.consent.contracts import ActorOpening, Consent, ConsentGrant, ConsentGranted, ConsentRevoked
 from p2pledger.health.consent.purposes import Purpose
@@ -65,6 +66,11 @@ def decision(code: int) -> str:
     return f"DENIED({code_name(code)})" + (f": {known}" if known else "")
 
 
+def answer(line: LogLine) -> str:
+    """Return a log line's decision, or `CLOSED` for the end of a lease."""
+    return "CLOSED" if is_close(line) else decision(line.decision)
+
+
 def basis(kind: BasisKind, consent_id: bytes | None) -> str:
     """Describe the basis of an access, such as a consent, the default policy or an emergency."""
     return document_terms.basis(ENGLISH, kind, consent_id)
@@ -75,6 +81,9 @@ def event(told: AnyEvent) -> str:
     match told:
         case AccessDecided(basis="none") if told.is_allowed:
             return "records have new versions"
+        case AccessDecided() if told.access_id.startswith(CLOSE) and told.is_allowed:
+            # An event cannot prove that it is a close, so the decision is named all the same.
+            return f"end of a lease that was ALLOWED; {purpose(told.purpose)}; by {basis(told.basis, told.consent_id)}"
         case AccessDecided():
             return f"{decision(told.decision)}; {purpose(told.purpose)}; by {basis(told.basis, told.consent_id)}"
         case ConsentGranted():
@@ -234,7 +243,7 @@ def log_line(line: LogLine, cards: Sequence[NamedMember], names: Mapping[bytes, 
     return {
         "who": who,
         "why": purpose(line.purpose),
-        "answer": decision(line.decision),
+        "answer": answer(line),
         "because": basis(line.basis, line.consent_id),
         "records": line.n_records,
     }

@@ -13,6 +13,7 @@ from p2pledger.chain.validators import ValidatorSet
 from p2pledger.client.access_marks import GATEWAY, needs_no_keys, shown_in_outage_ms, stem_of
 from p2pledger.client.plurals import counted
 from p2pledger.client.times import instant
+from p2pledger.health.access.leases import closes_in, is_close, is_opening
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.key_release.release_log import ReleaseLine
 from p2pledger.primitives.errors import Code
@@ -37,7 +38,10 @@ class Release:
     outage_ms: int | None = None
     """When the gateway showed the records, if that was before the chain could decide."""
     is_repeated: bool = False
-    """Whether this is the late report of an access that has an earlier log entry of its own."""
+    """Whether this is the late report or the close of an access that has an earlier log entry of its own."""
+    is_lease: bool = False
+    shown: int | None = None
+    """How many records were shown under the lease, or None if it is not closed."""
 
     @property
     def is_open(self) -> bool:
@@ -54,6 +58,10 @@ class Release:
     @property
     def text(self) -> str:
         """A readable summary: the verdict, the numbers of records and validators, and the time of the first report."""
+        if self.is_lease and self.shown is None:
+            return "not needed: a gateway's lease that is not closed, so all that it covers may have been shown"
+        if self.shown is not None:
+            return f"not needed: a gateway's lease, closed with {counted(self.shown, 'record')} shown"
         if self.first_ms is None and self.outage_ms is not None:
             return f"not needed: shown by a gateway at {instant(self.outage_ms)}, before the ledger could decide"
         if self.first_ms is None:
@@ -75,6 +83,8 @@ class Releases:
     first_ms: Mapping[bytes, int] = field(default_factory=dict)
     reported_late: Mapping[tuple[bytes, bytes], int] = field(default_factory=dict)
     """When records were shown, for accesses with both a log entry and a late report, by organisation and id stem."""
+    closes: Mapping[int, LogLine] = field(default_factory=dict)
+    """The close of each lease, by the number of the line that opened it."""
 
     @staticmethod
     def of_lines(lines: Sequence[ReleaseLine], validators: ValidatorSet, log: Sequence[LogLine] = ()) -> "Releases":
@@ -86,7 +96,7 @@ class Releases:
             first.setdefault(line.access_id, line.time_ms)
         originals = {_name(line) for line in log if line.access_id.startswith(GATEWAY)}
         late = {_name(line): ms for line in log if (ms := _outage_ms(line)) is not None and _name(line) in originals}
-        return Releases(validators.n, validators.n - validators.f, reports, first, late)
+        return Releases(validators.n, validators.n - validators.f, reports, first, late, closes_in(log))
 
     def about(self, access_id: bytes) -> Release:
         """Return the key releases for one access or wallet recovery."""
@@ -96,6 +106,10 @@ class Releases:
 
     def of_line(self, line: LogLine) -> Release | None:
         """Return the key releases for an access log entry, or None if it was denied and nothing was shown."""
+        if is_opening(line) or is_close(line):
+            close = line if is_close(line) else self.closes.get(line.sequence)
+            lease = replace(self.about(line.access_id), is_by_gateway=True, is_lease=True)
+            return replace(lease, is_repeated=close is line, shown=None if close is None else close.n_records)
         own_ms, reported_ms = _outage_ms(line), self.reported_late.get(_name(line))
         outage_ms = reported_ms if own_ms is None else own_ms
         if line.decision != Code.OK and outage_ms is None:

@@ -1,7 +1,8 @@
 """Access details: which records a gateway showed or wrote, for which request and application.
 
 Queries and record ids are personal, so they stay off the chain. Gateways send them to the custodian service, which
-keeps them in order for each patient. They are the custodian's statement, and no proof covers them.
+keeps them in order for each patient. They are the custodian's statement, but the close of a lease fixes the times and
+records of its answers on the chain (`audit/leases.py`).
 """
 
 from typing import Annotated, Literal, TypeAlias

@@ -45,7 +45,8 @@ def log(connection: Connection, pid: bytes | None) -> None:
 
     The proof covers the log up to the last checkpoint; newer lines are marked as not proven. The column 'released'
     shows whether the validators report that they gave the reader the keys, and is covered by the same proof.
-    It says 'not needed' if a gateway handed out the records; 'audit details' then shows which.
+    It says 'not needed' if a gateway handed out the records; 'audit details' then shows which. A gateway's
+    lease covers several reads, and a second line, CLOSED, counts their records.
 
     The logs of merged records are included, and the paper forms, claim codes and merges are listed after the table.
 
@@ -292,7 +293,7 @@ def _row(connection: Connection, line: "LogLine", released: str, *, proven: bool
         "organisation": words.organisation(line.organisation, cards),
         "person": line.actor,
         "purpose": words.purpose(line.purpose),
-        "decision": words.decision(line.decision),
+        "decision": words.answer(line),
         "basis": words.basis(line.basis, line.consent_id),
         "records": line.n_records,
         "released": released,

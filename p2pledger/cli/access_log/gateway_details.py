@@ -7,16 +7,19 @@ import click
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex, Instant
+from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
-from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.errors import InvalidInput, ProofError, Unavailable
 
 if TYPE_CHECKING:
+    from p2pledger.audit.leases import CheckedLease
+    from p2pledger.health.access.log import LogLine
     from p2pledger.vault.details_wire import AccessDetail
 
 vault_option = click.option(
     "--vault", metavar="HOST:PORT=NAME", help="For a patient: the custodian's vault service, which has the details."
 )
-_COLUMNS = ["when", "organisation", "person", "application", "what", "request", "records"]
+_COLUMNS = ["when", "organisation", "person", "application", "what", "request", "records", "proven"]
 _WHAT = {"search-type": "search", "history-instance": "history", "vread": "read"}
 
 
@@ -28,35 +31,72 @@ _WHAT = {"search-type": "search", "history-instance": "history", "vread": "read"
 def details(connection: Connection, pid: bytes | None, vault: str | None, since_ms: int | None) -> None:
     """Show which records the custodian's gateways have shown or written, to whom, and for which request.
 
-    Record ids and queries are not on the chain, so this list is the custodian's statement and has no proof. 'audit
-    log' has the proven decisions. The custodian runs this command in its own home directory.
+    The list comes from the custodian. The times and records of the reads under a closed lease are checked against the
+    proven access log, and the command fails if any is missing or changed. Everything else is the custodian's
+    statement. The custodian runs this command in its own home directory.
 
     \b
     Examples:
       p2pledger audit details --wallet alice.wallet --at "City Hospital" --vault "city.example:7423=City Hospital"
       p2pledger audit details --pid $PID
     """
+    from p2pledger.audit.access_details import latest
+    from p2pledger.audit.leases import check_leases
+
     if connection.wallet_file is not None and vault is None:
         raise InvalidInput("specify the custodian's vault service, which has the details: --vault HOST:PORT=NAME")
-    found = fetch_details(connection, connection.about(pid)[1], vault)
-    rows = [_row(connection, one) for one in found if one.time_ms >= (since_ms or 0)]
+    lines = _proven_lines(connection, pid)  # The log comes first, so that the details cover all of its closes.
+    found = _as_stored(connection, connection.about(pid)[1], vault)
+    leases = check_leases(lines, found)
+    proven = {one for lease in leases if lease.proof == "proven" for one in lease.answers}
+    # A later detail replaces an earlier one with its id, which must not make a proven one disappear.
+    listed = sorted(dict.fromkeys([*latest(found), *proven]), key=lambda one: one.time_ms)
+    rows = [_row(connection, one) | {"proven": one in proven} for one in listed if one.time_ms >= (since_ms or 0)]
     connection.session.show_all(rows, _COLUMNS)
-    say("these details are the custodian's statement; 'p2pledger audit log' shows the proven decisions")
+    _report(leases)
+
+
+def _proven_lines(connection: Connection, pid: bytes | None) -> "tuple[LogLine, ...]":
+    asking, patient = connection.about(pid)
+    try:
+        return tuple(connection.ask(asking, lambda ledger: ledger.log(patient)).lines)
+    except Unavailable as error:
+        say(f"nothing can be proven, because the access log is not available: {error}")
+        return ()
+
+
+def _report(leases: "list[CheckedLease]") -> None:
+    """Say what is proven. Raise ProofError if the custodian's list contradicts a close."""
+    if wrong := [str(one.opening.sequence) for one in leases if one.proof == "mismatch"]:
+        raise ProofError(
+            f"the custodian's list is not the one that it fixed on the chain for line {', '.join(wrong)} of the access "
+            "log. Try again in a few minutes; if it still differs, tell the custodian's privacy officer"
+        )
+    if closed := sum(one.close is not None for one in leases):
+        say(f"verified: no read is missing or changed under {counted(closed, 'closed lease')}")
+    if len(leases) > closed:
+        say(f"{counted(len(leases) - closed, 'lease is', 'leases are')} not closed; more may have been shown")
+    say("rows that are not proven are the custodian's statement; 'p2pledger audit log' shows the proven decisions")
 
 
 def fetch_details(connection: Connection, pid: bytes, vault: str | None) -> "list[AccessDetail]":
     """Return a patient's access details from a vault service, or else from the home's own database, if there is one."""
+    from p2pledger.audit.access_details import latest
+
+    return latest(_as_stored(connection, pid, vault))
+
+
+def _as_stored(connection: Connection, pid: bytes, vault: str | None) -> "list[AccessDetail]":
     import trio
 
-    from p2pledger.audit.access_details import latest
     from p2pledger.custodian.service.access_details import AccessDetails
     from p2pledger.custodian.service.database import Tables
 
     if vault is not None:
-        return latest(trio.run(_ask, connection, pid, vault))
+        return trio.run(_ask, connection, pid, vault)
     if connection.wallet_file is not None or not (path := connection.home().layout.office_tables).exists():
         return []
-    return latest(AccessDetails(Tables(path, connection.organisation().custodian)).of(pid))
+    return AccessDetails(Tables(path, connection.organisation().custodian)).of(pid)
 
 
 async def _ask(connection: Connection, pid: bytes, vault: str) -> "list[AccessDetail]":

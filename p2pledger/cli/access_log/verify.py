@@ -57,7 +57,7 @@ def verify(session: CommandContext, file: Path, genesis: str | None) -> None:
         _say_line(session, verify_line(data, chain, known), chain)
         return
     log = verify_export(data, chain, known)
-    allowed = sum(line.decision == 0 for line in log.lines)
+    denied = sum(line.decision != 0 for line in log.lines)
     session.show(
         {
             "verified": True,
@@ -66,8 +66,8 @@ def verify(session: CommandContext, file: Path, genesis: str | None) -> None:
             "height": log.height,
             "proven": moment(log.proven_ms),
             "lines": len(log.lines),
-            "allowed": allowed,
-            "denied": len(log.lines) - allowed,
+            "allowed": len(log.lines) - denied - len(log.released.closes),
+            "denied": denied,
         }
     )
     say(
@@ -88,7 +88,7 @@ def _say_line(session: CommandContext, line: "LogLine", chain: "ChainId") -> Non
             "when": moment(line.time_ms),
             "organisation": line.organisation,
             "purpose": words.purpose(line.purpose),
-            "decision": words.decision(line.decision),
+            "decision": words.answer(line),
         }
     )
     say(f"this is line {line.sequence} of the patient's access log. It proves nothing about the other lines")

@@ -25,6 +25,7 @@ from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavaila
 CLOSE_EVERY_S = 30.0
 GRACE_MS = 20_000
 """How long a request that began under a lease may take after its end."""
+_START_S = 2.0
 _LATE_MS = 1_000
 _FOREVER_MS = 2**62
 _log = structlog.get_logger()
@@ -43,6 +44,8 @@ class LeaseCloser:
     async def close_always(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """End the leases of an earlier process, and then close leases in batches until cancelled."""
         await self._seal(_FOREVER_MS)
+        with trio.move_on_after(_START_S):  # Otherwise the first readers would get no leases.
+            await self.keeper.refresh()
         task_status.started()
         while True:
             try:

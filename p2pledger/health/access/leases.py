@@ -7,6 +7,10 @@ therefore needs no ephemeral key, and has in that field the account key of the g
 Protocol version 3 adds the close. It appends an ordinary line to the patient's log, and adds no row to the state.
 """
 
+from collections.abc import Iterable
+from typing import Annotated
+
+from msgspec import Meta
 from msgspec.structs import replace
 
 from p2pledger.execution.contract import Call, Contracts, Outcome
@@ -43,7 +47,7 @@ class LeaseClose(Record, frozen=True, tag=130):
 
     access_id: Bytes16
     answers: U64
-    records: U64
+    records: Annotated[int, Meta(ge=0, le=2**32 - 1)]
     """How many different records the answers contained."""
     head: Bytes32
     """The last hash of the chain of answers."""
@@ -73,6 +77,17 @@ def is_close(line: log.LogLine) -> bool:
 def close_id(lease_id: bytes) -> Bytes16:
     """Return the access id in the log line that closes a lease."""
     return Bytes16(CLOSE + lease_id[len(LEASE) :])
+
+
+def closes_in(lines: Iterable[log.LogLine]) -> dict[int, log.LogLine]:
+    """Return the closes in a log, by the number of the line that opened each lease. An expired id can be used again."""
+    opened, closes = dict[bytes, int](), dict[int, log.LogLine]()
+    for line in lines:
+        if is_opening(line):
+            opened[close_id(line.access_id)] = line.sequence
+        elif is_close(line) and line.access_id in opened:
+            closes[opened.pop(line.access_id)] = line
+    return closes
 
 
 def lease_of(access_id: bytes, state: StateView) -> Access | None:

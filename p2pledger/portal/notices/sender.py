@@ -18,6 +18,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.requests import FAULTS
 from p2pledger.health import state_keys
 from p2pledger.health.access.contracts import AccessDecided
+from p2pledger.health.access.leases import is_close
 from p2pledger.health.access.log import decode_head, decode_line
 from p2pledger.network.feed_api import Cursor
 from p2pledger.portal.notices.addresses import AddressBook
@@ -169,9 +170,9 @@ class NoticeSender:
         return True
 
     async def _have_others_asked(self, pid: bytes, told: int, length: int) -> bool:
-        """Check if any new line is somebody else's request. Patients' own reads need no notice."""
+        """Check if any new line is somebody else's request. Own reads and the ends of leases need no notice."""
         for sequence in range(told + 1, length + 1):
             line = await self.ledger.current(state_keys.log_line(pid, sequence))
-            if line is None or decode_line(line).basis != "owner":
+            if line is None or not ((entry := decode_line(line)).basis == "owner" or is_close(entry)):
                 return True
         return False

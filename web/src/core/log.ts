@@ -26,12 +26,14 @@ export interface Line {
   isReleased: boolean
   /** When a gateway showed the records, if that was before the ledger could decide. */
   outageMs: number | null
+  /** Set for a gateway's lease. Once that is closed, `head` fixes the list of shown records, and `records` counts them. */
+  lease?: { head: Bytes | null }
 }
 
 export interface LogParts { lines: readonly Bytes[]; releases: readonly Bytes[] }
 
-/** Marks in access ids, "p2gw" and "p2go" (p2pledger/client/access_marks.py). */
-const [GATEWAY, OUTAGE] = ['70326777', '7032676f']
+/** Marks in access ids, "p2gw", "p2go", "p2gl" and "p2gc" (p2pledger/client/access_marks.py). */
+const [GATEWAY, OUTAGE, LEASE, CLOSE] = ['70326777', '7032676f', '7032676c', '70326763']
 const markOf = (access: Bytes) => hex(access.subarray(0, 4))
 /** What an access shares with its late report. */
 const stemOf = (line: Pick<Line, 'organisation' | 'access'>) => hex(line.organisation) + hex(line.access.subarray(8))
@@ -66,18 +68,43 @@ function chained(pid: Bytes, items: readonly Bytes[], purpose: string, [count, e
   return rows
 }
 
-/** All lines up to a proven head: none is missing, added or changed. Throws ProofError. */
+/** All lines up to a proven head: none is missing, added or changed. A lease and its close give one Line. Throws ProofError. */
 export function checkLog(pid: Bytes, head: Row | null, log: LogParts): Line[] {
   const reports = chained(pid, log.releases, 'p2pl/release-line/1', (head ?? EMPTY).slice(2))
   const released = new Set(reports.map((report) => hex(bytes(report[5]))))
-  const lines = chained(pid, log.lines, 'p2pl/log-line/1', head ?? EMPTY).map((line) => ({
+  const rows = chained(pid, log.lines, 'p2pl/log-line/1', head ?? EMPTY)
+  const lines = rows.map((line) => ({
     pid, number: number(line[1]), timeMs: number(line[4]), access: bytes(line[6]), person: maybe(bytes, line[8]),
     organisation: bytes(line[9]), purpose: text(line[10]), decision: number(line[11]), basis: text(line[12]),
     consent: maybe(bytes, line[13]), records: number(line[16]), reason: maybe(bytes, line[18]),
-    isReleased: released.has(hex(bytes(line[6]))) || [GATEWAY, OUTAGE].includes(markOf(bytes(line[6]))),
+    isReleased: released.has(hex(bytes(line[6]))) || [GATEWAY, OUTAGE, LEASE].includes(markOf(bytes(line[6]))),
   }))
   // A stranger can name any organisation, so only a known reader's late report counts.
   const late = lines.filter((line) => markOf(line.access) === OUTAGE && line.person !== null && line.decision !== Code.unknownActor)
   const outages = new Map(late.map((line) => [stemOf(line), parseInt(hex(line.access.subarray(4, 8)), 16) * 1000]))
-  return lines.map((line) => ({ ...line, outageMs: outages.get(stemOf(line)) ?? null }))
+  return withLeases(lines.map((line) => ({ ...line, outageMs: outages.get(stemOf(line)) ?? null })), rows)
 }
+
+/** Marks the leases, and folds each close into its lease (p2pledger/health/access/leases.py). */
+function withLeases(lines: Line[], rows: readonly Row[]): Line[] {
+  const open = new Map<string, Line>()
+  const kept: Line[] = []
+  for (const [at, line] of lines.entries()) {
+    const [mark, id, scope] = [markOf(line.access), hex(line.access.subarray(4)), bytes(rows[at]![17])]
+    // A reader can imitate the id of a close, but must then name a compartment.
+    const isClose = mark === CLOSE && !row(rows[at]![14]).length && !['none', 'btg'].includes(line.basis)
+    const lease = isClose ? open.get(id) : undefined
+    if (lease) {
+      Object.assign(lease, { records: line.records, lease: { head: scope } })
+      open.delete(id)
+      continue
+    }
+    if (mark === LEASE && line.decision === 0 && line.purpose !== 'BTG' && equal(scope, START)) open.set(id, Object.assign(line, { lease: { head: null } }))
+    kept.push(line)
+  }
+  return kept
+}
+
+/** Whether a gateway showed records under this line, and so has kept a list of them. */
+export const isByGateway = (line: Line): boolean =>
+  line.outageMs !== null || (line.decision === 0 && [GATEWAY, LEASE].includes(markOf(line.access)))

@@ -26,17 +26,21 @@ export async function fetchSlips(vault: VaultLine, pid: Bytes): Promise<string[]
 /** What one request showed or stored, as the custodian says (p2pledger/vault/details_wire.py). */
 export interface Detail { timeMs: number; isWrite: boolean; isCertain: boolean; organisation: Bytes; application: string; records: string[] }
 
-/** The newest first, without writes that were refused. Throws TooMuch. */
-export async function fetchDetails(vault: VaultLine, pid: Bytes): Promise<Detail[]> {
-  const byId = new Map<string, Row>()
-  let count = 0
+/** All of a patient's details, in the order in which the custodian has stored them. Throws TooMuch. */
+export async function fetchDetailRows(vault: VaultLine, pid: Bytes): Promise<Row[]> {
+  let rows: Row[] = []
   for (let asked = 0; asked < REPLIES_MAX; asked++) {
-    const [page, total] = await vault.askVault(KINDS.details, pid, count)
-    for (const one of row(page).map(row)) byId.set(hex(bytes(one[0])), one)
-    count += row(page).length
-    if (count >= number(total)) return [...byId.values()].filter((one) => one[4] !== 'refused').map(detailOf).sort((a, b) => b.timeMs - a.timeMs)
+    const [page, total] = await vault.askVault(KINDS.details, pid, rows.length)
+    rows = rows.concat(row(page).map(row))
+    if (rows.length >= number(total)) return rows
   }
   throw new TooMuch('more details than a browser holds')
+}
+
+/** The newest first, without writes that were refused. Throws TooMuch. */
+export async function fetchDetails(vault: VaultLine, pid: Bytes): Promise<Detail[]> {
+  const byId = new Map((await fetchDetailRows(vault, pid)).map((one) => [hex(bytes(one[0])), one]))
+  return [...byId.values()].filter((one) => one[4] !== 'refused').map(detailOf).sort((a, b) => b.timeMs - a.timeMs)
 }
 
 const detailOf = (one: Row): Detail => ({

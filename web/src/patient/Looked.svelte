@@ -9,6 +9,7 @@
   import { type Patient } from './patient.svelte'
   import { outcomeOf, purposeOf, recordOf, reviewOf, what, who } from './sentences'
   import Shown from './Shown.svelte'
+  import ShownRecords from './ShownRecords.svelte'
 
   const { patient }: { patient: Patient } = $props()
   const told = words.looked
@@ -41,6 +42,7 @@
           {#if line.basis === 'paper'}<p>{words.history.basis}</p>{/if}
           <p>{reviewOf(view, line)}</p>
           <p class="soft">{shown.moment(line.timeMs)} · {purposeOf(line.purpose)}{recordOf(view, line.pid)}</p>
+          <ShownRecords {patient} {line} />
           {#if line.reason}<Reason commitment={line.reason} ask={() => reasonOf(line)} />{/if}
         </li>
       {/each}

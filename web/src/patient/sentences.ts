@@ -32,6 +32,7 @@ export function who(view: View, line: Line): string {
 
 export function what(line: Line): string {
   if (isChange(line)) return told.changed(words.count(line.records))
+  if (line.lease) return !line.lease.head ? words.leases.open : line.records ? words.leases.closed(words.count(line.records)) : words.leases.empty
   if (line.outageMs !== null) {
     return `${told.outage(words.count(line.records), shown.moment(line.outageMs))} ${line.decision === 0 ? '' : told.refusedLater}`
   }

@@ -1,0 +1,105 @@
+"""The contract for leases: who may close one, what that writes, and that nobody can imitate a close."""
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from p2pledger.client.verify import check_line
+from p2pledger.health import parameters, state_keys
+from p2pledger.health.access import break_glass, leases
+from p2pledger.health.access.leases import CLOSE, LEASE, NO_SCOPE, LeaseClose
+from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.identity.directory import IdentitySuspend
+from p2pledger.health.key_release.policy import ReleaseClock, judge_access
+from p2pledger.health.registry import decode_operations
+from p2pledger.node.client_port.lease_watch import ABOUT_EVERYBODY, ABOUT_SOMEBODY
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.errors import Code, Rejected
+from tests.unit.client.chain import Chain
+from tests.unit.execution.ledger import hash32, id16, key
+from tests.unit.health.world import DOCTOR, PID, TAL, World, account
+
+GATEWAY, LEASE_ID = key("gateway"), LEASE + bytes(range(12))
+CLOSING = LeaseClose(LEASE_ID, 3, 5, hash32("head"))
+WHOLE = tuple(sorted(id16(f"class {number}") for number in range(leases.WHOLE_CHART)))
+
+
+def lease(world: World, **changes: Any) -> AccessRequest:
+    terms = {"access_id": LEASE_ID, "scope_commit": NO_SCOPE, "compartments": WHOLE} | changes
+    return world.request(reader_eph_x25519=account("gateway"), not_after_ms=world.now_ms + 300_000, **terms)
+
+
+def with_gateway(rules: int = 3) -> Chain:
+    world = Chain(rules)
+    world.register("gateway", "practitioner", TAL, "Tal")
+    assert world.grant(compartments=None) is Code.OK
+    return world
+
+
+@pytest.fixture
+def world() -> Chain:
+    made = with_gateway()
+    assert made.decided(lease(made)).is_allowed
+    return made
+
+
+def test_a_close_adds_one_provable_line_and_no_row_even_after_the_reader_is_suspended(world: Chain) -> None:
+    assert world.submit(TAL, IdentitySuspend(id16("doctor"))) is Code.OK
+    before = {name for name, _ in world.state.scan(b"")}
+    assert world.submit(GATEWAY, CLOSING) is Code.OK
+    assert {name[:1] for name, _ in world.state.scan(b"") if name not in before} <= {state_keys.LOG_LINE}
+    opening, close = world.log()
+    assert leases.closes_in([opening, close]) == {1: close} and opening.compartments == ()
+    assert (close.actor, close.n_records, close.scope_commit) == (id16("doctor"), 5, CLOSING.head)
+    world.tick()
+    reply = world.line_reply(PID, 2)
+    assert check_line(world.founding, PID, 2, reply.line, reply.evidence) == close
+
+
+def test_only_the_named_gateway_closes_a_lease_and_only_once(world: Chain) -> None:
+    assert [world.submit(other, CLOSING) for other in (DOCTOR, TAL)] == [Code.E_ROLE] * 2
+    assert [world.submit(GATEWAY, CLOSING) for _ in range(2)] == [Code.OK] * 2
+    assert world.submit(GATEWAY, replace(CLOSING, head=hash32("edited"))) is Code.E_ROLE
+    assert len(world.log()) == 2
+    with pytest.raises(Rejected, match="alone"):
+        decode_operations(encode((CLOSING, CLOSING)))
+
+
+@pytest.mark.parametrize(
+    "changes", [{"purpose": "HMARKT"}, {"scope_commit": hash32("records in a vault")}], ids=["denied", "vault"]
+)
+def test_nothing_but_an_allowed_lease_can_be_closed(changes: dict[str, Any]) -> None:
+    world = with_gateway()
+    world.decided(lease(world, **changes))
+    assert world.submit(GATEWAY, CLOSING) is Code.E_NOT_FOUND
+    assert not leases.is_opening(world.log()[0])
+
+
+def test_a_reader_cannot_pass_a_request_off_as_a_close(world: Chain) -> None:
+    assert world.decided(lease(world, access_id=CLOSE + LEASE_ID[4:])).is_allowed
+    assert not leases.is_close(world.log()[1])
+
+
+def test_a_false_count_of_answers_cannot_silence_the_break_glass_alarm(world: Chain) -> None:
+    assert world.submit(GATEWAY, replace(CLOSING, answers=10**9)) is Code.OK
+    window = parameters.of(world.state).break_glass_window(world.now_ms)
+    counts = break_glass.counts_in(window, world.state.get(state_keys.organisation_rate(id16("Tal"))))
+    assert counts.accesses == leases.COUNTED_ANSWERS_MAX
+
+
+def test_the_node_watches_every_kind_of_state_that_judging_a_lease_reads(world: Chain) -> None:
+    read = set[int]()
+
+    class Recording:
+        def get(self, name: bytes) -> bytes | None:
+            read.add(name[0])
+            return world.state.get(name)
+
+        def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+            read.add(prefix[0])
+            return world.state.scan(prefix, start)
+
+    assert judge_access(Recording(), LEASE_ID, ReleaseClock(world.now_ms, world.now_ms, 0, 0)) is Code.OK
+    assert read - ABOUT_SOMEBODY - ABOUT_EVERYBODY == set(state_keys.ACCESS)

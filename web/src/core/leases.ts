@@ -1,0 +1,29 @@
+/** Checks the records that a gateway showed under a lease against the hash in the proven log (p2pledger/audit/leases.py). */
+
+import { equal } from './bytes'
+import { pack } from './codec'
+import { tagged } from './crypto'
+import { type Line } from './log'
+import { type Row, bytes, number, row, text } from './rows'
+
+const ANSWER = 'p2pl/lease-answer/1'
+
+export interface ShownList {
+  /** Each once, as `Type/id`, with `/_history/version` if that is known. */
+  records: string[]
+  /** `stated`: the log has no hash for this access, so the list is only the custodian's statement. */
+  proof: 'proven' | 'stated' | 'mismatch'
+}
+
+/** `details` are all of the patient's, in the custodian's order (`fetchDetailRows`). */
+export function shownUnder(line: Line, details: readonly Row[]): ShownList {
+  // An access and its late report share only the last 8 bytes of their ids.
+  const from = line.lease ? 0 : 8
+  const isOurs = (one: Row) => row(one[12]).some((id) => equal(bytes(id).subarray(from), line.access.subarray(from)))
+  const answers = details.filter((one) => isOurs(one) && !['create', 'update'].includes(text(one[3])))
+  const records = [...new Set(answers.flatMap((one) => row(one[11]).map(text)))]
+  if (!line.lease?.head) return { records, proof: 'stated' }
+  let head = tagged(ANSWER, pack([line.access]))
+  for (const one of answers) head = tagged(ANSWER, pack([head, bytes(one[0]), number(one[2]), text(one[3]), row(one[11])]))
+  return { records, proof: equal(head, line.lease.head) && records.length === line.records ? 'proven' : 'mismatch' }
+}

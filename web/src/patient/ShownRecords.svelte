@@ -1,0 +1,44 @@
+<!-- The records that a gateway showed under one line of the log, and whether the ledger proves that list complete. -->
+<script lang="ts">
+  import { type ShownList, shownUnder } from '../core/leases'
+  import { type Line, isByGateway } from '../core/log'
+  import { fetchDetailRows } from '../core/vault'
+  import Progress from '../parts/Progress.svelte'
+  import { Task } from '../parts/task.svelte'
+  import { words } from '../words'
+  import { type Patient } from './patient.svelte'
+
+  const { patient, line }: { patient: Patient; line: Line } = $props()
+  const told = words.leases
+  const TONES = { proven: 'success', stated: '', mismatch: 'warning' }
+  const task = new Task()
+  let list = $state.raw<ShownList | null>(null)
+
+  async function check() {
+    const asked = line // A close that arrives meanwhile may cover more than this reply has.
+    list = null
+    list = shownUnder(asked, await patient.ledger.atVault(patient.persona, (vault) => fetchDetailRows(vault, asked.pid)))
+  }
+</script>
+
+{#if isByGateway(line) && patient.ledger.hasVault(patient.persona.organisation)}
+  <details ontoggle={({ currentTarget }) => currentTarget.open && task.run(check)}>
+    <summary>{told.title}</summary>
+    <Progress {task} />
+    {#if list}
+      <p class="note {TONES[list.proof]}" role="status">{told[list.proof]}</p>
+      <dl>
+        {#each Map.groupBy(list.records, (name) => name.split('/')[0]!) as [type, names] (type)}
+          <dt>{type} ({names.length})</dt>
+          <dd class="soft small">{names.map((name) => name.slice(type.length + 1)).join(', ')}</dd>
+        {/each}
+      </dl>
+      {#if !list.records.length}<p class="soft">{told.nothing}</p>{/if}
+    {/if}
+  </details>
+{/if}
+
+<style>
+  dt { margin-top: 0.6rem; font-weight: 600; }
+  dd { margin: 0; overflow-wrap: anywhere; }
+</style>

@@ -1,0 +1,29 @@
+import { readFileSync } from 'node:fs'
+import { expect, test } from 'vitest'
+import { unhex } from '../src/core/bytes'
+import { unpack } from '../src/core/codec'
+import { shownUnder } from '../src/core/leases'
+import { checkLog } from '../src/core/log'
+import { row } from '../src/core/rows'
+
+const vectors = JSON.parse(readFileSync(new URL('../../tests/vectors/leases.json', import.meta.url), 'utf8'))
+const lines = checkLog(unhex(vectors.pid), row(unpack(unhex(vectors.head))), { lines: vectors.lines.map(unhex), releases: [] })
+const answers = (vectors.answers as string[]).map((one) => row(unpack(unhex(one))))
+const lease = lines[0]!
+
+test('a close is folded into its lease, but a request that imitates one stays in the log', () => {
+  expect(lines.map((line) => [line.number, line.records, Boolean(line.lease?.head)])).toEqual([[1, 2, true], [2, 7, false]])
+})
+
+test('the list that the gateway has hashed is proven', () => {
+  expect(shownUnder(lease, answers)).toEqual({ records: ['Goal/a/_history/2', 'Goal/größe'], proof: 'proven' })
+})
+
+test('an answer that is missing, moved, repeated or changed is noticed', () => {
+  const changed = answers.with(0, answers[0]!.with(11, ['Goal/b', 'Goal/größe']))
+  for (const forged of [[], answers.slice(0, 2), answers.toReversed(), [...answers, answers[1]!], changed]) expect(shownUnder(lease, forged).proof).toBe('mismatch')
+})
+
+test('without a close the list is only stated', () => {
+  expect(shownUnder({ ...lease, lease: { head: null } }, answers).proof).toBe('stated')
+})
