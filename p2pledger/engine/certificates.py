@@ -145,6 +145,9 @@ class CertificateBackfill:
         self._missed.clear()
 
     def _highest_within(self, certified: Height) -> Height | None:
+        if certified + REACH <= self._ledger.thinned():  # Few are left there, and reading other blocks unpacks them.
+            kept = self._ledger.certified_from(Height(certified + 1))
+            return kept.header.height if kept is not None and kept.header.height <= certified + REACH else None
         for height in range(certified + REACH, certified, -1):
             record = self._ledger.block(Height(height))
             if record is not None and record.certificate is not None:

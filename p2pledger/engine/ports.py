@@ -89,6 +89,15 @@ class LetGo(Value, frozen=True):
     """The heights whose batches are kept, because the state refers to their transactions' signers."""
 
 
+class Thin(Value, frozen=True):
+    """Pack the headers above the last thinned one up to a height, and drop the certificates that no proof needs.
+
+    Raises StoreError unless those blocks have lost their batches (`LetGo`) and lie below the tip.
+    """
+
+    upto: Height
+
+
 class TakeBack(Value, frozen=True):
     """Record that archived blocks from this height on have their batches again.
 
@@ -122,6 +131,7 @@ LedgerWrite: TypeAlias = (
     | KeepCertificate
     | KeepCharter
     | LetGo
+    | Thin
     | TakeBack
     | ReserveSerials
     | TakeJournal
@@ -151,6 +161,9 @@ class LedgerStore(Protocol):
 
     def gone(self) -> Height:
         """Return the height up to which blocks may have only a header and a certificate."""
+
+    def thinned(self) -> Height:
+        """Return the height up to which headers are packed, and most certificates have been dropped."""
 
     def batch_bytes(self) -> int:
         """Return the disk space used by batches."""

@@ -1,15 +1,16 @@
 """The retention policy: which old blocks this node keeps in full. It is a local choice, not part of consensus.
 
-Dropping a block removes its batches, receipts and events. Headers, certificates and the state remain, so proofs based
+Dropping a block removes its batches, receipts and events. Headers and the state remain, so proofs based
 on them still work. Each step is archived first, then dropped from the state store, and finally from the ledger store. A
-crash in between only leaves extra data behind, which the next start removes.
+crash in between only leaves extra data behind, which the next start removes. Dropped blocks are then thinned: their
+headers are packed, and only the certificates that proofs need are kept (`storage/header_packs.py`).
 """
 
 from collections.abc import Callable, Iterator
 
 from p2pledger.engine.events import Archive, EngineEffect, Write
 from p2pledger.engine.executor import Executor
-from p2pledger.engine.ports import LedgerStore, LetGo
+from p2pledger.engine.ports import LedgerStore, LetGo, Thin
 from p2pledger.engine.timers import Timers
 from p2pledger.moved import names_of
 from p2pledger.primitives import limits
@@ -22,6 +23,10 @@ delays votes.
 """
 LOOK_MS = 10_000
 """The interval between checks while there is nothing to drop, and the delay after a failed step."""
+PACK_HEIGHTS = 256
+"""The number of blocks that are thinned together. Reading one of their headers unpacks all of them."""
+THIN_MS = 200
+"""The pause between two packs, so that thinning the blocks that an earlier release archived does not delay votes."""
 
 
 class Retention(Value, frozen=True):
@@ -33,6 +38,8 @@ class Retention(Value, frozen=True):
     """The maximum disk space for batches and receipts."""
     grace_ms: int = 0
     """How far the oldest block may exceed `age_ms` before a step begins. It gathers blocks into fewer archives."""
+    thins: bool = True
+    """Whether dropped blocks are also thinned. It applies only if there is a limit."""
 
 
 class RetentionEnforcer:
@@ -50,10 +57,14 @@ class RetentionEnforcer:
         self._is_asked = False
         self._gone = ledger.gone()
         self._look_ms = 0
+        self._thinned = ledger.thinned()
+        self._thin_ms = 0
 
     def due(self) -> Iterator[EngineEffect]:
         """Start archiving the next run of old blocks, if the retention limits require it."""
         now = self._timers.monotonic_ms
+        if self._thinned + PACK_HEIGHTS <= self._gone and now >= self._thin_ms:
+            yield from self._thin()
         if self._is_asked or now < self._look_ms:
             return
         if self._executor.gone > self._gone:  # The node stopped between updating the two stores.
@@ -72,6 +83,15 @@ class RetentionEnforcer:
             self._look_ms = self._timers.monotonic_ms + LOOK_MS
         elif upto > self._gone:
             yield self._let_go(upto)
+
+    def _thin(self) -> Iterator[EngineEffect]:
+        """Thin the next run of dropped blocks. A node without limits may have such blocks too, from state sync."""
+        retention, upto = self.retention, Height(self._thinned + PACK_HEIGHTS)
+        has_limit = retention.age_ms is not None or retention.bytes_max is not None
+        if retention.thins and has_limit and upto <= self._limit():
+            self._thinned, self._thin_ms = upto, self._timers.monotonic_ms + THIN_MS
+            self._timers.at("thin", self._thin_ms)
+            yield Write(Thin(upto))
 
     def _let_go(self, upto: Height) -> Write:
         self._gone = upto

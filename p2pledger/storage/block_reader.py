@@ -1,16 +1,16 @@
 """Read committed blocks from the ledger store of a node that may be running."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
 
 import lmdb
 
 from p2pledger.chain.batch import Batch, batch_id, parse_batch
 from p2pledger.chain.block import Header
 from p2pledger.primitives.ids import Height
-from p2pledger.storage.ledger import BLOCKS, BODIES, committed_record, height_key
+from p2pledger.storage.block_tables import OLD_CERTIFIED, OLD_HEADERS, BlockTables, committed_record, height_key
+from p2pledger.storage.ledger import BLOCKS, BODIES
 from p2pledger.storage.sizes import opened
 
 
@@ -21,11 +21,15 @@ class BlockReader:
         self._environment = environment
         self._blocks = environment.open_db(BLOCKS.encode(), create=False)
         self._bodies = environment.open_db(BODIES.encode(), create=False)
+        self._tables: BlockTables | None = None
+        with suppress(lmdb.NotFoundError):  # Only an earlier release has opened this store.
+            old = [environment.open_db(name.encode(), create=False) for name in (OLD_HEADERS, OLD_CERTIFIED)]
+            self._tables = BlockTables(self._blocks, *old)
 
     def headers(self, from_ms: int, until_ms: int) -> Iterator[Header]:
         """Yield the headers with a block time from `from_ms` up to `until_ms`, in order. Raises UnusableStore."""
-        height = _first(self._environment, self._blocks, from_ms)
-        while (header := _header(self._environment, self._blocks, height)) is not None and header.time_ms < until_ms:
+        height = self._first(from_ms)
+        while (header := self._header(height)) is not None and header.time_ms < until_ms:
             yield header
             height += 1
 
@@ -34,8 +38,8 @@ class BlockReader:
 
         It may lack some because they were archived, or skipped when a snapshot was installed.
         """
-        first = _first(self._environment, self._blocks, from_ms)
-        return first <= genesis + 1 or _header(self._environment, self._blocks, first - 1) is not None
+        first = self._first(from_ms)
+        return first <= genesis + 1 or self._header(first - 1) is not None
 
     def batches(self, header: Header) -> Iterator[Batch | None]:
         """Yield the batches of a block, with None for each one that was pruned or archived."""
@@ -44,33 +48,30 @@ class BlockReader:
         for name, data in found:
             yield None if data is None or batch_id(data) != name else parse_batch(data)
 
+    def _first(self, from_ms: int) -> int:
+        """Return the first height with a block time of at least `from_ms`, by binary search."""
+        with self._environment.begin() as txn, txn.cursor(db=self._blocks) as cursor:
+            low, high = 1, int.from_bytes(cursor.key(), "big") + 1 if cursor.last() else 1
+        while low < high:
+            middle = (low + high) // 2
+            header = self._header(middle)
+            if header is None or header.time_ms < from_ms:  # A recovered chain has no blocks below its genesis.
+                low = middle + 1
+            else:
+                high = middle
+        return low
+
+    def _header(self, height: int) -> Header | None:
+        with self._environment.begin() as txn:
+            value = txn.get(height_key(height), db=self._blocks)
+            if value is not None:
+                return committed_record(Height(height), value).header
+            record = None if self._tables is None else self._tables.read(txn, height)
+        return None if record is None else record.header
+
 
 @contextmanager
 def reading_blocks(path: Path) -> Iterator[BlockReader]:
     """Open a ledger store read-only. Raises ConfigError or StoreError."""
     with opened(path) as environment:
         yield BlockReader(environment)
-
-
-def _first(environment: lmdb.Environment, blocks: Any, from_ms: int) -> int:
-    """Return the first height with a block time of at least `from_ms`, by binary search."""
-    with environment.begin() as txn, txn.cursor(db=blocks) as cursor:
-        if not cursor.first():
-            return 1
-        low = int.from_bytes(cursor.key(), "big")
-        cursor.last()
-        high = int.from_bytes(cursor.key(), "big") + 1
-    while low < high:
-        middle = (low + high) // 2
-        header = _header(environment, blocks, middle)
-        if header is not None and header.time_ms < from_ms:
-            low = middle + 1
-        else:
-            high = middle
-    return low
-
-
-def _header(environment: lmdb.Environment, blocks: Any, height: int) -> Header | None:
-    with environment.begin() as txn:
-        value = txn.get(height_key(height), db=blocks)
-    return None if value is None else committed_record(Height(height), value).header

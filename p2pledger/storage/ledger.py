@@ -17,6 +17,9 @@ Integers in keys are big-endian. *Sealed* means SHA-256 ‖ canonical bytes.
 | `bodies`  | batch id                | the batch as sent on the wire; after pruning, a sealed PrunedBatch           |
 | `loose`   | batch id                | empty; marks bodies that belong to no committed block yet                    |
 | `journal` | `rules.journal_key`     | sealed JournalRecord (`consensus/journal.py`)                                |
+
+Thinning sets format 7, and moves old blocks from `blocks` to two more tables. `old headers` has the packs of
+`header_packs.py`, each under its last height. `old certificates` has the rows of the blocks that keep a certificate.
 """
 
 from collections.abc import Iterator, Sequence
@@ -29,11 +32,13 @@ from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.pruned import PrunedBatch
 from p2pledger.consensus.journal import CommittedRecord, JournalRecord, VoteRecord
 from p2pledger.engine.ports import LedgerWrite
+from p2pledger.moved import names_of
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import StoreError, UnusableStore
 from p2pledger.primitives.ids import BatchId, BlockHash, ChainId, Height, NodeId
+from p2pledger.storage.block_tables import OLD_CERTIFIED, OLD_HEADERS, BlockTables, height_key
 from p2pledger.storage.environment import MAP_SIZE, META, Environment, decoded, sealed_record, unseal
-from p2pledger.storage.rules import FORMAT, PROMISED_FORMAT, LedgerChanges, StoreFacts, certified
+from p2pledger.storage.rules import FORMAT, PROMISED_FORMAT, THINNED_FORMAT, LedgerChanges, StoreFacts
 
 BLOCKS, BODIES, LOOSE, JOURNAL = "blocks", "bodies", "loose", "journal"
 RESERVED = "relay serial"
@@ -42,7 +47,7 @@ GONE = "gone"
 """The metadata key of the height up to which batches may have been dropped. Setting it also raises the store's format
 number, because release 0.1.0 cannot handle missing batches.
 """
-_FORMATS = (str(FORMAT).encode(), str(PROMISED_FORMAT).encode())
+_FORMATS = (str(FORMAT).encode(), str(PROMISED_FORMAT).encode(), str(THINNED_FORMAT).encode())
 TAIL = 100
 """How many of the last blocks have their hash chain checked at each start. It takes 0.1 s even if they are full."""
 
@@ -74,7 +79,9 @@ class LmdbLedgerStore:
         }
         birthmarks = {"identity": token_bytes(16)}
         tables = (BLOCKS, BODIES, LOOSE, JOURNAL)
-        self._environment = Environment(path, labels, tables, birthmarks, map_size, may_create)
+        later = (OLD_HEADERS, OLD_CERTIFIED)
+        self._environment = Environment(path, labels, tables, birthmarks, map_size, may_create, later)
+        self._blocks = BlockTables(*(self._environment.tables[name] for name in (BLOCKS, *later)))
         self._chain = chain
         self._genesis = genesis
         self._base = base
@@ -120,19 +127,24 @@ class LmdbLedgerStore:
                 key = height_key(block.header.height)
                 if not txn.put(key, sealed_record(block), overwrite=False, db=table[BLOCKS]):
                     raise StoreError(f"block {block.header.height} is already in the store")
-            for height, certificate in turn.certificates.items():
-                key = height_key(height)
-                bare = committed_record(height, txn.get(key, b"", db=table[BLOCKS]))
-                txn.put(key, sealed_record(certified(bare, certificate)), db=table[BLOCKS])
+            for certificate in turn.certificates.values():
+                self._blocks.certify(txn, certificate)
+            for heights in turn.packs:
+                self._blocks.thin(txn, heights)
+                txn.put(b"format", self._later_format(after), db=table[META])
             for charter in after.charters[len(self._facts.charters) :]:
                 txn.put(_charter_name(charter.epoch).encode(), sealed_record(charter), db=table[META])
-                txn.put(b"format", _FORMATS[1], db=table[META])
+                txn.put(b"format", self._later_format(after), db=table[META])
             if after.reserved != self._facts.reserved:
                 txn.put(RESERVED.encode(), after.reserved.to_bytes(8, "big"), db=table[META])
             if after.gone != self._facts.gone:
                 txn.put(GONE.encode(), after.gone.to_bytes(8, "big"), db=table[META])
-                txn.put(b"format", _FORMATS[1], db=table[META])
+                txn.put(b"format", self._later_format(after), db=table[META])
         self._facts = after
+
+    def _later_format(self, facts: StoreFacts) -> bytes:
+        """Return the format of a store that release 0.1.0 must not open."""
+        return _FORMATS[2 if facts.thinned > self._base else 1]
 
     def tip(self) -> Height:
         """Return the last committed height, which for a new chain is that of the genesis."""
@@ -147,15 +159,19 @@ class LmdbLedgerStore:
 
     def _committed(self, height: Height, tip: Height) -> CommittedRecord:
         with self._environment.reading() as txn:
-            value = txn.get(height_key(height), db=self._environment.tables[BLOCKS])
-        if value is None:
+            record = self._blocks.read(txn, height)
+        if record is None:
             raise UnusableStore(f"{self._environment.path} is damaged: block {height} is missing below the tip {tip}")
-        return committed_record(height, value)
+        return record
 
     def certified_from(self, height: Height) -> CommittedRecord | None:
         """Return the first block at or above `height` that has its own commit certificate."""
-        tip = self._facts.tip
-        for candidate in range(max(height, self._base + 1), tip + 1):
+        tip, thinned = self._facts.tip, self._facts.thinned
+        if height <= thinned:
+            with self._environment.reading() as txn:
+                if (kept := self._blocks.kept_from(txn, height)) is not None:
+                    return kept
+        for candidate in range(max(height, thinned + 1), tip + 1):
             record = self._committed(Height(candidate), tip)
             if record.certificate is not None:
                 return record
@@ -196,12 +212,12 @@ class LmdbLedgerStore:
     def promise(self) -> None:
         """Mark the store durably so that release 0.1.0 can never vote with this journal again (A2)."""
         with self._environment.writing() as txn:
-            txn.put(b"format", _FORMATS[1], db=self._environment.tables[META])
+            txn.put(b"format", self._later_format(self._facts), db=self._environment.tables[META])
 
     @property
     def has_promised(self) -> bool:
         """Whether the store is marked so that release 0.1.0 refuses to open it, and so cannot vote with its journal."""
-        return self._environment.meta("format") == _FORMATS[1]
+        return self._environment.meta("format") != _FORMATS[0]
 
     def reserved_serial(self) -> int:
         """Return the highest serial number that this node may have used for a relayed message, or 0 if none."""
@@ -210,6 +226,10 @@ class LmdbLedgerStore:
     def gone(self) -> Height:
         """Return the height up to which blocks may have only their headers and certificates."""
         return self._facts.gone
+
+    def thinned(self) -> Height:
+        """Return the height up to which headers are packed, and most certificates have been dropped."""
+        return self._facts.thinned
 
     def batch_bytes(self) -> int:
         """Return the disk space that batches use."""
@@ -241,13 +261,16 @@ class LmdbLedgerStore:
             loose = {BatchId(key) for key, _ in txn.cursor(db=table[LOOSE])}
             cursor = txn.cursor(db=table[BLOCKS])
             tip = Height(int.from_bytes(cursor.key(), "big")) if cursor.last() else self._base
-            blocks = txn.stat(db=table[BLOCKS])["entries"]
+            thinned = max(self._base, self._blocks.thinned(txn))
+            blocks = txn.stat(db=table[BLOCKS])["entries"] + thinned - self._base
         if blocks != tip - self._base:
             path = self._environment.path
             raise UnusableStore(f"{path} is damaged: it has {blocks} blocks, but its last one is {tip}")
         reserved, gone = (int.from_bytes(self._environment.meta(name) or b"", "big") for name in (RESERVED, GONE))
         charters = tuple(self._kept_charters())
-        return StoreFacts(tip, self._check_tail(tip), records, loose, reserved, charters, max(self._base, Height(gone)))
+        return StoreFacts(
+            tip, self._check_tail(tip), records, loose, reserved, charters, max(self._base, Height(gone)), thinned
+        )
 
     def _kept_charters(self) -> Iterator[NextEpochConfig]:
         for epoch in count(1):
@@ -280,22 +303,11 @@ def _charter_name(epoch: int) -> str:
     return f"charter {epoch}"
 
 
-def height_key(height: int) -> bytes:
-    """Return the key of a height in the `blocks` table."""
-    return height.to_bytes(8, "big")
-
-
-def committed_record(height: Height, value: bytes) -> CommittedRecord:
-    """Decode a row of the `blocks` table. Raises UnusableStore if it is damaged."""
-    what = f"block {height}"
-    record = decoded(CommittedRecord, unseal(value, what), what)
-    if record.header.height != height:
-        raise UnusableStore(f"{what} is damaged: it says that it is block {record.header.height}")
-    return record
-
-
 def journal_record(key: bytes, value: bytes) -> JournalRecord:
     """Decode a row of the `journal` table. Raises UnusableStore if it is damaged."""
     what = f"journal record {key.hex()}"
     record: JournalRecord = decoded(JournalRecord, unseal(value, what), what)  # type: ignore[arg-type]
     return record
+
+
+__getattr__ = names_of(__name__)

@@ -18,6 +18,7 @@ from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import BatchId, BlockHash, ChainId, Height
 from p2pledger.state.ordered import OrderedMap
 from p2pledger.state.view import StateView, Writes
+from p2pledger.storage.header_packs import kept_certificates, pack_headers, unpack_headers
 from p2pledger.storage.rules import LedgerChanges, StoreFacts, certified, check_drop_receipts, check_flush
 
 
@@ -40,7 +41,7 @@ class MemoryLedgerStore:
         self._chain = chain
         self._genesis = genesis
         self._base = base
-        self._facts = StoreFacts(base, genesis, {}, frozenset(), gone=base)
+        self._facts = StoreFacts(base, genesis, {}, frozenset(), gone=base, thinned=base)
         self._blocks: list[CommittedRecord] = []
         self._bodies: dict[BatchId, bytes] = {}
         self._pruned: dict[BatchId, PrunedBatch] = {}
@@ -65,9 +66,18 @@ class MemoryLedgerStore:
             for height, certificate in turn.certificates.items():
                 place = height - self._base - 1
                 self._blocks[place] = certified(self._blocks[place], certificate)
+            for heights in turn.packs:
+                self._thin(heights)
             self._facts = turn.after
         if self.fail_next_apply:
             raise StoreError("writing failed: this is a simulated disk failure")
+
+    def _thin(self, heights: range) -> None:
+        """Leave of these blocks what the store on disk would read back."""
+        places = slice(heights.start - self._base - 1, heights.stop - self._base - 1)
+        kept = {record.header.height: record.certificate for record in kept_certificates(self._blocks[places])}
+        headers = unpack_headers(pack_headers([record.header for record in self._blocks[places]]), heights[-1])
+        self._blocks[places] = [CommittedRecord(header, kept.get(header.height)) for header in headers]
 
     def tip(self) -> Height:
         """Return the last committed height, which for a new chain is that of the genesis."""
@@ -105,6 +115,10 @@ class MemoryLedgerStore:
     def gone(self) -> Height:
         """Return the height up to which blocks may have only their headers and certificates."""
         return self._facts.gone
+
+    def thinned(self) -> Height:
+        """Return the height up to which headers are packed, and most certificates have been dropped."""
+        return self._facts.thinned
 
     def batch_bytes(self) -> int:
         """Return a lower bound for the disk space that the batches would use."""

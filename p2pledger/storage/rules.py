@@ -11,6 +11,7 @@ or lists the rows to change. The little that it needs to know (votes and headers
 - Appending: the block must have height tip + 1 and the tip as its parent, all its bodies must be stored, and a
   certificate must be its own commit certificate.
 - Archiving (`LetGo`): blocks up to a height lose their batches, and blocks appended up to that height need none.
+- Thinning (`Thin`): only archived blocks below the tip are thinned, each once (`header_packs.py`).
 - Clean-up: an append drops the votes and headers up to the new tip, and their bodies unless the chain or a higher
   header uses them (P16b). Entering a view drops the VIEW-CHANGE and NEW-VIEW votes of lower views, and such votes are
   refused from then on.
@@ -63,6 +64,7 @@ from p2pledger.engine.ports import (
     StateFlush,
     TakeBack,
     TakeJournal,
+    Thin,
 )
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput, StoreError
@@ -72,6 +74,8 @@ FORMAT = 5
 """The on-disk format of both stores (docs/reference/formats.md). A store with an unknown format is refused."""
 PROMISED_FORMAT = 6
 """The format of a ledger store that release 0.1.0 must not vote with again, and therefore refuses (A2)."""
+THINNED_FORMAT = 7
+"""The format of a ledger store with packed headers, which releases 0.1.0 and 0.2.0 cannot read."""
 
 VIEW_KEY = b"view"
 HALT_KEY = b"halt"
@@ -119,6 +123,8 @@ class StoreFacts:
     """The configurations of the epochs after the first."""
     gone: Height = Height(0)  # noqa: RUF009 - a NewType of int
     """Blocks up to this height may lack their batches."""
+    thinned: Height = Height(0)  # noqa: RUF009 - a NewType of int
+    """Blocks up to this height have been thinned."""
 
     @property
     def journal(self) -> list[JournalRecord]:
@@ -156,6 +162,9 @@ class LedgerChanges:
         """Journal rows, including votes, to delete first because the remote signer's journal replaces them (P25)."""
         self.certificates: dict[Height, Certificate] = {}
         """Certificates to add to blocks that lack their own."""
+        self.packs: list[range] = []
+        """The runs of heights to thin, after all other changes."""
+        self._thinned = before.thinned
         self._reserved = before.reserved
         self._charters = before.charters
         self._gone = before.gone
@@ -173,7 +182,14 @@ class LedgerChanges:
     def after(self) -> StoreFacts:
         """The summary of the store's contents once these changes are durable."""
         return StoreFacts(
-            self._tip, self._tip_hash, self._records, self._loose, self._reserved, self._charters, self._gone
+            self._tip,
+            self._tip_hash,
+            self._records,
+            self._loose,
+            self._reserved,
+            self._charters,
+            self._gone,
+            self._thinned,
         )
 
     def _take(self, write: LedgerWrite) -> None:
@@ -195,6 +211,8 @@ class LedgerChanges:
                 self._keep_charter(write.charter)
             case LetGo():
                 self._let_go(write)
+            case Thin():
+                self._thin(write.upto)
             case TakeBack():
                 self._take_back(write.first)
             case ReserveSerials():
@@ -339,6 +357,15 @@ class LedgerChanges:
                     self.pruned.pop(batch, None)
                     self._drop_body(batch)
         self._gone = write.upto
+
+    def _thin(self, upto: Height) -> None:
+        if not self._thinned < upto <= min(self._gone, self._tip - 1):
+            raise StoreError(
+                f"cannot thin the blocks up to {upto}: those up to {self._thinned} are thinned, those up to "
+                f"{self._gone} are archived, and the tip is {self._tip}"
+            )
+        self.packs.append(range(self._thinned + 1, upto + 1))
+        self._thinned = upto
 
     def _take_back(self, first: Height) -> None:
         for header in self._headers(first, self._gone):

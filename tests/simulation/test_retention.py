@@ -36,6 +36,7 @@ def short_lives(monkeypatch: pytest.MonkeyPatch) -> None:
     """A short chain has as many steps as a long one."""
     monkeypatch.setattr(limits, "PRUNE_DISTANCE_HEIGHTS", 2 * limits.WINDOW_MAX)
     monkeypatch.setattr(retention, "STEP_HEIGHTS", 9)
+    monkeypatch.setattr(retention, "PACK_HEIGHTS", 20)
     monkeypatch.setattr(retention, "LOOK_MS", 300)
     monkeypatch.setattr(pruned_blocks, "PAST_BYTES_MAX", 3_000)
     monkeypatch.setattr(serve, "PARTS_EACH", 32)
@@ -82,6 +83,7 @@ def test_blocks_go_into_archives_whatever_happens_in_between() -> None:
         world.observer.concluded(world.now)
         assert min(world.heights()) >= max(world.heights()) - 1
         assert min(world.nodes[index].ledger.gone() for index in (0, 1)) > 50
+        assert min(world.nodes[index].ledger.thinned() for index in (0, 1)) >= 40
         assert world.nodes[2].ledger.gone() == 0
         for node in (world.nodes[index] for index in (0, 1, 2)):
             demand_everything(node)
@@ -98,7 +100,7 @@ def test_who_comes_back_when_nobody_has_the_blocks_takes_headers_and_state() -> 
     lives(world, 150)
     world.run_until(world.now + 20_000)
     away = world.nodes[AWAY]
-    assert min(world.nodes[index].ledger.gone() for index in (0, 1, 2)) > away.ledger.tip()
+    assert min(world.nodes[index].ledger.thinned() for index in (0, 1, 2)) > away.ledger.tip()
     world.restart(AWAY)
     lives(world, 180)
     world.run_until(world.now + 2 * serve.IDLE_MS)  # the first checkpoint shown may be too near to what is gone
@@ -106,6 +108,7 @@ def test_who_comes_back_when_nobody_has_the_blocks_takes_headers_and_state() -> 
     assert world.observer.reached["state taken"] == 1
     assert away.ledger.tip() >= max(world.heights()) - 1
     assert away.ledger.gone() > 30
+    assert away.ledger.thinned() == 0, "it has no retention limit"
     first = away.ledger.block(Height(5))
     assert first is not None and all(map(away.ledger.has_body, first.header.batches))
     before = max(world.heights())

@@ -32,7 +32,7 @@ log = structlog.get_logger()
 def retention_of(config: Config) -> Retention:
     """Return the retention policy in the settings."""
     kept = config.retention
-    return Retention(kept.days * DAY_MS or None, kept.mib_max << 20 or None, GRACE_MS)
+    return Retention(kept.days * DAY_MS or None, kept.mib_max << 20 or None, GRACE_MS, kept.thin)
 
 
 class ArchiveStep:

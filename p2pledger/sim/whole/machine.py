@@ -310,6 +310,9 @@ class _WatchedLedger:
     def gone(self) -> Height:
         return self._store.gone()
 
+    def thinned(self) -> Height:
+        return self._store.thinned()
+
     def batch_bytes(self) -> int:
         return self._store.batch_bytes()
 

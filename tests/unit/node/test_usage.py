@@ -13,7 +13,8 @@ from p2pledger.node.monitoring.usage import Usage, check_statement, counted, mon
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.rules import two
 from p2pledger.storage.block_reader import reading_blocks
-from p2pledger.storage.ledger import BLOCKS, LmdbLedgerStore, height_key
+from p2pledger.storage.block_tables import height_key
+from p2pledger.storage.ledger import BLOCKS, LmdbLedgerStore
 from tests.interfaces.chains import CHAIN, GENESIS, NODE, append, body, header
 from tests.unit.execution.ledger import Ledger as World
 from tests.unit.execution.ledger import founding_of, id16, key
