@@ -112,6 +112,14 @@ class ExtendedParameters(Parameters, frozen=True):
     """The longest time for which a gateway may answer a reader under one logged decision. 0 makes every gateway send a
     transaction for each read.
     """
+    tree_depth: Annotated[int, Meta(ge=6, le=9)] = 6
+    """The depth of the state tree. Each further level keeps proofs small for eight times as many keys. It can only be
+    raised ('p2pledger chain tree-depth propose'), and clients of releases 0.1.0 and 0.2.0 can check only depth 6.
+    """
+    tree_step: Annotated[int, Meta(ge=1, le=8**6)] = 2
+    """How many of the state tree's 262,144 buckets each block deepens after `tree_depth` was raised. A step that is too
+    large for the size of the state slows every block down. The default suits 100 million keys.
+    """
 
 
 EXTENDED_RULES_FIRST = 3

@@ -30,6 +30,7 @@ from p2pledger.primitives.errors import Divergence, InvalidInput, UnknownRules, 
 from p2pledger.primitives.ids import Epoch, Height
 from p2pledger.state import tree
 from p2pledger.state.overlay import Overlay
+from p2pledger.state.tree_shape import SHAPE_KEY
 from p2pledger.state.view import StateView, Writes
 
 Bodies = list[tuple[Batch, list[Transaction]]]
@@ -262,6 +263,8 @@ class Executor:
         self.on_written(header.height, effects.writes)
         if self._note_significant(header, parent_is_empty):
             self._update_tree(header.height)
+        elif SHAPE_KEY in effects.writes:  # Deepen the tree now, or the checkpoint would do the work of many blocks.
+            self._tree.update(self._tree_nodes().settle(self._read_tree)[1])
         self._forget_below(Height(header.executed_height - 1))
         return effects
 

@@ -8,12 +8,13 @@ from collections.abc import Iterable
 
 from p2pledger.chain.continuation import Continuation
 from p2pledger.chain.genesis import VerifiedGenesis
-from p2pledger.execution import epoch_configs, keys, validator_set
+from p2pledger.execution import epoch_configs, keys, tree_depth, validator_set
 from p2pledger.execution.contract import Application
 from p2pledger.execution.epoch_configs import ValidatorTenure
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Epoch, ValidatorId
 from p2pledger.state.overlay import Overlay
+from p2pledger.state.tree_shape import SHAPE_KEY
 from p2pledger.state.view import NOTHING, StateView, Writes
 
 _ENDED = (
@@ -49,6 +50,7 @@ def take_over(
             }
         )
     state.apply(_charter_writes(founding, state))
+    state.apply({SHAPE_KEY: None, **tree_depth.founding_writes(founding.parameters)})
     return {key: value for key, value in state.freeze().items() if value is not None}
 
 

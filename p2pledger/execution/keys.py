@@ -2,6 +2,7 @@
 
 | prefix | key                     | value                                    |
 |--------|-------------------------|------------------------------------------|
+| 0x00   | `tree`                  | the tree's depth (`state/tree_shape.py`) |
 | 0x01   | account key (32)        | its number, a u32 from 1, never reused   |
 | 0x02   | account number (4, BE)  | its nonce window                         |
 | 0x03   | node id (32)            | the window of that origin's batches      |
@@ -30,6 +31,7 @@ from p2pledger.primitives.codec import Shape, decode_cached, encode
 from p2pledger.primitives.ids import AccountKey, NodeId, ValidatorId
 from p2pledger.state.view import StateView, Values
 
+TREE_DEPTH = b"\x00"
 ACCOUNT = b"\x01"
 NONCES = b"\x02"
 ORIGIN = b"\x03"

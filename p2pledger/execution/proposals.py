@@ -13,7 +13,7 @@ from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.genesis import ExtendedParameters, Parameters, check_parameters_exist
 from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.chain.validators import ValidatorSet
-from p2pledger.execution import epoch_configs, keys
+from p2pledger.execution import epoch_configs, keys, tree_depth
 from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode
@@ -135,6 +135,7 @@ def following(change: Change, present: NextEpochConfig, first: Height) -> NextEp
         case ParametersChange():
             parameters = change.applied_to(parameters)
             check_parameters_exist(parameters, rules)
+            tree_depth.check_not_lowered(present.parameters, parameters)
             if parameters.timeout_cap_ms < parameters.timeout_ms:
                 raise InvalidInput(
                     f"timeout cap {parameters.timeout_cap_ms} ms is below the timeout {parameters.timeout_ms} ms"

@@ -9,7 +9,7 @@ from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.new_member import NodeCredentials
 from p2pledger.chain.validators import Validator
-from p2pledger.execution import epoch_configs, keys
+from p2pledger.execution import epoch_configs, keys, tree_depth
 from p2pledger.execution.contract import Application
 from p2pledger.moved import names_of
 from p2pledger.primitives import limits
@@ -36,6 +36,7 @@ def genesis_writes(application: Application, founding: VerifiedGenesis) -> Write
     """
     state = Overlay(NOTHING)
     state.apply(application.genesis_writes(founding))
+    state.apply(tree_depth.founding_writes(founding.parameters))
     for validator in founding.validators.members:
         state.apply(keys.open_account(AccountKey(validator.node), state))
         state.apply({keys.speaker(validator.node): validator.id, keys.seat(validator.id): encode(Seat(Epoch(0)))})

@@ -5,10 +5,11 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
+from p2pledger.chain.block import Header
 from p2pledger.chain.epoch_config import NextEpochConfig
-from p2pledger.chain.genesis import Parameters, VerifiedGenesis
+from p2pledger.chain.genesis import AnyParameters, VerifiedGenesis
 from p2pledger.chain.validators import Validator, ValidatorSet
-from p2pledger.execution import keys
+from p2pledger.execution import keys, tree_depth
 from p2pledger.execution.contract import Application, Call, LedgerHistory, Outcome, Pruning
 from p2pledger.execution.evidence import ValidatorEvidence
 from p2pledger.primitives import limits
@@ -36,7 +37,7 @@ class Adopt(Record, frozen=True, tag=2):
     """An operation that sets the next epoch's validators, parameters and protocol version, without any vote."""
 
     validators: Annotated[tuple[Validator, ...], Meta(max_length=limits.VALIDATORS_MAX)]
-    parameters: Parameters
+    parameters: AnyParameters
     rules: int = 1
 
 
@@ -61,6 +62,13 @@ class RegisterApplication(Application):
     def opening_writes(self, state: StateView) -> Writes:
         """Return the state writes that record the start of a protocol version."""
         return {_RULES: encode(self._rules)}
+
+    def closing_writes(self, header: Header, written: Writes, state: StateView) -> Writes:
+        """Return the next step towards the tree depth of the last epoch configuration, once its epoch has begun."""
+        adopted = _adopted(state)
+        if adopted is None or header.height < adopted.first:
+            return {}
+        return tree_depth.step_writes(adopted.parameters, state)
 
     def decode(self, operations: bytes) -> Sequence[Record]:
         """Decode a transaction's operations, including a validator's evidence. Raises Rejected(E_FORMAT)."""

@@ -25,6 +25,10 @@ _NOT_A_MEMBER = (
     "only members can make, see and vote on proposals. To be admitted, send your card.json to a member, who runs "
     "'member admit' and follows the vote with 'proposal list'; 'p2pledger doctor' shows your own node's state"
 )
+DEEPER_TREE_WARNING = (
+    "warning: clients of releases 0.1.0 and 0.2.0 cannot check the proofs of a deeper state tree, and the depth cannot "
+    "be lowered again. Upgrade all wallets, gateways, portals and other programs before the change takes effect"
+)
 _VOTE_ADVICE = {
     Code.E_DUP: "you have already voted this way on proposal {number}; 'proposal list' shows what it is waiting for",
     Code.E_NOT_FOUND: "there is no proposal {number}; 'proposal list' shows the open ones",
@@ -103,6 +107,13 @@ def parameters(connection: Connection, settings: tuple[str, ...]) -> None:
         if given.keys().isdisjoint(EXTENDED_NAMES):
             present = {key: value for key, value in present.items() if key not in EXTENDED_NAMES}
         wanted = parse_parameters(present | given)
+        if wanted.extended.tree_depth > found.present.parameters.extended.tree_depth:
+            if "tree_step" not in given:
+                raise InvalidInput(
+                    "raise the depth with 'p2pledger chain tree-depth propose', which chooses a pace that suits the "
+                    "size of the state, or also set tree_step"
+                )
+            say(DEEPER_TREE_WARNING)
         return ExtendedParametersChange(wanted) if isinstance(wanted, ExtendedParameters) else ParametersChange(wanted)
 
     propose(connection, change)
@@ -221,7 +232,9 @@ def _vote(connection: Connection, number: int, agrees: bool) -> None:
     from p2pledger.execution.governance import CastVote
 
     async def work(ledger: "LedgerClient") -> "Receipt":
-        await _membership(ledger)  # This raises a clear error if the chain does not support proposals.
+        found = await _membership(ledger)  # This raises a clear error if the chain does not support proposals.
+        if agrees and any(one.number == number and _deepens_tree(found, one.change) for one in found.open):
+            say(f"{DEEPER_TREE_WARNING}. Until then, you can take your vote back with 'proposal reject {number}'")
         try:
             return await ledger.submit(CastVote(number, agrees))
         except Refused as refusal:
@@ -230,6 +243,13 @@ def _vote(connection: Connection, number: int, agrees: bool) -> None:
             raise
 
     show_receipt(connection, connection.ask(connection.organisation().account, work).executed)
+
+
+def _deepens_tree(found: "Membership", change: "Change") -> bool:
+    from p2pledger.execution.proposals import ExtendedParametersChange
+
+    present = found.present.parameters.extended.tree_depth
+    return isinstance(change, ExtendedParametersChange) and change.parameters.tree_depth > present
 
 
 def open_proposals(found: "Membership", time_ms: int) -> list[dict[str, Any]]:
