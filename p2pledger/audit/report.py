@@ -1,9 +1,10 @@
 """Render an accounting of disclosures as HTML or PDF, with the same content."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from html import escape
+from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -27,6 +28,8 @@ _EXEMPTIONS: Mapping[Exemption, str] = {
 _BEYOND_LATIN_1 = {ord(sign): byte for byte in range(0x80, 0xA0) for sign in bytes([byte]).decode("cp1252", "ignore")}
 """Maps the extra characters of Windows-1252, such as the curly apostrophe, to the Latin-1 codes that fpdf accepts."""
 _WIDTHS = (22, 28, 32, 28)
+_LINE_MM, _ROW_LINES_MAX, _CELL_CHARACTERS_MIN = 3.6, 68, 8
+"""A page holds that many lines of a row, and wrapping leaves at least that many characters on an average line."""
 _STYLE = (
     "body{font:11pt/1.45 sans-serif;max-width:62em;margin:2em auto;padding:0 1em}"
     "table{border-collapse:collapse;width:100%;margin:.6em 0 1.6em}"
@@ -97,17 +100,39 @@ def pdf_in(language: Language, accounting: Accounting, font: Path | None = None)
         pdf.ln()
         write(13, section.heading)
         write(10, section.says)
-        if section.rows:
-            pdf.set_font(size=8)
-            with pdf.table(col_widths=_WIDTHS, text_align="LEFT", first_row_as_headings=True) as table:
-                for cells in (_columns(language), *section.rows):
-                    row = table.row()
-                    for cell in cells:
-                        row.cell(_printable(cell, font))
+        pdf.set_font(size=8)
+        columns, *rows = ([_printable(cell, font) for cell in row] for row in (_columns(language), *section.rows))
+        for fits, some in groupby(rows, _fits_on_a_page):
+            (_pdf_table if fits else _pdf_paragraphs)(pdf, columns, some)
     pdf.ln()
     for note in _notes(language, accounting):
         write(8, note)
     return bytes(pdf.output())
+
+
+def _fits_on_a_page(row: Sequence[str]) -> bool:
+    """Return whether a table row is sure to fit on one page, because fpdf cannot split a row."""
+    return all(cell.count("\n") + len(cell) // _CELL_CHARACTERS_MIN < _ROW_LINES_MAX for cell in row)
+
+
+def _pdf_table(pdf: "FPDF", columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
+    with pdf.table(col_widths=_WIDTHS, text_align="LEFT", line_height=_LINE_MM, padding=1) as table:
+        for cells in (columns, *rows):
+            table.row(cells)
+
+
+def _pdf_paragraphs(pdf: "FPDF", columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
+    """Write rows of any height across the whole page, each cell under its column's name, the longest cell last."""
+    for cells in rows:
+        longest = max(cells, key=len)
+        pdf.ln(_LINE_MM)
+        for column, cell in sorted(zip(columns, cells, strict=True), key=lambda pair: pair[1] is longest):
+            for style, text in (("B", column), ("", cell)):
+                pdf.set_font(style=style)
+                for line in text.split("\n"):
+                    write = pdf.cell if pdf.get_string_width(line) < pdf.epw else pdf.multi_cell  # Wrapping is slow.
+                    write(0, _LINE_MM, line, new_x="LMARGIN", new_y="NEXT")
+        pdf.ln(_LINE_MM)
 
 
 def _document(language: Language, accounting: Accounting, font: Path | None) -> "FPDF":

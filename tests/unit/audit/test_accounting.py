@@ -1,6 +1,7 @@
 """F-14: the accounting of disclosures of 45 CFR 164.528, and F-08: logs as tables, opened with cards and slips."""
 
 import csv
+import dataclasses
 import io
 import json
 import re
@@ -264,6 +265,18 @@ def test_the_pdf_says_what_the_page_says() -> None:
     squeezed = re.sub(r"\\([()])|[\s:]", r"\1", shown)
     for words in unescape(page).split("  "):
         assert re.sub(r"[\s:]", "", words) in squeezed, words
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("count", "reason"), [(1_500, ""), (8, "W" * 300), (1, "why " * 3_000), (1, "\n" * 200)], ids=range(4)
+)
+def test_the_pdf_keeps_an_entry_that_is_taller_than_a_page(count: int, reason: str) -> None:
+    (row,), records = rows_of(legal()), tuple(f"Observation/{number}." for number in range(count))
+    pdf = to_pdf(accounted(dataclasses.replace(row, records=records, reason=f"{reason} END")))
+    streams = re.finditer(rb"/Length (\d+)\s*>>\s*stream\n", pdf)
+    text = b"".join(zlib.decompress(pdf[one.end() :][: int(one[1])]) for one in streams).decode("latin-1")
+    assert tuple(re.findall(r"Observation/\d+\.", text)) == records and "END" in text
 
 
 def test_letters_that_the_font_lacks_are_named(tmp_path: Any) -> None:
