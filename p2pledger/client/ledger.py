@@ -243,6 +243,11 @@ class LedgerClient(Submitter):
         return self._links.has_connected
 
     @property
+    def unreachable(self) -> frozenset[Node]:
+        """The listed nodes that did not accept the last connection."""
+        return self._links.unreachable
+
+    @property
     def share_nodes(self) -> tuple[Node, ...]:
         """The nodes to exchange key shares with: the listed ones, and those that `find_validators` has found."""
         return self._links.with_unlisted()

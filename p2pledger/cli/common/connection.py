@@ -358,15 +358,11 @@ class Connection:
         """Run `work` at these nodes, and add each client that it opens to `opened`."""
         import trio
 
-        from p2pledger.cli.common.clock import now_ms
-        from p2pledger.client.ledger import open_ledger
-
-        epochs = self.epochs()
+        locator = self.locator()
 
         @asynccontextmanager
         async def open_as(account: "SigningKey") -> "AsyncIterator[LedgerClient]":
-            founding, now_s = epochs.charters.founding, lambda: now_ms() / 1000
-            async with open_ledger(founding, nodes, account, now_s=now_s, epochs=epochs) as ledger:
+            async with locator.opened(nodes, account) as ledger:
                 opened.append(ledger)
                 yield ledger
 

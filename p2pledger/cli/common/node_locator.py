@@ -6,9 +6,9 @@ Names are looked up in the cached address book first, and the nodes are asked on
 import math
 import re
 import secrets
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
@@ -16,6 +16,7 @@ from typing import TypeVar
 import trio
 
 from p2pledger.chain.address_book import AddressBook
+from p2pledger.cli.common import clock
 from p2pledger.cli.common.output import say
 from p2pledger.client.discovery import fetch_address_book, presented_keys, with_certificates
 from p2pledger.client.epochs import Epochs
@@ -77,6 +78,19 @@ class NodeLocator:
         self._presented: dict[tuple[str, int], NodeId] | None = None
         self._is_fresh = self._are_all_down = False
         self._discovered: list[Node] | None = None
+        self._unreachable: set[Node] = set()
+
+    @asynccontextmanager
+    async def opened(self, nodes: Sequence[Node], account: SigningKey) -> AsyncIterator[LedgerClient]:
+        """Open a client. A command opens several, and only the first should wait for a node that is down."""
+        epochs, nodes = self._epochs, sorted(nodes, key=self._unreachable.__contains__)
+        async with open_ledger(
+            epochs.charters.founding, nodes, account, now_s=lambda: clock.now_ms() / 1000, epochs=epochs
+        ) as ledger:
+            try:
+                yield ledger
+            finally:
+                self._unreachable |= ledger.unreachable
 
     @property
     def book(self) -> AddressBook:
@@ -181,10 +195,9 @@ class NodeLocator:
         """
 
         async def main() -> T:
-            founding, account = self._epochs.charters.founding, SigningKey(secrets.token_bytes(32))
             with trio.fail_after(timeout_s):
                 asked = nodes or await self._answering()
-                async with open_ledger(founding, asked, account, epochs=self._epochs) as ledger:
+                async with self.opened(asked, SigningKey(secrets.token_bytes(32))) as ledger:
                     return await work(ledger)
 
         with ThreadPoolExecutor(1) as aside:
