@@ -62,9 +62,10 @@ class History:
     The homes must belong to one consortium and include at least a quorum of its members.
     """
 
-    def __init__(self, homes: Sequence[Path], block: int = BLOCK) -> None:
-        """Load the homes. `block` is the number of transactions per block."""
+    def __init__(self, homes: Sequence[Path], block: int = BLOCK, now_ms: Callable[[], int] | None = None) -> None:
+        """Load the homes. `block` is the number of transactions per block, and `now_ms` replaces the wall clock."""
         self._block = block
+        self._now_ms = now_ms or (lambda: time.time_ns() // 1_000_000)
         self._writes: list[LedgerWrite] = []
         """The writes of blocks that are not yet in the ledger stores."""
         self._unsynced = 0
@@ -109,6 +110,22 @@ class History:
             for home in self._homes[1:]:
                 shutil.copytree(self._homes[0].state, home.state, ignore=shutil.ignore_patterns("lock.mdb"))
 
+    @property
+    def executor(self) -> Executor:
+        return self._executor
+
+    @property
+    def state(self) -> LmdbStateStore:
+        return self._state
+
+    def block_bytes(self) -> int:
+        """Return the disk space of one member's transactions and receipts."""
+        return self._ledgers[0].batch_bytes() + self._state.receipt_bytes()
+
+    def idle(self) -> None:
+        """Append an empty block. After a block with transactions, that is a checkpoint."""
+        self._append([])
+
     def keep(self, retention: Retention) -> None:
         """Archive old blocks from now on, as a node with this retention policy would. The archives go to the first
         home.
@@ -135,7 +152,7 @@ class History:
         size = limits.BATCH_SEAL_TRANSACTIONS
         chosen = Selection([self._batch(transactions[at : at + size]) for at in range(0, len(transactions), size)])
         executor = self._executor
-        header = build(executor.last, chosen, executor, first_epoch_config(self._founding), time.time_ns() // 1_000_000)
+        header = build(executor.last, chosen, executor, first_epoch_config(self._founding), self._now_ms())
         record = CommittedRecord(header, self._certificate(header))
         self._writes += [PutBody(pooled.id, pooled.data) for pooled in chosen.batches]
         self._writes.append(AppendBlock(record))

@@ -95,6 +95,7 @@ def run_plan(
         world = plan.world(log, used)
         _run(world, plan)
         demands(world)
+        world.check_lines()
         world.check_history()
     except ScriptError:
         raise

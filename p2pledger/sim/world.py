@@ -34,7 +34,7 @@ from p2pledger.primitives.ids import Height, NodeId, TransactionId
 from p2pledger.sim import explain
 from p2pledger.sim.adversaries import Adversary
 from p2pledger.sim.application import Put
-from p2pledger.sim.checker import Observer
+from p2pledger.sim.checker import InvariantBroken, Observer
 from p2pledger.sim.clients import Clients
 from p2pledger.sim.consortium import WALL_START_MS, found
 from p2pledger.sim.faults import Chance, Faults
@@ -48,6 +48,8 @@ from p2pledger.sim.steps import Recording, ReplayableRandom
 from p2pledger.sim.timeline import EventKind, Message, Timeline
 from p2pledger.sim.workload import Registers, Workload, first_rules_of
 
+FETCH_LINES_MS = 120_000
+"""The time that a node has to fetch missing log lines in a healed world."""
 SHIFT_MS = 200
 """The interval at which partitions and clocks may change, and adversaries may send messages unprompted."""
 
@@ -493,6 +495,20 @@ class World:
                 self.timeline.add(
                     self.now, "client", node.index, f"node {node.index} rejects {request.text}: {refusal}"
                 )
+
+    def check_lines(self) -> None:
+        """Check that each honest node has all log lines, once those that took a state have had time to fetch them."""
+        engines = [(node, node.engine) for node in self.nodes if node.is_honest and node.engine is not None]
+        deadline = self.now + FETCH_LINES_MS
+        while self.now < deadline and any(engine.lines.is_incomplete for _, engine in engines):
+            self.run_until(self.now + SHIFT_MS)
+        for node, engine in engines:
+            if engine.executor.logs is None or engine is not node.engine:
+                continue
+            try:
+                self.workload.check(engine.executor.with_lines(engine.executor.state))
+            except LinesMissing as error:
+                raise InvariantBroken(f"I-9: node {node.index} has not fetched the lines of a log") from error
 
     def check_history(self) -> None:
         """Run the workload's check on the clients' history. Raises a Failure."""

@@ -14,6 +14,7 @@ from p2pledger.health.access.contracts import decode_access
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.ids import Height
+from p2pledger.state.overlay import Overlay
 from p2pledger.state.scans import scan_lazily
 from p2pledger.state.view import StateView, Writes
 
@@ -42,8 +43,17 @@ def is_running(state: StateView) -> bool:
     return state.get(state_keys.LOG_MIGRATION) is not None
 
 
-def step(header: Header, state: StateView) -> Writes:
-    """Return one block's writes for a running migration."""
+def closing_writes(header: Header, written: Writes, state: StateView) -> Writes:
+    """Return a block's writes for the expiry of accesses, followed by those of the migration if it is running."""
+    expired = expiry.closing_writes(header, written, state)
+    if not is_running(state):
+        return expired
+    after = Overlay(state)  # Both change the queue of accesses.
+    after.apply(expired)
+    return {**expired, **_step(header, after)}
+
+
+def _step(header: Header, state: StateView) -> Writes:
     cursor = decode(MigrationCursor, state.get(state_keys.LOG_MIGRATION) or b"", limits.STATE_VALUE_BYTES_MAX)
     began = cursor.began or header.height
     interval = epoch_configs.present(header.height, state).parameters.checkpoint_interval
