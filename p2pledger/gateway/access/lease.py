@@ -14,6 +14,8 @@ from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.primitives.errors import Code
 from p2pledger.records.chart_index import IndexEntry
 
+JUDGE_EVERY_S = 60.0
+"""The node reports only what blocks change. A credential can also run out, and the patient index is off the chain."""
 _NO_VERDICT = (Code.E_STALE, Code.E_NOT_FOUND, Code.E_INTERNAL)
 
 
@@ -28,7 +30,6 @@ class Lookups:
     merged: tuple[str, ...] = ()
     merged_until_s: float = -inf
     enrolments: Replies = field(default_factory=dict)
-    made_s: float = field(default_factory=trio.current_time)
 
 
 @dataclass(slots=True, eq=False)
@@ -50,6 +51,7 @@ class Lease:
     is_over: bool = False
     is_denied: bool = False
     """Whether it is over because the node no longer allows it."""
+    _judged_s: float = field(default_factory=trio.current_time)
     _judging: trio.Lock = field(default_factory=trio.Lock)
 
     def covers(self, entry: IndexEntry) -> bool:
@@ -74,12 +76,15 @@ class Lease:
 
     async def confirm(self) -> bool:
         """Return whether the lease can be used, asking the node unless it has confirmed the lease recently."""
-        since_s = trio.current_time() - self.trust_s
-        if not self.is_over and self.confirmed_s <= since_s:
+        now_s = trio.current_time()
+        if self._needs_judging(now_s):
             async with self._judging:
-                if not self.is_over and self.confirmed_s <= since_s:
+                if self._needs_judging(now_s):
                     await self._judge()
         return not self.is_over
+
+    def _needs_judging(self, now_s: float) -> bool:
+        return not self.is_over and now_s >= min(self.confirmed_s + self.trust_s, self._judged_s + JUDGE_EVERY_S)
 
     async def _judge(self) -> None:
         version, asked_s, self.lookups = self.version, trio.current_time(), Lookups()
@@ -91,4 +96,4 @@ class Lease:
             has_run_out = code is Code.E_EXPIRED and self.ledger.time.now_ms() >= self.request.not_after_ms
             self.is_over, self.is_denied = True, code not in _NO_VERDICT and not has_run_out
         elif version == self.version:
-            self.confirmed_s = asked_s
+            self.confirmed_s = self._judged_s = asked_s

@@ -5,6 +5,7 @@ repeated after a crash. Under protocol versions 1 and 2 there is no close, and a
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -20,7 +21,7 @@ from p2pledger.gateway.access.lease_keeper import RETRY_S, LeaseKeeper
 from p2pledger.gateway.access.leases import Leases
 from p2pledger.health.access.leases import LeaseClose
 from p2pledger.network.lease_api import LISTED_MAX, GetLeases, LeasesReply, LeaseStatus
-from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, StoreError, Unavailable
 
 CLOSE_EVERY_S = 30.0
 GRACE_MS = 20_000
@@ -39,11 +40,12 @@ class LeaseCloser:
     keeper: LeaseKeeper
     journal: Journal
     waiting: int = 0
-    """How many ended leases the last round could not close."""
+    """How many ended leases with answers the last round could not close."""
 
     async def close_always(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """End the leases of an earlier process, and then close leases in batches until cancelled."""
-        await self._seal(_FOREVER_MS)
+        with suppress(StoreError):  # The first round reports it, and those leases also end by themselves.
+            await self._seal(_FOREVER_MS)
         with trio.move_on_after(_START_S):  # Otherwise the first readers would get no leases.
             await self.keeper.refresh()
         task_status.started()
@@ -63,13 +65,16 @@ class LeaseCloser:
 
     async def close_ended(self) -> None:
         """Close the leases that have ended. Raises StoreError, or what asking a node raises."""
-        await self.keeper.refresh()
+        is_informed = await self.keeper.refresh()
         ended = await self._seal(self.leases.directory.ledger.time.now_ms() - GRACE_MS)
-        self.waiting = len(ended)
+        used = {one.close.access_id for one in ended if one.close.answers}
+        self.waiting = len(used)
+        if ended and not is_informed:
+            raise Unavailable("our own node is not in ledger.nodes, does not answer, or does not know the gateway")
         for start in range(0, len(ended), LISTED_MAX):
             done = await self._close(ended[start : start + LISTED_MAX])
             await self.leases.details.with_chains(partial(LeaseChains.drop, lease_ids=done))
-            self.waiting -= len(done)
+            self.waiting -= len(used.intersection(done))
 
     async def _seal(self, ended_by_ms: int) -> list[EndedLease]:
         return await self.leases.details.with_chains(lambda chains: chains.seal(ended_by_ms))
@@ -77,8 +82,7 @@ class LeaseCloser:
     async def _close(self, ended: Sequence[EndedLease]) -> list[bytes]:
         """Send one batch of closes, and return the ids of the leases that need nothing more."""
         ledger, own = self.leases.directory.ledger, self.leases.own
-        if own is None or not self.leases.is_ready:
-            raise Unavailable("our own node is not in ledger.nodes, does not answer, or does not know the gateway")
+        assert own is not None
         ids = [one.close.access_id for one in ended]
         can_close = rules.have(ledger.epochs.charters.newest.rules, LeaseClose)
         if not can_close and not await self.keeper.is_supported():

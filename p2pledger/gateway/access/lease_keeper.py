@@ -5,7 +5,6 @@ old, and each lease is then judged again before it is used.
 """
 
 from collections.abc import Sequence
-from contextlib import suppress
 
 import trio
 
@@ -33,14 +32,18 @@ class LeaseKeeper:
         self._newcomers = 0
         leases.on_opened = self._on_opened
 
-    async def refresh(self) -> None:
-        """Learn the consortium's current limit, and allow leases once the gateway's key is registered."""
-        if (own := self._leases.own) is not None:
-            with suppress(*FAULTS):
-                account = await self._ledger.ask_one(own, GetAccount(0), AccountReply)
-                await self._ledger.update_epochs()
-                await self.is_supported()
-                self._leases.is_ready = account.identity is not None
+    async def refresh(self) -> bool:
+        """Learn the chain's version and limit, and allow leases if our key is registered. Return whether it is."""
+        if self._leases.own is None:
+            return False
+        try:
+            account = await self._ledger.ask_one(self._leases.own, GetAccount(0), AccountReply)
+            await self._ledger.update_epochs()
+        except FAULTS:
+            return False
+        await self.is_supported()
+        self._leases.is_ready = account.identity is not None
+        return self._leases.is_ready
 
     async def is_supported(self) -> bool:
         """Return whether our node is known to answer requests about leases."""

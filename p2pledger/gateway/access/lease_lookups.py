@@ -7,6 +7,7 @@ upstream server, and the consent cards and patient index of the custodian servic
 from collections import Counter
 from dataclasses import dataclass, field, replace
 from functools import partial
+from math import inf
 
 import trio
 from msgspec import structs
@@ -16,9 +17,6 @@ from p2pledger.gateway.access.leases import Leases, Visit
 from p2pledger.gateway.access.precheck import Chart
 from p2pledger.gateway.access.single_flight import SingleFlight
 from p2pledger.health.consent.blocks import is_block
-
-KEPT_S = 60.0
-"""As long as the gateway believes the staff list."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +34,7 @@ class LeaseLookups:
         kept, now_s = lease.lookups, trio.current_time()
         if kept.chart is None or now_s >= kept.chart_until_s:
             lease.last_chart = kept.chart = await self._flights.run((kept, pid), partial(directory.chart, pid))
-            kept.chart_until_s = now_s + (lease.trust_s if _lacks_cards(kept.chart) else KEPT_S)
+            kept.chart_until_s = now_s + (lease.trust_s if _lacks_cards(kept.chart) else inf)
         return replace(kept.chart, setting=structs.replace(kept.chart.setting, time_ms=directory.ledger.time.now_ms()))
 
     async def merged(self, visit: Visit) -> tuple[str, ...]:
@@ -60,9 +58,7 @@ class LeaseLookups:
 
     async def _confirmed(self, visit: Visit) -> Lease | None:
         for lease in self.leases.of(visit):
-            if lease.trust_s and await lease.confirm():
-                if trio.current_time() >= lease.lookups.made_s + KEPT_S:
-                    lease.lookups = Lookups()
+            if lease.trust_s and await self.leases.confirm(visit, lease):
                 return lease
         return None
 

@@ -94,6 +94,13 @@ class Leases:
         """Whether the chain is deciding, and our node is healthy enough to hear of revocations."""
         return not self.decisions.is_degraded and self.directory.ledger.nodes[0] == self.own
 
+    async def confirm(self, visit: Visit, lease: Lease) -> bool:
+        """Confirm a lease. If the node gives no verdict, end the visit's other leases instead of waiting for each."""
+        if not lease.is_over and not await lease.confirm() and not lease.is_denied:
+            for other in self._open.get(visit.key, ()):
+                other.is_over = True
+        return not lease.is_over
+
     async def cover(self, visit: Visit, chart: Chart, index: ChartIndex) -> AccessOutcome | None:
         """Cover records that the consents allow with leases, opening some if necessary. Return None if that fails.
 
@@ -124,7 +131,7 @@ class Leases:
         for lease in self.of(visit):
             others = [place for place in left if not lease.covers(index.entries[place])]
             is_useful = len(others) < len(left) and lease.request.pid == index.pid
-            if is_useful and may_lease(chart, visit.asker, lease.request) and await lease.confirm():
+            if is_useful and may_lease(chart, visit.asker, lease.request) and await self.confirm(visit, lease):
                 used.append(lease)
                 left = others
         return used, left
