@@ -14,7 +14,9 @@ from bench.gateway.clients import Answer, Ask, client
 from bench.gateway.day import Chart, ConsentChoice, Day
 from bench.gateway.hospital import Hospital, made, small_server, standing
 from bench.gateway.replay import Replay
+from p2pledger.client.access_marks import stem_of
 from p2pledger.client.ledger import LedgerClient, open_ledger
+from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import RULES
 from p2pledger.demo.participants import MEMBERS
@@ -92,13 +94,26 @@ class Ward:
             ):
                 await trio.sleep(0.05)
 
-    async def logs_are_complete(self) -> None:
-        """Every answer is in its patient's log, as the chain proves it in the end."""
+    async def all_journal(self) -> None:
+        """Wait until each reader has had an answer from the journal. Leases last until our node misses the quorum."""
         with trio.fail_after(PATIENCE_S):
-            for reader in self.readers:
-                pid = self.hospital.people[reader.chart.patient].did
-                while len((await self.ledger.log(pid)).lines) < reader.answered:
+            while not all(one.journalled for one in self.readers):
+                await trio.sleep(0.05)
+
+    async def logs_are_complete(self) -> None:
+        """Every answer so far is in its patient's proven log, as a line of its own or as a read under a lease."""
+        until_ms = self.ledger.time.now_ms()
+        with trio.fail_after(PATIENCE_S):
+            for reader, answered in [(one, one.answered) for one in self.readers]:
+                while await self._logged(self.hospital.people[reader.chart.patient].did, until_ms) < answered:
                     await trio.sleep(0.5)
+
+    async def _logged(self, pid: bytes, until_ms: int) -> int:
+        """Count the answers up to this time whose accesses the proven log has."""
+        logged = {stem_of(line.access_id) for line in (await self.ledger.log(pid)).lines}
+        details = await trio.to_thread.run_sync(AccessDetails(self.hospital._tables).of, pid)
+        earlier = (one.access_ids for one in details if one.time_ms <= until_ms)
+        return sum(bool(ids) and logged.issuperset(map(stem_of, ids)) for ids in earlier)
 
 
 @asynccontextmanager

@@ -52,7 +52,7 @@ async def test_our_own_node_and_then_a_quorum_may_stop(tmp_path: Path) -> None:
         await all_.all_read()
         cluster.kill(cluster.names[1])
         await all_.all_read()
-        assert all(one.journalled for one in all_.readers)
+        await all_.all_journal()
         hospital.gateways[0].kill()
         await all_.all_hear(503)  # the other one was never told who consents, and now nobody can tell it
         await cluster.start()

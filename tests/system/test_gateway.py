@@ -57,7 +57,7 @@ async def test_care_goes_on_while_two_of_four_members_are_gone(tmp_path: Path) -
         await all_.all_read()
         cluster.kill(*cluster.names[2:])
         await all_.all_read()
-        assert all(one.journalled for one in all_.readers)
+        await all_.all_journal()
         gateway.kill()
         await cluster.start()
         await cluster.wait_ready()
