@@ -13,8 +13,8 @@ from pathlib import Path
 SOURCES = Path(__file__).parent
 ASSETS = SOURCES.parent / "p2pledger" / "portal" / "assets"
 BUILD_TOOLS = {"vite", "@sveltejs/vite-plugin-svelte"}
-SVELTE_RUNTIME = {"clsx", "esm-env"}
-"""The dependencies of Svelte that end up in the browser."""
+INDIRECT = {"clsx", "esm-env", "@kurkle/color", "entities"}
+"""The dependencies of Svelte, Chart.js and parse5 that end up in the browser."""
 
 
 def node() -> tuple[Path, Path]:
@@ -45,7 +45,7 @@ def licenses() -> str:
     """Return the name, licence and licence text of each npm package whose code or fonts are in the portal."""
     names = json.loads((SOURCES / "package.json").read_text())["dependencies"].keys() - BUILD_TOOLS
     notices = []
-    for folder in sorted(SOURCES / "node_modules" / name for name in names | SVELTE_RUNTIME):
+    for folder in sorted(SOURCES / "node_modules" / name for name in names | INDIRECT):
         package = json.loads((folder / "package.json").read_text("utf-8"))
         texts = [file.read_text("utf-8") for file in sorted(folder.iterdir()) if file.name.upper().startswith("LICEN")]
         notices.append("\n\n".join([f"## {package['name']} - {package['version']} ({package['license']})", *texts]))

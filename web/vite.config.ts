@@ -1,10 +1,31 @@
 import { readFileSync, writeFileSync } from 'node:fs'
-import { brotliCompressSync } from 'node:zlib'
+import { brotliCompressSync, constants } from 'node:zlib'
 import { svelte } from '@sveltejs/vite-plugin-svelte'
 import { type Plugin, defineConfig } from 'vite'
 import { LANGUAGES, type Sentences, sentencesIn, writeModules } from './i18n.ts'
 
 writeModules()
+
+/** Large libraries, which only an open chart needs. They are not stored for offline use. */
+const LIBRARIES = ['plot', 'pdf', 'html']
+const PDF_FILES = {
+  'worker.js': 'legacy/build/pdf.worker.min.mjs',
+  'jbig2_nowasm_fallback.js': 'wasm/jbig2_nowasm_fallback.js',
+  'openjpeg_nowasm_fallback.js': 'wasm/openjpeg_nowasm_fallback.js',
+  'FoxitSymbol.pfb': 'standard_fonts/FoxitSymbol.pfb',
+  'FoxitDingbats.pfb': 'standard_fonts/FoxitDingbats.pfb',
+  'LICENSE_JBIG2.txt': 'wasm/LICENSE_JBIG2',
+  'LICENSE_OPENJPEG.txt': 'wasm/LICENSE_OPENJPEG',
+  'LICENSE_FOXIT.txt': 'standard_fonts/LICENSE_FOXIT',
+}
+
+/** The files that PDF.js fetches by name (src/clinical/pdf.ts). */
+const pdfFiles: Plugin = {
+  name: 'pdf-files',
+  generateBundle() {
+    for (const [name, path] of Object.entries(PDF_FILES)) this.emitFile({ type: 'asset', fileName: `pdf/${name}`, source: readFileSync(`node_modules/pdfjs-dist/${path}`) })
+  },
+}
 
 /** The service worker, with the names of this build's files. Its address names the one language that it keeps. */
 const worker: Plugin = {
@@ -12,7 +33,7 @@ const worker: Plugin = {
   enforce: 'post',
   generateBundle(_, bundle) {
     const names = Object.keys(bundle).filter((name) => /\.(js|css)$|latin-wght/.test(name)).sort()
-    const files = ['./', 'icon.svg', ...names.filter((name) => !name.startsWith('assets/words/'))]
+    const files = ['./', 'icon.svg', ...names.filter((name) => !/^(assets\/(words|libraries)|pdf)\//.test(name))]
     const partsIn = (language: string) => ({
       file: names.find((name) => name.startsWith(`assets/words/${language}-`)),
       words: (sentencesIn(language).notices as Sentences | undefined)?.worker ?? {},
@@ -32,12 +53,15 @@ const worker: Plugin = {
 const compressed: Plugin = {
   name: 'compressed',
   writeBundle({ dir }, bundle) {
-    for (const name of Object.keys(bundle).filter((one) => /\.(js|css)$/.test(one))) writeFileSync(`${dir}/${name}.br`, brotliCompressSync(readFileSync(`${dir}/${name}`)))
+    for (const name of Object.keys(bundle).filter((one) => /\.(js|css)$/.test(one))) {
+      const params = { [constants.BROTLI_PARAM_QUALITY]: name.includes('pdf') ? 6 : 11 } // The best quality would take seconds for PDF.js.
+      writeFileSync(`${dir}/${name}.br`, brotliCompressSync(readFileSync(`${dir}/${name}`), { params }))
+    }
   },
 }
 
 export default defineConfig({
-  plugins: [svelte(), worker, compressed],
+  plugins: [svelte(), pdfFiles, worker, compressed],
   base: './',
   build: {
     target: 'es2022',
@@ -46,7 +70,7 @@ export default defineConfig({
     modulePreload: { polyfill: false },
     reportCompressedSize: true,
     rolldownOptions: {
-      output: { chunkFileNames: ({ name }) => `assets/${LANGUAGES.includes(name) ? 'words/' : ''}[name]-[hash].js` },
+      output: { chunkFileNames: ({ name }) => `assets/${LANGUAGES.includes(name) ? 'words/' : LIBRARIES.includes(name) ? 'libraries/' : ''}[name]-[hash].js` },
     },
   },
 })

@@ -224,6 +224,10 @@ class GatewayConfig(_Section, frozen=True):
     """Limits for people, by their role on the ledger."""
     relay: bool = False
     """Whether browsers can reach the nodes in `ledger.nodes` through the gateway, by a WebSocket at `/ledger/NODE`."""
+    portal: bool = False
+    """Whether the portal can show records from this gateway: to patients who sign with their key on the ledger, and to
+    staff for whom your staff server signs with the organisation's key.
+    """
     subscriptions: tuple[str, ...] = ()
     """The hosts that FHIR Subscriptions may notify, as `https://HOST` or `https://HOST:PORT`."""
     cors_origins: tuple[str, ...] = ()

@@ -19,6 +19,7 @@ from p2pledger.gateway.http.middleware import Gate
 from p2pledger.gateway.http.server import serve_at
 from p2pledger.gateway.http.websocket import BrowserRelay
 from p2pledger.gateway.patient_gateway import OwnGateway, opened_own
+from p2pledger.gateway.portal_access import PortalAccess
 from p2pledger.gateway.wiring import GatewaySetup, Running, opened
 from p2pledger.node.systemd import run_watchdog
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError
@@ -91,7 +92,10 @@ def public_app(setup: GatewaySetup, running: Running) -> Bounded:
     app = running.fhir.app(config.path, Gate(config.limits, running.registry))
     if config.relay:
         app.router.routes.append(BrowserRelay(setup.nodes).route())
-    return Bounded(CrossOrigin(app, config.path, config.cors_origins), Room(config.limits.memory_mib * 1024 * 1024))
+    with_portal = PortalAccess(app, config, running.directory, setup.now_s)
+    return Bounded(
+        CrossOrigin(with_portal, config.path, config.cors_origins), Room(config.limits.memory_mib * 1024 * 1024)
+    )
 
 
 def _server(listen: str, settings: GatewayConfig, *, is_open: bool) -> ServerConfig:

@@ -9,19 +9,19 @@ import trio
 from anycorn.config import Config as ServerConfig
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
-from starlette.requests import Request
+from starlette.requests import HTTPConnection, Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Mount, Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
-from starlette.websockets import WebSocket
 
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.links import Node
 from p2pledger.gateway.http.server import serve_at
-from p2pledger.gateway.http.websocket import BrowserRelay
+from p2pledger.gateway.http.websocket import BrowserRelay, visitor_of
 from p2pledger.portal.assets_path import ASSETS
 from p2pledger.portal.compressed import CompressedFiles
 from p2pledger.portal.console import OperatorConsole
+from p2pledger.portal.gateway_client import patients_route
 from p2pledger.portal.names import StaffName
 from p2pledger.portal.servers import PagesReach
 from p2pledger.primitives.codec import encode
@@ -29,7 +29,7 @@ from p2pledger.primitives.codec import encode
 POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; font-src 'self'; connect-src 'self'; "
     "worker-src 'self'; manifest-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
-    "require-trusted-types-for 'script'; trusted-types svelte-trusted-html own-worker"
+    "require-trusted-types-for 'script'; trusted-types svelte-trusted-html own-worker pdf-worker"
 )
 HEADERS = {
     b"content-security-policy": POLICY.encode(),
@@ -67,7 +67,7 @@ def pages_app(
     nodes: Sequence[Node],
     names: Sequence[StaffName] = (),
     console: OperatorConsole | None = None,
-    visitor: Callable[[WebSocket], str] | None = None,
+    visitor: Callable[[HTTPConnection], str] | None = None,
     *,
     further: Sequence[BaseRoute] = (),
     reach: PagesReach | None = None,
@@ -94,12 +94,13 @@ def pages_app(
         **reach.described(),
     }
     routes = [
-        Route("/ledger.json", lambda _: JSONResponse(ledger)),
+        Route("/ledger.json", lambda _: JSONResponse(ledger, headers=FOR_ANY_PAGE)),
         Route("/names/{person}", name),
         *([] if console is None else [console.route()]),
         *further,
         BrowserRelay(nodes, visitor=visitor).route(),
         reach.vault_route(visitor),
+        patients_route(reach.gateways, visitor or visitor_of),
         Mount("/", CompressedFiles(directory=ASSETS, html=True)),
     ]
     return Starlette(routes=routes, middleware=[Middleware(Guarded, tuple(reach.sources()))])

@@ -11,6 +11,7 @@ from p2pledger.client.links import Node
 from p2pledger.gateway.http.websocket import BrowserRelay, RelayLimits
 from p2pledger.network.budget import Rates
 from p2pledger.network.transport import TLS_TO_VAULTS
+from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.primitives.errors import InvalidInput
 
 VAULT_LIMITS = RelayLimits(connections=16, of_visitor=2, rates=Rates(bytes_per_s=64 * 1024, frames_per_s=2, burst_s=10))
@@ -26,11 +27,17 @@ class PagesReach:
     vaults: Sequence[Node] = ()
     servers: Mapping[bytes, str] = field(default_factory=dict)
     """Origins from `origin_of`, by the ids of their organisations."""
+    gateways: Mapping[bytes, PortalGateway] = field(default_factory=dict)
+    """The FHIR gateways from which patients read their records, by the ids of their organisations."""
 
     def described(self) -> dict[str, object]:
         """For `ledger.json`."""
         servers = {organisation.hex(): origin for organisation, origin in self.servers.items()}
-        return {"vaults": [vault.key.hex() for vault in self.vaults], "servers": servers}
+        return {
+            "vaults": [vault.key.hex() for vault in self.vaults],
+            "servers": servers,
+            "gateways": [organisation.hex() for organisation in self.gateways],
+        }
 
     def sources(self) -> Iterable[str]:
         """For `connect-src`."""

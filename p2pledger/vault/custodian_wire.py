@@ -22,6 +22,7 @@ from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis, Signa
 from p2pledger.vault.details_wire import DetailsReply, KeepDetails, ListDetails
 from p2pledger.vault.enrolment_wire import EnrolmentReply, EnrolmentRequest
 from p2pledger.vault.portal_wire import PortalReply, PortalRequest
+from p2pledger.vault.summary_wire import Coverage, IdentifyPatient, ListPage, PatientKeyReply
 
 CARDS_MAX = 64
 """The most consent cards kept for one patient."""
@@ -324,6 +325,8 @@ class FindStaff(Record, frozen=True, tag=63):
 
 CustodianRequest: TypeAlias = (
     ListAllowed
+    | ListPage
+    | IdentifyPatient
     | KeepCard
     | ListCards
     | FindPerson
@@ -392,6 +395,22 @@ class AllowedReply(Record, frozen=True, tag=27):
     """
 
     parts: tuple[AllowedPart, ...]
+
+
+class WindowContent(Record, frozen=True):
+    """The records in one window of a `ListPage` request, newest first."""
+
+    records: tuple[RecordRef, ...]
+    has_more: bool
+    """Whether the reader may see older records too."""
+    coverage: Coverage
+
+
+class PageReply(Record, frozen=True, tag=170):
+    """The records of a page, grouped by access request, and the content of each window in the order requested."""
+
+    parts: tuple[AllowedPart, ...]
+    windows: tuple[WindowContent, ...]
 
 
 class CardsReply(Record, frozen=True, tag=28):
@@ -549,6 +568,8 @@ class IdentifierReply(Record, frozen=True, tag=41):
 
 CustodianReply: TypeAlias = (
     AllowedReply
+    | PageReply
+    | PatientKeyReply
     | CardsReply
     | PersonReply
     | TakenReply

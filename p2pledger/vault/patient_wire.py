@@ -4,6 +4,11 @@ A chart is sent as a sequence of pieces, ordered by batch id: each batch's encry
 may be split across replies at any offset.
 """
 
+from typing import Annotated
+
+from msgspec import Meta
+
+from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Bytes16
 
@@ -26,6 +31,18 @@ class FetchOwn(Record, frozen=True, tag=80):
     """
 
     start: PieceMark | None
+
+
+class FetchOwnPart(FetchOwn, frozen=True, tag=172):
+    """Fetch only the manifests, or only some records, so that a long chart opens quickly. Reply: OwnReply.
+
+    Vaults up to release 0.2.0 refuse this.
+    """
+
+    records: Annotated[tuple[RecordRef, ...], Meta(max_length=2_048)]
+    """The records to send, without their manifests. If empty, the reply has the manifests instead, each followed by a
+    piece 1 that lists the indices of the batch's records that have no later version.
+    """
 
 
 class OwnReply(Record, frozen=True, tag=80):

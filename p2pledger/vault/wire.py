@@ -14,7 +14,7 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32
 from p2pledger.vault.custodian_wire import CustodianReply, CustodianRequest, ListAllowed, ListVersions
-from p2pledger.vault.patient_wire import FetchOwn, OwnReply
+from p2pledger.vault.patient_wire import FetchOwn, FetchOwnPart, OwnReply
 
 READER_FRAME_BYTES_MAX = limits.CLIENT_FRAME_BYTES_MAX
 """The largest request from a reader. A scope of 10,000 records takes 210 KB."""
@@ -107,7 +107,7 @@ class AskStandIn(Record, frozen=True, tag=73):
 Briefing: TypeAlias = StandInTerms | BriefCards | BriefKeys
 CopyQuestion: TypeAlias = PutObject | GetObject | ListNames | Prove | DeleteObject
 """The requests with which custodians manage their replicas."""
-Question: TypeAlias = FetchRecords | CopyQuestion | Briefing | AskStandIn | FetchOwn | CustodianRequest
+Question: TypeAlias = FetchRecords | CopyQuestion | Briefing | AskStandIn | FetchOwn | FetchOwnPart | CustodianRequest
 
 
 class Failed(Record, frozen=True, tag=21):

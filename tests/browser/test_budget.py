@@ -12,6 +12,7 @@ from p2pledger.i18n import LANGUAGES
 from p2pledger.portal.assets_path import ASSETS
 from p2pledger.wallet.consents import grant_consent
 from tests.browser.conftest import Visit
+from tests.browser.visitor import Visitor
 from tests.browser.world import World
 
 pytestmark = pytest.mark.pages
@@ -39,12 +40,13 @@ def slow_phone(page: Page) -> None:
     debugger.send("Emulation.setCPUThrottlingRate", {"rate": 4})
 
 
-def test_all_scripts_have_100_kb_and_the_font_30() -> None:
-    """As they are sent, with all consoles and the largest language: a visitor loads one."""
+def test_a_patient_waits_for_100_kb_of_scripts_and_30_kb_of_font(patient: Visitor) -> None:
+    """Count the compressed scripts up to the access log, with the largest language. The others load when needed."""
     sizes = {script: script.with_suffix(".js.br").stat().st_size for script in ASSETS.rglob("*.js")}
     languages = [size for script, size in sizes.items() if script.parent.name == "words"]
     assert len(languages) == len(LANGUAGES)
-    scripts = sum(sizes.values()) - sum(languages) + max(languages)
+    loaded = {url.rpartition("/")[2] for url in patient.page.evaluate(LOADED) if "/words/" not in url}
+    scripts = sum(size for script, size in sizes.items() if script.name in loaded) + max(languages)
     print(f"scripts: {scripts} bytes, of which the language has {max(languages)}")
     assert 0 < scripts <= 100_000
     assert next(ASSETS.rglob("*-latin-wght-*")).stat().st_size <= 30_000

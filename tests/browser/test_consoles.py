@@ -134,26 +134,24 @@ def approves(operator: Visitor, person: Visitor) -> None:
     person.misses("waits for approval")
 
 
-def asks(doctor: Visitor, what: str, patient: str = PATIENT_NUMBER, button: str = "Ask") -> None:
+def asks(doctor: Visitor, patient: str = PATIENT_NUMBER, button: str = "Find the patient") -> None:
     doctor.type("Patient's number", patient)
-    doctor.page.get_by_role("combobox", name="What").select_option(label=what)
     doctor.press(button)
 
 
 def test_a_doctor_reads_breaks_the_glass_is_reviewed_and_loses_the_device(houses: Houses, sign_in: SignIn) -> None:
     operator, doctor = sign_in(B, OPERATOR), sign_in(B, PRACTITIONER)
     approves(operator, doctor)
-    doctor.can_use("Ask for records")
-    asks(doctor, "Allergies", "1002")
-    doctor.sees("No patient has this number or id.")
-    asks(doctor, "Allergies")
-    expect(doctor.page.locator("details")).to_have_count(7)
-    doctor.page.locator("summary").first.click()
-    doctor.can_use("Patient 1001: 7 records allowed.")
+    doctor.can_use("Open a chart")
+    asks(doctor, "1002")
+    doctor.sees("No patient was found.")
+    asks(doctor)
+    expect(doctor.page.locator("tbody tr")).to_have_count(7)
+    doctor.sees("The patient's name is not available to you.")
+    doctor.can_use("Not shown: the permission does not cover this.")
+    doctor.page.locator("tbody button").first.click()
     assert json.loads(doctor.saves("Save the file").read_text())["resourceType"] == "AllergyIntolerance"
-    asks(doctor, "Medicines")
-    doctor.can_use("nothing of this kind is open to you. Refused: no consent.")
-    expect(doctor.page.locator("details")).to_have_count(0)
+    doctor.page.keyboard.press("Escape")
 
     doctor.go("In an emergency")
     doctor.can_use("within five minutes of your second factor")
@@ -161,9 +159,10 @@ def test_a_doctor_reads_breaks_the_glass_is_reviewed_and_loses_the_device(houses
     doctor.go("Sign in again")
     at_provider(doctor, PRACTITIONER, second_factor=True)
     doctor.type("Written reason", WRITTEN)
-    asks(doctor, "Medicines", houses.world.stage.patient[A].did.hex(), "Break the glass")
-    doctor.page.locator("summary").first.click()
-    doctor.can_use("medication codeable concept")
+    asks(doctor, houses.world.stage.patient[A].did.hex(), "Break the glass")
+    doctor.sees("Epinephrine")
+    doctor.misses("Loading…")
+    doctor.can_use("Emergency access")
 
     officer = sign_in(A, OFFICER)
     approves(sign_in(A, OPERATOR), officer)
@@ -187,7 +186,8 @@ def test_a_doctor_reads_breaks_the_glass_is_reviewed_and_loses_the_device(houses
     operator.page.get_by_text("Lost or replaced?").click()
     operator.press("End this device")
     operator.can_use("is ended.")
-    doctor.press("Break the glass")
+    doctor.press("More records")
+    doctor.press("Load")
     doctor.sees("You are not signed in.")
     doctor.page.get_by_role("link", name="Sign in", exact=True).click()
     doctor.can_use("This device was ended")

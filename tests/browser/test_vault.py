@@ -62,9 +62,9 @@ def lies(visitor: Visitor, told: list[Lie]) -> None:
 
 
 def swaps_two_records(reply: list[Any]) -> None:
-    if reply[0] == OWN:
-        first, second = (msgpack.unpackb(data) for _, data in reply[1][1:3])
-        reply[1][1][1], reply[1][2][1] = msgpack.packb([first[0], second[1]]), msgpack.packb([second[0], first[1]])
+    if reply[0] == OWN and reply[1][0][0][1] > 0:  # These are records, not manifests.
+        first, second = (msgpack.unpackb(data) for _, data in reply[1][:2])
+        reply[1][0][1], reply[1][1][1] = msgpack.packb([first[0], second[1]]), msgpack.packb([second[0], first[1]])
 
 
 def rewords(reply: list[Any]) -> None:
@@ -82,9 +82,9 @@ def test_records_open_without_a_file_unless_the_server_swaps_them(patient: Visit
     patient.sees(UNPROVEN)
     patient.misses("Allergies (")
     told.clear()
-    patient.unlocks("Open my records")
-    patient.page.get_by_text("Allergies (").click()
-    patient.page.locator(".record summary").first.click()
+    patient.press("Try again")
+    patient.sees("Allergies (7)")
+    patient.page.locator("tbody button").first.click()
     assert patient.saves("Save the file").read_bytes() in bundle_of("Fidel_Bins")
 
 
@@ -93,7 +93,7 @@ def test_another_patient_gets_none_of_them(world: World, visit: Visit, address: 
     other.restores(world.new_patient().phrase)
     other.go("My records")
     other.unlocks("Open my records")
-    other.can_use("The hospital sent no records.")
+    other.can_use(f"No records came from {A}.")
 
 
 def test_the_reason_of_an_emergency_shows_only_as_it_was_written(patient: Visitor) -> None:

@@ -44,10 +44,10 @@
       </p>
     </main>
   {:else}
-    {#await screens}
+    {#await screen === 'Patient' ? screens : import('./consoles')}
       <main><p role="status">{told.working}</p></main>
-    {:then { Staff, Operator, Officer, App }}
-      {#if screen === 'Staff'}<Staff />{:else if screen === 'Operator'}<Operator />{:else if screen === 'Officer'}<Officer />{:else}<App {way} />{/if}
+    {:then loaded}
+      {#if 'App' in loaded}<loaded.App {way} />{:else if screen === 'Staff'}<loaded.Staff />{:else if screen === 'Operator'}<loaded.Operator />{:else}<loaded.Officer />{/if}
     {:catch}
       {@render trouble(told.away)}
     {/await}

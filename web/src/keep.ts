@@ -11,7 +11,7 @@ import type { Recovering } from './patient/recovering'
 
 export interface Kept {
   /** The ledger that this browser met first. */
-  ledger: { chain: string; genesis: string; sender?: string; nodes: string[]; vaults?: string[]; servers?: Record<string, string> }
+  ledger: { chain: string; genesis: string; sender?: string; nodes: string[]; vaults?: string[]; gateways?: string[]; servers?: Record<string, string> }
   charters: Charter[]
   /** The wallet's file, sealed by the password or by what the passkey gives. */
   wallet: string

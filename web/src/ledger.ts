@@ -80,12 +80,26 @@ export class Ledger {
     return node !== undefined && (this.serverOf(hex(organisation)) !== location.href || (this.places.vaults ?? []).includes(node))
   }
 
+  /** Return whether the server of this page relays to the organisation's FHIR gateway. */
+  hasGateway(organisation: Bytes): boolean {
+    return this.places.gateways?.includes(hex(organisation)) ?? false
+  }
+
+  /** Ask an organisation's portal server from where it serves records. Null if it does not say. */
+  async recordSources(organisation: Bytes): Promise<{ vault: boolean; gateway: boolean } | null> {
+    const member = hex(organisation)
+    const server = this.serverOf(member)
+    const places = server === location.href ? this.places : await served<Kept['ledger']>(new URL('./ledger.json', server).href)
+    return places && { vault: places.vaults?.includes(this.nodeOf(member)!) ?? false, gateway: places.gateways?.includes(member) ?? false }
+  }
+
   /** Where questions of somebody at this organisation go. */
   serverFor(organisation: Bytes | undefined): string {
     return this.serverOf(chosen ?? (organisation && hex(organisation)))
   }
 
-  private serverOf(member: string | undefined): string {
+  /** Return the member's own portal server, or else the one that serves this page. */
+  serverOf(member: string | undefined): string {
     const origin = member && this.places.servers?.[member]
     return origin && origin !== location.origin ? origin : location.href
   }

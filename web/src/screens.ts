@@ -1,6 +1,3 @@
-/** All that comes after the first view, as one script. */
+/** The patient's screens, which load while the first view is shown. */
 
 export { default as App } from './patient/App.svelte'
-export { default as Officer } from './staff/Officer.svelte'
-export { default as Operator } from './staff/Operator.svelte'
-export { default as Staff } from './staff/Staff.svelte'

@@ -49,6 +49,13 @@ def portal() -> None:
     help="A vault service from which patients fetch their records. Can be repeated.",
 )
 @click.option(
+    "--gateway",
+    "gateways",
+    multiple=True,
+    metavar="NAME=URL",
+    help="A member's name and the base URL of its FHIR gateway, which needs portal = true. Can be repeated.",
+)
+@click.option(
     "--server",
     "servers",
     multiple=True,
@@ -74,6 +81,7 @@ def serve(
     operator: bool,
     proxied: bool,
     vaults: tuple[str, ...],
+    gateways: tuple[str, ...],
     servers: tuple[str, ...],
     sender: str | None,
     title: str | None,
@@ -107,7 +115,7 @@ def serve(
     names = [name for file in files for name in read_names(_read(file))]
     nodes, watched = connection.nodes(), [vault_address(connection, text) for text in vaults]
     console = OperatorConsole(lambda: operator_report(connection, watched, certificates)) if operator else None
-    visitor, reach = forwarded_visitor_of if proxied else None, _reach(connection, vaults, servers)
+    visitor, reach = forwarded_visitor_of if proxied else None, _reach(connection, vaults, servers, gateways)
     further = [] if sender is None else [forwarding_route(sender, visitor or visitor_of)]
     title = title or (None if connection.genesis_file else connection.home().card.name)
 
@@ -141,16 +149,28 @@ async def _cancel_on_sigterm(scope: "trio.CancelScope") -> None:
     scope.cancel()
 
 
-def _reach(connection: Connection, vaults: tuple[str, ...], servers: tuple[str, ...]) -> "PagesReach":
+def _reach(
+    connection: Connection, vaults: tuple[str, ...], servers: tuple[str, ...], gateways: tuple[str, ...]
+) -> "PagesReach":
+    from p2pledger.portal.gateway_client import PortalGateway
     from p2pledger.portal.servers import PagesReach, origin_of
 
-    origins = {}
-    for text in servers:
+    return PagesReach(
+        [connection.locator().vault(text) for text in vaults],
+        {member: origin_of(url) for member, url in _urls(connection, "--server", servers).items()},
+        {member: PortalGateway(url) for member, url in _urls(connection, "--gateway", gateways).items()},
+    )
+
+
+def _urls(connection: Connection, option: str, texts: tuple[str, ...]) -> dict[bytes, str]:
+    """Parse the NAME=URL values of an option into URLs by organisation."""
+    found = {}
+    for text in texts:
         name, _, address = text.rpartition("=")
         if not name:
-            raise InvalidInput(f"--server {text[:100]!r} does not have the form NAME=URL")
-        origins[connection.organisation_id(name)] = origin_of(address)
-    return PagesReach([connection.locator().vault(text) for text in vaults], origins)
+            raise InvalidInput(f"{option} {text[:100]!r} does not have the form NAME=URL")
+        found[connection.organisation_id(name)] = address
+    return found
 
 
 @portal.command("admit")

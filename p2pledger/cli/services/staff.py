@@ -77,6 +77,11 @@ def staff() -> None:
 )
 @click.option("--portal", metavar="URL", help="The patients' portal, to which the desk's and doctors' QR codes lead.")
 @click.option("--proxied", is_flag=True, help="All requests come through one proxy, which adds X-Forwarded-For.")
+@click.option(
+    "--gateway",
+    metavar="URL",
+    help="The base URL of your FHIR gateway, to show the charts on its upstream server. It needs portal = true.",
+)
 @CERTIFICATES
 @with_connection
 def serve(
@@ -92,6 +97,7 @@ def serve(
     people: str,
     files: tuple[Path, ...],
     proxied: bool,
+    gateway: str | None,
     certificates: tuple[str, ...],
     portal: str | None = None,
 ) -> None:
@@ -112,6 +118,7 @@ def serve(
     from p2pledger.gateway.http.websocket import forwarded_visitor_of
     from p2pledger.node.monitoring.logs import configure_logs
     from p2pledger.portal.app import pages_app, serve_pages
+    from p2pledger.portal.gateway_client import PortalGateway
     from p2pledger.portal.names import FILE_BYTES_MAX, read_names
     from p2pledger.portal.staff.routes import staff_routes
     from p2pledger.portal.staff.sign_in import CodeFlow, RelyingParty, is_safe
@@ -125,16 +132,18 @@ def serve(
     node = OwnNode(home, partial(own_node, home), connection.organisation().account)
     employer, vault = _employer(connection, node, people), vault_of(connection, connection.organisation())
     watched = [*certificates, *(url for url in (party.base, issuer) if url.startswith("https://"))]
+    upstream = None if gateway is None else PortalGateway(gateway)
     configure_logs("info", "json")
 
     async def main() -> None:
         async with node.reached(), client(_PROVIDER_S) as http, trio.open_nursery() as nursery:
             flow, doctor = CodeFlow(party, http), partial(operator_report, connection, [*custodians.values()], watched)
-            routes = staff_routes(employer, flow, operators, custodians, vault, doctor, portal)
+            routes = staff_routes(employer, flow, operators, custodians, vault, doctor, portal, upstream)
             visitor = forwarded_visitor_of if proxied else None
             app = pages_app(
                 connection.founding(), nodes, names, visitor=visitor, further=routes.all(), sender=home.card.name
             )
+            nursery.start_soon(routes.charts.prepare)
             await nursery.start(serve_pages, app, listen)
             say(f"staff: {party.base}/?staff")
             await routes.devices.check_always()

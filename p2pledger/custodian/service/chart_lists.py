@@ -1,6 +1,6 @@
 """List the records of a chart that the chain would allow a reader now, and that the vault can actually serve."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 import trio
@@ -8,6 +8,7 @@ import trio
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.ingest.exclusions import names_records
 from p2pledger.custodian.service.access_preview import AllowedGroup, PreviewQuery, RequestVariant, allowed
+from p2pledger.custodian.service.chart_pages import page_of
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import AccessRequest
@@ -28,8 +29,10 @@ from p2pledger.vault.custodian_wire import (
     AllowedReply,
     ListAllowed,
     ListVersions,
+    PageReply,
     VersionsReply,
 )
+from p2pledger.vault.summary_wire import Coverage, ListPage
 
 LISTS_MAX = 4
 """How many charts are listed concurrently. Other requests wait."""
@@ -39,7 +42,7 @@ _QUESTIONS_AT_ONCE = 64
 
 
 class ChartLists:
-    """The handler for `ListAllowed` and `ListVersions` on one vault."""
+    """The handler for `ListAllowed`, `ListPage` and `ListVersions` on one vault."""
 
     def __init__(self, ledger: Callable[[], LedgerClient], vault: Vault, cards: Cards) -> None:
         self._ledger, self._vault, self._cards = ledger, vault, cards
@@ -57,6 +60,38 @@ class ChartLists:
         entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
         return AllowedReply(tuple(_told(part, chart, entries) for part in parts))
 
+    async def page(self, reader: AccountKey, question: ListPage, coverage: Mapping[str, Coverage]) -> PageReply:
+        """Return some of the records that the reader would be allowed. Raises Unavailable or StoreError."""
+        wanted = {name for window in question.windows for name in window.classes}
+        async with self._listing:
+            chart, manifests = await self._chart(question.pid)
+            chart = replace(chart, entries=tuple(one for one in chart.entries if one.resource_class in wanted))
+            if not chart.entries:
+                parts = []
+            elif question.purpose == "BTG":  # Breaking the glass opens all records or none, so one stands for all.
+                sample = await self._parts(reader, question, replace(chart, entries=chart.entries[:1]))
+                parts = [replace(one, places=tuple(range(len(chart.entries)))) for one in sample]
+            else:
+                parts = await self._parts(reader, question, chart)
+
+            def cut() -> PageReply:
+                entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
+                allowed_parts = [_told(part, chart, entries) for part in parts]
+                return page_of(allowed_parts, question.windows, question.purpose, self._served(coverage, manifests))
+
+            return await trio.to_thread.run_sync(cut)
+
+    def _served(self, coverage: Mapping[str, Coverage], manifests: Sequence[Manifest]) -> dict[str, Coverage]:
+        """Lower full coverage for the classes that have records which no reader can get."""
+        withheld = self._vault.withheld()
+        closed = {
+            entry.resource_class
+            for manifest in manifests
+            for entry in manifest.entries
+            if entry.capsule is None or (withheld and str(manifest.ref(entry.index)) in withheld)
+        }
+        return {name: "limited" if level == "full" and name in closed else level for name, level in coverage.items()}
+
     async def versions(self, reader: AccountKey, question: ListVersions) -> VersionsReply:
         """Return the versions of one record that the reader would be allowed to read.
 
@@ -73,7 +108,7 @@ class ChartLists:
         return VersionsReply(told, tuple(ref for ref in refs if ref in allowed))
 
     async def _parts(
-        self, reader: AccountKey, question: ListAllowed | ListVersions, chart: ChartIndex
+        self, reader: AccountKey, question: ListAllowed | ListPage | ListVersions, chart: ChartIndex
     ) -> list[AllowedGroup]:
         ledger = self._ledger()
 
@@ -91,7 +126,7 @@ class ChartLists:
         if not manifests:
             return ChartIndex(pid, pid, ()), []
         withheld = await trio.to_thread.run_sync(self._vault.withheld)
-        chart = ChartIndex.of(manifests, with_earlier=with_earlier)
+        chart = await trio.to_thread.run_sync(lambda: ChartIndex.of(manifests, with_earlier=with_earlier))
         there = (
             entry
             for entry in chart.entries

@@ -12,6 +12,7 @@ from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.chart_lists import ChartLists
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.consent_lookup import ConsentLookup
+from p2pledger.custodian.service.coverage import CoverageQuery
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.emergency_summaries import Summaries
@@ -31,6 +32,7 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape, decode, encode
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.records.own_records import patient_with_key
 from p2pledger.records.vault import Vault
 from p2pledger.vault.custodian_wire import (
     AskNode,
@@ -99,6 +101,7 @@ from p2pledger.vault.portal_wire import (
 )
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.service import Caller
+from p2pledger.vault.summary_wire import IdentifyPatient, ListPage, PatientKeyReply
 from p2pledger.vault.wire import Answer, Done
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import OrganisationWallet
@@ -144,7 +147,7 @@ class CustodianDispatcher:
 
     async def answer(self, caller: Caller, question: CustodianRequest) -> Answer:
         """Check that the caller may make this request, and handle it. Raises Rejected, Unavailable or StoreError."""
-        is_for_readers = isinstance(question, ListAllowed | ListVersions | CheckCard | KeepSlip)
+        is_for_readers = isinstance(question, ListAllowed | ListPage | ListVersions | CheckCard | KeepSlip)
         if caller.gateway not in self._own and not (caller.gateway is not None and is_for_readers):
             await self._require_own(caller.key, question)
         if isinstance(question, PortalRequest):
@@ -155,6 +158,10 @@ class CustodianDispatcher:
             case ListAllowed():
                 await self._proposals.settle(question.pid)
                 return await self._lists.allowed(caller.key, question)
+            case ListPage():
+                return await self._page(caller.key, question)
+            case IdentifyPatient():
+                return await self._identify(question.account)
             case ListVersions():
                 await self._proposals.settle(question.pid)
                 return await self._lists.versions(caller.key, question)
@@ -227,6 +234,19 @@ class CustodianDispatcher:
                 cards = await self._cards.of(patient.did)
                 return CardCheckReply(any(card.consent_id == question.consent_id for card in cards))
         assert_never(question)
+
+    async def _page(self, reader: AccountKey, question: ListPage) -> Answer:
+        await self._proposals.settle(question.pid)
+        query = CoverageQuery(
+            self._ledger(), self._wallet.custodian, self._cards, reader, question.organisation, question.purpose
+        )
+        return await self._lists.page(reader, question, await query.of(question.pid))
+
+    async def _identify(self, account: AccountKey) -> PatientKeyReply:
+        patient = await patient_with_key(account, self._ledger().current, self._ledger().time.now_ms())
+        if patient.organisation != self._wallet.organisation:
+            raise Rejected(Code.E_ROLE, "this is not the current key of a patient")
+        return PatientKeyReply(patient.did, patient.box)
 
     async def _about_enrolment(self, question: EnrolmentRequest) -> EnrolmentReply:
         match question:

@@ -26,6 +26,7 @@ from p2pledger.gateway.backends.vault_write import VaultWriting
 from p2pledger.gateway.bundles import CURSOR, Cursors, Writer
 from p2pledger.gateway.http.errors import NO_SCOPE, NOT_ENROLLED, Ended
 from p2pledger.gateway.http.middleware import Gate, Handler, HttpReply
+from p2pledger.gateway.portal_wire import VERIFIED_CALLER
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import name_in, require
 from p2pledger.gateway.routes.batch import Batches
@@ -193,7 +194,10 @@ class Fhir:
 
     async def _enquiry(self, request: Request, kind: str | None, deed: Deed) -> RecordQuery:
         """Authenticate the caller and check the scope. Raises NO_TOKEN, BAD_TOKEN or NO_SCOPE."""
-        now_ms, caller = int(self.now_s() * 1000), await self.provider.caller(request.headers.get("authorization"))
+        now_ms = int(self.now_s() * 1000)
+        caller: Bearer = request.scope.get(VERIFIED_CALLER) or await self.provider.caller(
+            request.headers.get("authorization")
+        )
         _require_scope(caller, kind, deed)
         reader = None if caller.is_patient else await self._reader(caller)
         if not caller.is_patient:

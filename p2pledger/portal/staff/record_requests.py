@@ -1,6 +1,7 @@
 """Handle a practitioner's request for records, between the browser, this server and the custodian's vault.
 
-1. The browser sends the patient, the record classes and the purpose, and answers the vault's challenge.
+1. The browser sends the patient, the windows of records that it wants and the purpose, and answers the vault's
+   challenge.
 2. The vault lists what the chain would allow. For each part, the server drafts an access request, and the browser adds
    its own key for receiving key shares and signs it. For an emergency access, the organisation stores the written
    reason and then cosigns.
@@ -8,6 +9,7 @@
    this server never decrypts a record.
 """
 
+import dataclasses
 import time
 from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager
@@ -24,8 +26,8 @@ from p2pledger.audit import words
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
 from p2pledger.custodian.client import RequestableRecords
+from p2pledger.custodian.service.chart_pages import page_of
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
-from p2pledger.fhir.compartments import ResourceClass
 from p2pledger.gateway.backends.vault_sessions import SESSION_MS, unknown_record
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.purposes import Purpose
@@ -44,15 +46,16 @@ from p2pledger.primitives.ids import AccountKey, Bytes16, Signature
 from p2pledger.records.reader import ask_for
 from p2pledger.records.tickets import Ticket
 from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.custodian_wire import IDENTIFIER_MAX, AllowedPart, AllowedReply, KeepSlip, ListAllowed
+from p2pledger.vault.custodian_wire import IDENTIFIER_MAX, AllowedReply, KeepSlip, ListAllowed, PageReply
+from p2pledger.vault.summary_wire import ListPage, Windows
 from p2pledger.vault.wire import Answer, Done, FetchRecords, Question, RecordsReply
 from p2pledger.wallet.consents import decision_of
 from p2pledger.wallet.keyring import Persona
 
 T = TypeVar("T")
 R = TypeVar("R", bound=Answer)
-RECORDS_MAX = 1_024
-"""In one answer: a browser opens some dozens per second."""
+NO_RECORD = b"p2pl/no-record/1"
+"""The only compartment of a request that finds nothing, by which the logs can say so."""
 REASON_CHARACTERS_MAX = 1_000
 _PAUSES_S = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
 """The custodian's node may be a block behind ours."""
@@ -65,8 +68,7 @@ class FilledForm(Record, frozen=True):
 
     account: AccountKey
     patient: Annotated[str, Meta(min_length=1, max_length=2 * IDENTIFIER_MAX)]
-    classes: Annotated[tuple[ResourceClass, ...], Meta(max_length=32)]
-    """Empty: all."""
+    windows: Windows
     purpose: Purpose
     reason: Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)] | None
 
@@ -74,7 +76,7 @@ class FilledForm(Record, frozen=True):
 class BrowserTalk(Protocol):
     """The other end."""
 
-    async def tell(self, kind: Literal["hello", "sign", "decided", "sealed"], *fields: object) -> None:
+    async def tell(self, kind: Literal["hello", "listed", "sign", "decided", "sealed"], *fields: object) -> None:
         """Send one message."""
 
     async def hear(self, kind: type[T]) -> T:
@@ -93,13 +95,18 @@ class AskingDesk:
     async def serve(self, person: SignedIn, browser: BrowserTalk) -> None:
         """One conversation. Raises InvalidInput, Refused, Unavailable, PeerFault and StoreError."""
         wish = await browser.hear(FilledForm)
-        device = await self._entitled(person, wish)
+        device = await self.require_entitled(person, wish.account, wish.purpose, wish.reason)
         patient = await self.house.patient(wish.patient)
-        async with self._line_to(patient.organisation) as line:
-            speaker = line.speaker
-            await browser.tell("hello", speaker.server, speaker.challenge.nonce, speaker.nonce)
-            hello = Hello(device.account, speaker.nonce, await browser.hear(Signature))
-            await _Asking(self.house, browser, line, hello, wish, patient).run()
+        # A vault of release 0.2.0 hangs up when it is asked for a page, so its whole list needs a new session.
+        for list_records in (_Asking.page, _Asking.page_of_whole_list):
+            async with self._line_to(patient.organisation) as line:
+                speaker = line.speaker
+                await browser.tell("hello", speaker.server, speaker.challenge.nonce, speaker.nonce)
+                hello = Hello(device.account, speaker.nonce, await browser.hear(Signature))
+                asking = _Asking(self.house, browser, line, hello, wish, patient)
+                if (page := await list_records(asking)) is not None:
+                    await asking.run(page)
+                    return
 
     def _line_to(self, custodian: bytes) -> AbstractAsyncContextManager[VaultLine]:
         if custodian not in self.vaults:
@@ -107,20 +114,23 @@ class AskingDesk:
         key, chain = console_key(self.house.wallet().custodian), self.house.ledger().founding.chain
         return open_line(self.vaults[custodian], key, chain)
 
-    async def _entitled(self, person: SignedIn, wish: FilledForm) -> StaffDevice:
+    async def require_entitled(
+        self, person: SignedIn, account: AccountKey, purpose: Purpose, reason: str | None
+    ) -> StaffDevice:
+        """Return the device if this person may ask from it for this purpose. Raises InvalidInput otherwise."""
         employee = await self.house.employee(person.subject)
         if employee is None or employee.role == "auditor":
             raise Rejected(Code.E_ROLE, "the staff list does not let you ask for records")
-        if wish.purpose == "BTG":
+        if purpose == "BTG":
             if employee.emergency is None:
                 raise Rejected(Code.E_ROLE, "the staff list does not let you open records in an emergency")
-            if not (wish.reason or "").strip():
+            if not (reason or "").strip():
                 raise InvalidInput("an emergency needs a written reason")
             if not person.has_fresh_factor(time.time()):
                 raise Rejected(Code.E_COSIGNERS, "sign in again with your second factor first")
-        elif wish.reason is not None:
+        elif reason is not None:
             raise InvalidInput("only an emergency has a written reason")
-        return await self.devices.require_approved(person.subject, wish.account, employee.role)
+        return await self.devices.require_approved(person.subject, account, employee.role)
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,25 +142,38 @@ class _Asking:
     wish: FilledForm
     patient: Identity
 
-    async def run(self) -> None:
+    async def page(self) -> PageReply | None:
+        """List the wanted records. Return None if the vault is too old to list pages."""
+        organisation = Bytes16(self.house.wallet().organisation)
+        question = ListPage(organisation, self.patient.did, self.wish.purpose, self.wish.windows)
+        try:
+            return await self.line.ask(question, PageReply, self.reader)
+        except Rejected as error:
+            if error.code is not Code.E_FORMAT:
+                raise
+            return None
+
+    async def page_of_whole_list(self) -> PageReply | None:
+        """List the wanted records at an older vault, which cannot say what the reader's permissions cover."""
         question = ListAllowed(Bytes16(self.house.wallet().organisation), self.patient.did, self.wish.purpose)
         allowed = await self.line.ask(question, AllowedReply, self.reader)
-        parts = [part for part in map(self._wanted, allowed.parts) if part.records]
-        count = sum(len(part.records) for part in parts)
-        if count > RECORDS_MAX:
-            raise InvalidInput(f"these are {count} records, and the limit is {RECORDS_MAX}; ask for one kind")
-        for part in parts or [self._nothing()]:
-            ticket = await self._decided(part)
-            if ticket is not None and parts:
+        return page_of(allowed.parts, self.wish.windows, self.wish.purpose, {})
+
+    async def run(self, page: PageReply) -> None:
+        """Request the page's records, and forward those that the chain allows."""
+        await self.browser.tell("listed", page.windows)
+        if not page.parts:
+            await self._decided(self._nothing())
+        for part in page.parts:
+            ticket = await self._decided(RequestableRecords.of(self.patient.did, self.patient.organisation, part))
+            if ticket is not None:
                 await self._pass_on(ticket)
 
-    def _wanted(self, part: AllowedPart) -> RequestableRecords:
-        records = tuple(one for one in part.records if not self.wish.classes or one.resource_class in self.wish.classes)
-        return RequestableRecords.of(self.patient.did, self.patient.organisation, replace(part, records=records))
-
     def _nothing(self) -> RequestableRecords:
-        """A record that nobody knows: the patient's log has every question, also one that opens nothing."""
-        return RequestableRecords(unknown_record(self.patient.did, self.patient.organisation), None, False, False, ())
+        """Return a placeholder to request, because the patient's log must also have requests that open nothing."""
+        index = unknown_record(self.patient.did, self.patient.organisation)
+        entries = tuple(dataclasses.replace(one, compartments=(NO_RECORD,)) for one in index.entries)
+        return RequestableRecords(dataclasses.replace(index, entries=entries), None, False, False, ())
 
     async def _decided(self, part: RequestableRecords) -> Ticket | None:
         """Have the chain decide; None for a denial."""

@@ -18,12 +18,15 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Route, WebSocketRoute
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
+from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.staff.bodies import BODY_BYTES_MAX, read_body
+from p2pledger.portal.staff.chart_lookup import ChartLookup, FindCall, GatewayCall
 from p2pledger.portal.staff.desk import DeskConsole
 from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
 from p2pledger.portal.staff.officer_documents import OfficerPapers, PaperForm
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.patient_calls import PatientCalls
+from p2pledger.portal.staff.patient_names import PatientNames
 from p2pledger.portal.staff.record_requests import AskingDesk
 from p2pledger.portal.staff.sessions import SignedOut, StaffDoor
 from p2pledger.portal.staff.sign_in import CodeFlow, SignedIn
@@ -75,6 +78,7 @@ class StaffRoutes:
     door: StaffDoor
     devices: StaffDevices
     asking: AskingDesk
+    charts: ChartLookup
     papers: OfficerPapers
     examine: Callable[[], Mapping[str, object]]
     """Blocks, and returns what `p2pledger doctor --output json` prints."""
@@ -92,6 +96,8 @@ class StaffRoutes:
             "device": self._device,
             "shift": self._shift,
             **PatientCalls(self.devices, desk, visits).all(),
+            "find-patient": self._find_patient,
+            "gateway": self._gateway,
             "names": self._names,
             "reason": self._reason,
             "accounting": self._accounting,
@@ -150,6 +156,12 @@ class StaffRoutes:
 
     async def _shift(self, person: SignedIn, request: Request) -> None:
         await self.devices.admit_for_shift(person, bytes.fromhex((await read_body(request, _Own)).account))
+
+    async def _find_patient(self, person: SignedIn, request: Request) -> object:
+        return await self.charts.find(person, await read_body(request, FindCall))
+
+    async def _gateway(self, person: SignedIn, request: Request) -> bytes:
+        return await self.charts.read(person, await read_body(request, GatewayCall))
 
     async def _ask(self, socket: WebSocket) -> None:
         await socket.accept()
@@ -223,11 +235,13 @@ def staff_routes(
     own: Vault,
     examine: Callable[[], Mapping[str, object]],
     portal: str | None = None,
+    gateway: PortalGateway | None = None,
 ) -> StaffRoutes:
     """`vaults`: the services of custodians, by organisation; `own`: the house's records."""
     devices = StaffDevices(house)
     asking, papers = AskingDesk(house, devices, vaults), OfficerPapers(house, devices, own)
-    return StaffRoutes(StaffDoor(flow, house, operators), devices, asking, papers, examine, portal)
+    charts = ChartLookup(asking, PatientNames(own), gateway)
+    return StaffRoutes(StaffDoor(flow, house, operators), devices, asking, charts, papers, examine, portal)
 
 
 @dataclass(frozen=True, slots=True)

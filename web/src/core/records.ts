@@ -4,57 +4,78 @@ import { type Bytes, compare, concat, demand, equal, fail, random, utf8 } from '
 import { type Value, pack, unpack } from './codec'
 import { sha256 } from './crypto'
 import { WrongFile } from './errors'
-import { boxOpener, openObject } from './opening'
+import { openObject } from './opening'
 import { commit } from './operations'
-import { type Row, bytes, number, row, text } from './rows'
+import type { ListedBatch } from './own-records'
+import { type Row, bytes, maybe, number, row, text } from './rows'
 import { sealTo } from './sealing'
 import { rootFromPath } from './verify'
 
+type BoxOpener = (sealed: Bytes) => Bytes | null
 export interface CopiedBatch { id: Bytes; manifest: Bytes; records: Row[] }
 export interface OwnRecord { batch: Bytes; index: number; mediaType: string; data: Bytes; /** 202611 */ month: number }
 export interface ShelvedRecord extends OwnRecord { compartment: Bytes; isSensitive: boolean }
 
-/** Throws WrongFile unless it is a copy for this patient. */
-export function readCopy(file: Bytes, pid: Bytes): CopiedBatch[] {
+/** Parse a file from the desk. Throws WrongFile. */
+export function readCopy(file: Bytes): { pid: Bytes; batches: CopiedBatch[] } {
   try {
     const [format, of, batches] = row(unpack(file))
-    demand(format === 'p2pledger/sealed-copy/1' && equal(bytes(of), pid), 'another file')
-    return row(batches).map(row).map(([id, manifest, records]) => ({ id: bytes(id), manifest: bytes(manifest), records: row(records).map(row) }))
+    demand(format === 'p2pledger/sealed-copy/1', 'another file')
+    const copied = row(batches).map(row).map(([id, manifest, records]) => ({ id: bytes(id), manifest: bytes(manifest), records: row(records).map(row) }))
+    return { pid: bytes(of), batches: copied }
   } catch {
-    throw new WrongFile('no copy of this patient’s records')
+    throw new WrongFile('not a copy of records')
   }
 }
 
+/** What a manifest says about a record. It only decides which records are fetched first. */
+export interface ListedRecord {
+  batch: Bytes
+  index: number
+  size: number
+  type: string
+  id: string | null
+  date: string
+  resourceClass: string
+  compartment: Bytes
+  /** Decrypt the record, given its proof and ciphertext, and verify it against the ledger. Throws ProofError. */
+  open(sealed: Row): Promise<ShelvedRecord>
+}
+
 /**
- * Null where it is sealed to none of these keys. Anybody can seal something to a patient, so each record must lead to
- * the root in the batch's proven `terms`, and the manifest is believed in nothing else. Throws ProofError.
+ * Decrypt a batch's manifest and list its records. Return null if it is encrypted to none of these keys.
+ *
+ * Anybody can encrypt something to a patient, so each record must lead to the root in the batch's proven `terms`.
  */
-export async function openBatch(batch: CopiedBatch, terms: Row, patient: Bytes, secrets: readonly Bytes[]): Promise<ShelvedRecord[] | null> {
-  const [, , pid, custodian, , size, root] = terms
-  demand(equal(bytes(pid), patient), 'the records of somebody else')
-  for (const open of secrets.map(boxOpener)) {
-    const manifest = await openObject(batch.manifest, concat(utf8('p2pl/manifest/1'), batch.id), open)
+export async function listBatch(batch: ListedBatch, terms: Row, patient: Bytes, openers: readonly BoxOpener[]): Promise<ListedRecord[] | null> {
+  demand(equal(bytes(terms[2]), patient), 'the records of somebody else')
+  for (const opener of openers) {
+    const manifest = await openObject(batch.manifest, concat(utf8('p2pl/manifest/1'), batch.id), opener)
     if (manifest === null) continue
     const entries = new Map(row(row(unpack(manifest))[4]).map(row).map((entry) => [entry[0], entry]))
-    const records = new Map<number, ShelvedRecord>()
-    for (const [proof, sealed] of batch.records) {
-      const [leaf, , path] = row(proof)
-      const [at, commitment, , , , month, compartments, , labels] = row(leaf)
-      const index = number(at)
-      const reached = rootFromPath(sha256(concat(Uint8Array.of(0), pack(leaf!))), index, number(size), row(path).map(bytes))
+    return batch.indices.map((index) => {
       const entry = row(entries.get(index))
-      const [, , salt, , mediaType] = entry
-      const compartment = bytes(entry[12])
-      demand(row(compartments).some((one) => equal(bytes(one), compartment)), 'a record in another compartment')
-      const data = (await openObject(bytes(sealed), pack(['p2pl/record/1', [batch.id, index], patient, custodian!]), open)) ?? fail('a record that does not open')
-      demand(bytes(salt).length === 32 && Object.hasOwn(ENDINGS, text(mediaType)), 'a commitment that is cut elsewhere')
-      demand(equal(reached, bytes(root)) && equal(commit(bytes(salt), text(mediaType), data), bytes(commitment)), 'a record that the ledger does not have')
-      records.set(index, { batch: batch.id, index, mediaType: text(mediaType), data, month: number(month), compartment, isSensitive: row(labels).length > 0 })
-      if (records.size % 16 === 0) await new Promise((done) => setTimeout(done)) // the screen stays alive
-    }
-    return [...records.values()]
+      const [, , , , , size, type, id, date, , resourceClass, , compartment] = entry
+      return {
+        batch: batch.id, index, size: number(size), type: text(type), id: maybe(text, id), date: maybe(text, date) ?? '',
+        resourceClass: text(resourceClass), compartment: bytes(compartment), open: (sealed) => openRecord(sealed, entry, terms, opener),
+      }
+    })
   }
   return null
+}
+
+async function openRecord([proof, sealed]: Row, entry: Row, terms: Row, opener: BoxOpener): Promise<ShelvedRecord> {
+  const [, batch, patient, custodian, , size, root] = terms
+  const [leaf, , path] = row(proof)
+  const [, commitment, , , , month, compartments, , labels] = row(leaf)
+  const [index, salt, mediaType, compartment] = [number(entry[0]), bytes(entry[2]), text(entry[4]), bytes(entry[12])]
+  const reached = rootFromPath(sha256(concat(Uint8Array.of(0), pack(leaf!))), index, number(size), row(path).map(bytes))
+  demand(row(compartments).some((one) => equal(bytes(one), compartment)), 'a record in another compartment')
+  const data = (await openObject(bytes(sealed), pack(['p2pl/record/1', [batch!, index], patient!, custodian!]), opener)) ?? fail('a record that does not open')
+  demand(salt.length === 32 && Object.hasOwn(ENDINGS, mediaType), 'a commitment that is cut elsewhere')
+  demand(equal(reached, bytes(root)) && equal(commit(salt, mediaType, data), bytes(commitment)), 'a record that the ledger does not have')
+  return { batch: bytes(batch), index, mediaType, data, month: number(month), compartment, isSensitive: row(labels).length > 0 }
 }
 
 /** `MEDIA_TYPES` of p2pledger/health/records/commitments.py, and how their files end. */

@@ -1,32 +1,31 @@
-<!-- Gets the sealed records from the hospital's vault or from a file, and opens them. -->
+<!-- Unlocks the wallet to open records: those that the hospitals serve, or those in a file from the desk. -->
 <script lang="ts">
+  import { equal } from '../core/bytes'
+  import { WrongFile } from '../core/errors'
   import { type Wallet } from '../core/keyring'
   import { type CopiedBatch, readCopy } from '../core/records'
-  import { fetchCopy } from '../core/vault'
   import Pick from '../parts/Pick.svelte'
   import { words } from '../words'
-  import { type Chart, openChart } from './chart'
   import { type Patient } from './patient.svelte'
   import Unlock from './Unlock.svelte'
 
-  const { patient, use }: { patient: Patient; use: (chart: Chart) => unknown } = $props()
-  const { ledger, persona } = $derived(patient)
-  const hasVault = $derived(ledger.hasVault(persona.organisation))
-  let filed = $state.raw<CopiedBatch[]>()
+  interface Filed { patient: Patient; copy: CopiedBatch[] }
 
-  async function open(wallet: Wallet) {
-    use(await openChart(patient, filed ?? (await ledger.atVault(persona, fetchCopy)), wallet))
-  }
+  const { patients, isOnline, use }: { patients: readonly Patient[]; isOnline: boolean; use: (wallet: Wallet, filed?: Filed) => unknown } = $props()
+  let filed = $state.raw<Filed>()
 
   async function take(file: File) {
-    filed = readCopy(new Uint8Array(await file.arrayBuffer()), persona.did)
+    const { pid, batches } = readCopy(new Uint8Array(await file.arrayBuffer()))
+    const patient = patients.find((one) => equal(one.persona.did, pid))
+    if (!patient) throw new WrongFile('the records of somebody else')
+    filed = { patient, copy: batches }
   }
 </script>
 
 {#if filed}
-  <Unlock action={words.start.go} use={open} />
+  <Unlock action={words.start.go} use={(wallet) => use(wallet, filed)} />
 {:else}
-  {#if hasVault}<Unlock action={words.records.fetch} use={open} />{/if}
-  <p class={hasVault ? 'limits' : 'lead'}>{hasVault ? words.records.orFile : words.records.lead}</p>
+  {#if isOnline}<Unlock action={words.records.fetch} use={(wallet) => use(wallet)} />{/if}
+  <p class={isOnline ? 'limits' : 'lead'}>{isOnline ? words.records.orFile : words.records.lead}</p>
   <Pick label={words.pick} bytesMax={2 ** 28} {take} />
 {/if}

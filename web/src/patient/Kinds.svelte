@@ -1,7 +1,7 @@
 <!-- Which kinds of records a permission is for. Only the records themselves say what the ledger calls their kinds. -->
 <script lang="ts">
   import { words } from '../words'
-  import { type Shelves } from './chart'
+  import { type Shelves, findShelves, openChart } from './chart'
   import Fetch from './Fetch.svelte'
   import { type Patient } from './patient.svelte'
   import { type Kind } from './titles'
@@ -22,7 +22,11 @@
 </script>
 
 {#if !shelves}
-  <Fetch {patient} use={(chart) => (shelves = chart.shelves)} />
+  <Fetch
+    patients={[patient]}
+    isOnline={patient.ledger.hasVault(patient.persona.organisation)}
+    use={async (wallet, filed) => (shelves = await findShelves(await openChart(patient, wallet, filed?.copy)))}
+  />
 {:else if known.length}
   <fieldset>
     <legend>{told.which}</legend>

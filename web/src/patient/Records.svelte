@@ -1,73 +1,64 @@
-<!-- Records are open only while this screen is: the browser keeps none of them. -->
+<!-- The patient's records from all hospitals. They are open only while this screen is: the browser stores none of them. -->
 <script lang="ts">
   import { hex } from '../core/bytes'
-  import { ENDINGS, ERASED_MAX, askErasure } from '../core/records'
+  import { Unavailable } from '../core/errors'
+  import { type Wallet } from '../core/keyring'
+  import { type CopiedBatch, type OwnRecord, askErasure } from '../core/records'
   import { saveAs } from '../files'
   import { keep, kept } from '../keep'
-  import Form from '../parts/Form.svelte'
   import Title from '../parts/Title.svelte'
   import { shown, words } from '../words'
-  import { type Chart } from './chart'
+  import At from './At.svelte'
   import Fetch from './Fetch.svelte'
+  import type OwnSummary from './OwnSummary.svelte'
   import { type Patient } from './patient.svelte'
-  import { type Titled } from './titles'
+  import { type Person, keepKeys } from './person.svelte'
 
-  const { patient }: { patient: Patient } = $props()
+  const { person }: { person: Person } = $props()
   const told = words.records
-  const { view } = $derived(patient)
+  const isOnline = $derived(person.patients.some(({ ledger, persona }) => ledger.hasVault(persona.organisation) || ledger.hasGateway(persona.organisation)))
+  const deletions = $derived(person.patients.flatMap((patient) => patient.view.deletions.map((one) => ({ patient, one }))))
+  let opened = $state.raw<{ Screen: typeof OwnSummary; wallet: Wallet; filed?: { patient: Patient; copy: CopiedBatch[] } }>()
 
-  let chart = $state.raw<Chart>()
-  let marked = $state.raw<Titled[]>([])
-  const records = $derived(chart?.records)
+  async function open(wallet: Wallet, filed?: { patient: Patient; copy: CopiedBatch[] }) {
+    await keepKeys(person.patients[0]!.ledger, wallet)
+    void person.findHospitals()
+    const { default: Screen } = await import('./OwnSummary.svelte').catch(() => Promise.reject(new Unavailable('the screen did not load')))
+    opened = { Screen, wallet, filed }
+  }
 
-  async function erase() {
-    const { id, operation, letter } = askErasure(view.pid, patient.house.box, marked)
+  async function erase(patient: Patient, records: OwnRecord[]) {
+    const { id, operation, letter } = askErasure(patient.view.pid, patient.house.box, records)
     await keep(`letter/${hex(id)}`, letter)
     await patient.sign(operation)
-    marked = []
   }
 </script>
 
-<Title text={words.nav.records} lead={records?.length ? told.checked : ''} />
-{#if records}
-  {#if chart?.hasClosed}<p class="note">{told.closed}</p>{:else if !records.length}<p class="note">{told.empty}</p>{/if}
-  {#each Object.values(told.groups) as group (group)}
-    {@const some = records.filter((one) => one.group === group)}
-    {#if some.length}
-      <details>
-        <summary><strong>{group}</strong> ({some.length})</summary>
-        {#each some as one (one)}
-          {@const checked = marked.includes(one)}
-          <details class="record">
-            <summary>{one.title} · {shown.month(+new Date(one.month / 100, (one.month % 100) - 1))}</summary>
-            <pre>{one.text}</pre>
-            <button onclick={() => saveAs(`record-${one.index}.${ENDINGS[one.mediaType]}`, one.data)}>{words.start.save}</button>
-            <label>
-              <input type="checkbox" {checked} disabled={!checked && marked.length === ERASED_MAX} onchange={() => (marked = checked ? marked.filter((other) => other !== one) : [...marked, one])} />
-              {told.mark}
-            </label>
-          </details>
-        {/each}
-      </details>
-    {/if}
-  {/each}
-  {#if marked.length}<Form action={told.erase} work={erase}><p class="sentence">{told.final(words.count(marked.length))}</p></Form>{/if}
-{:else}
-  <Fetch {patient} use={(opened) => (chart = opened)} />
-{/if}
+<div class:locked={!opened}>
+  <Title text={words.nav.records} />
+  {#if opened}
+    <opened.Screen {person} wallet={opened.wallet} filed={opened.filed} {erase} />
+  {:else}
+    <Fetch patients={person.patients} {isOnline} use={open} />
+  {/if}
 
-{#if view.deletions.length}<h2>{told.deletions}</h2>{/if}
-<ul class="cards">
-  {#each view.deletions as one (hex(one.id))}
-    <li>
-      <h3>{words.count(one.records)} · {shown.day(one.askedMs)}</h3>
-      <p>{one.status === 'requested' ? told.due(shown.day(one.dueMs)) : told.statuses[one.status]} {one.isPartial ? told.partial : ''}</p>
-      {#await kept(`letter/${hex(one.id)}`) then letter}
-        {#if letter && one.status === 'requested'}
-          <p>{told.letter}</p>
-          <p class="actions"><button onclick={() => saveAs(`${hex(one.id)}.letter`, letter)}>{words.start.save}</button></p>
-        {/if}
-      {/await}
-    </li>
-  {/each}
-</ul>
+  {#if deletions.length}<h2>{told.deletions}</h2>{/if}
+  <ul class="cards">
+    {#each deletions as { patient, one } (hex(one.id))}
+      <li>
+        <h3>{words.count(one.records)} · {shown.day(one.askedMs)} <At {person} {patient} /></h3>
+        <p>{one.status === 'requested' ? told.due(shown.day(one.dueMs)) : told.statuses[one.status]} {one.isPartial ? told.partial : ''}</p>
+        {#await kept(`letter/${hex(one.id)}`) then letter}
+          {#if letter && one.status === 'requested'}
+            <p>{told.letter}</p>
+            <p class="actions"><button onclick={() => saveAs(`${hex(one.id)}.letter`, letter)}>{words.start.save}</button></p>
+          {/if}
+        {/await}
+      </li>
+    {/each}
+  </ul>
+</div>
+
+<style>
+  .locked { max-width: 42rem; margin: 0 auto; }
+</style>

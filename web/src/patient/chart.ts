@@ -1,42 +1,101 @@
 /** A patient's records, opened and checked; and which kind of record each compartment on the ledger holds. */
 
+import { recordKey } from '../clinical/source'
 import { type Permission } from '../core/affairs'
-import { equal, hex } from '../core/bytes'
+import { hex } from '../core/bytes'
 import { firstBoxSecrets } from '../core/claim'
+import { Unavailable } from '../core/errors'
 import { type Wallet, boxSecrets } from '../core/keyring'
-import { type CopiedBatch, type ShelvedRecord, openBatch } from '../core/records'
-import { bytes, row } from '../core/rows'
+import { boxOpener } from '../core/opening'
+import { fetchManifests, fetchRecords } from '../core/own-records'
+import { type CopiedBatch, type ListedRecord, type ShelvedRecord, listBatch } from '../core/records'
+import { type Row, bytes, number, row } from '../core/rows'
+import { fetchCopy } from '../core/vault'
 import { keep, kept } from '../keep'
 import { shown, words } from '../words'
 import { type Patient } from './patient.svelte'
-import { type Kind, type Titled, titled } from './titles'
+import { type Kind, kindOf } from './titles'
 
-export interface Chart { records: Titled[]; hasClosed: boolean; shelves: Shelves }
+/** One hospital's vault records, listed but not yet fetched. */
+export interface OwnChart {
+  listed: ListedRecord[]
+  /** Whether some batches are encrypted to a key that the wallet does not have. */
+  hasClosed: boolean
+  /** Download these records, and return a function that decrypts and verifies any of them that have arrived. */
+  fetch(wanted: readonly ListedRecord[]): Promise<(some: readonly ListedRecord[]) => Promise<ShelvedRecord[]>>
+}
 export interface Shelf { kind: Kind; isSensitive: boolean }
 /** By the handles of compartments. */
 export type Shelves = Record<string, Shelf>
 
-/** Throws ProofError. The browser keeps what the compartments hold, and nothing of the records. */
-export async function openChart({ ledger, persona, id, view }: Patient, copy: readonly CopiedBatch[], wallet: Wallet): Promise<Chart> {
-  const ids = copy.map((one) => one.id)
-  const proven = await ledger.ask(persona, (session) => ledger.rows(session, 'batch', ids))
+/** FetchOwnPart's limit. */
+const FETCHED_MAX = 2048
+const indexOf = ([proof]: Row) => number(row(row(proof)[0])[0])
+
+/** Return the manifests, and the records too if they come from a file or from a vault that can only send everything. */
+async function download({ ledger, persona }: Patient, file?: readonly CopiedBatch[]) {
+  const unlessOutdated = (error: unknown) => (error instanceof Unavailable ? null : Promise.reject(error))
+  const manifests = file ? null : await ledger.atVault(persona, (vault) => fetchManifests(vault).catch(unlessOutdated))
+  const copy = manifests ? [] : (file ?? (await ledger.atVault(persona, fetchCopy)))
+  return {
+    batches: manifests ?? copy.map((one) => ({ ...one, indices: one.records.map(indexOf) })),
+    copied: manifests ? null : new Map(copy.flatMap(({ id, records }) => records.map((one) => [recordKey(id, indexOf(one)), one] as const))),
+  }
+}
+
+async function fetchSealed({ ledger, persona }: Patient, wanted: readonly ListedRecord[]): Promise<Map<string, Row>> {
+  const found = new Map<string, Row>()
+  for (let at = 0; at < wanted.length; at += FETCHED_MAX) {
+    const some = await ledger.atVault(persona, (vault) => fetchRecords(vault, wanted.slice(at, at + FETCHED_MAX)))
+    for (const { batch, index, sealed } of some) found.set(recordKey(batch, index), sealed)
+  }
+  return found
+}
+
+/** The browser stores which kind of record each compartment holds, and nothing of the records. */
+async function decrypt(patient: Patient, wanted: readonly ListedRecord[], sealed: Map<string, Row>): Promise<ShelvedRecord[]> {
+  const records: ShelvedRecord[] = []
+  for (const one of wanted) {
+    const found = sealed.get(recordKey(one.batch, one.index))
+    if (found) records.push(await one.open(found))
+    if (records.length % 16 === 0) await new Promise((done) => setTimeout(done)) // Let the screen update.
+  }
+  if (records.length) await keep(`shelves/${patient.id}`, { ...(await kept(`shelves/${patient.id}`)), ...shelvesOf(records) })
+  return records
+}
+
+/** List the records in the hospital's vault, or in a file from its desk. Throws ProofError and Unavailable. */
+export async function openChart(patient: Patient, wallet: Wallet, file?: readonly CopiedBatch[]): Promise<OwnChart> {
+  const { ledger, persona, view } = patient
+  const { batches, copied } = await download(patient, file)
+  const proven = await ledger.ask(persona, (session) => ledger.rows(session, 'batch', batches.map((one) => one.id)))
+  const terms = new Map(proven.map(([one]) => [hex(bytes(row(one)[1])), row(one)]))
   const own = boxSecrets(wallet, persona.organisation)
   const secrets = [...own, ...firstBoxSecrets(view.status?.firstBox ?? null, view.pid, own)]
-  const opened = []
-  for (const batch of copy) {
-    const terms = proven.map(([one]) => row(one)).find(([, of]) => equal(bytes(of), batch.id))
-    opened.push(await openBatch(batch, row(terms), persona.did, secrets))
+  const openers = secrets.map(boxOpener)
+  const lists = []
+  for (const batch of batches) lists.push(await listBatch(batch, row(terms.get(hex(batch.id))), persona.did, openers))
+  return {
+    listed: lists.flatMap((some) => some ?? []),
+    hasClosed: lists.includes(null),
+    async fetch(wanted) {
+      const sealed = copied ?? (await fetchSealed(patient, wanted))
+      return (some) => decrypt(patient, some, sealed)
+    },
   }
-  const records = opened.flatMap((some) => some ?? []).map(titled).sort((a, b) => b.month - a.month)
-  const shelves = shelvesOf(records)
-  await keep(`shelves/${id}`, { ...(await kept(`shelves/${id}`)), ...shelves })
-  return { records, hasClosed: opened.includes(null), shelves }
+}
+
+/** Find out what each compartment holds, by opening one record of each. */
+export async function findShelves(chart: OwnChart): Promise<Shelves> {
+  const samples = [...new Map(chart.listed.map((one) => [hex(one.compartment), one])).values()]
+  return shelvesOf(await (await chart.fetch(samples))(samples))
 }
 
 /** By what the proven records say, never by the manifest's names: a forged one could call mental health allergies. */
-function shelvesOf(records: readonly (ShelvedRecord & Titled)[]): Shelves {
+function shelvesOf(records: readonly ShelvedRecord[]): Shelves {
   const shelves: Shelves = {}
-  for (const { compartment, kind, isSensitive } of records) {
+  for (const record of records) {
+    const [{ compartment, isSensitive }, kind] = [record, kindOf(record)]
     const known = shelves[hex(compartment)] ?? { kind, isSensitive }
     shelves[hex(compartment)] = { kind: known.kind === kind ? kind : 'other', isSensitive: known.isSensitive || isSensitive }
   }

@@ -1,92 +1,132 @@
-<!-- Records are open only while this screen shows them: the browser keeps none. -->
+<!-- A practitioner finds a patient and reads the chart. Records are open only while this screen shows them. -->
 <script lang="ts">
+  import { onDestroy, onMount } from 'svelte'
+  import { Chart } from '../clinical/chart.svelte'
+  import { dateText, identityOf } from '../clinical/fhir'
+  import Summary from '../clinical/Summary.svelte'
   import { type Persona } from '../core/keyring'
-  import { ENDINGS } from '../core/records'
-  import { saveAs } from '../files'
   import { type Ledger } from '../ledger'
+  import Table from '../parts/Table.svelte'
+  import { Task } from '../parts/task.svelte'
   import Title from '../parts/Title.svelte'
-  import { type Titled, titled } from '../patient/titles'
-  import { shown, words } from '../words'
-  import Job from './Job.svelte'
-  import { askFor } from './reading'
-  import { type Me } from './server'
-  import { openRecords } from './shares'
+  import Trouble from '../parts/Trouble.svelte'
+  import { words } from '../words'
+  import { Declined, type Me, SIGNED_OUT } from './server'
+  import { type Found, type Located, findPatient, sourceOf } from './sources'
 
-  const { me, ledger, persona, isEmergency }: { me: Me; ledger: Ledger; persona: Persona; isEmergency: boolean } = $props()
-  const KINDS = Object.entries({
-    allergy: 'Allergies',
-    medication: 'Medicines',
-    condition: 'Conditions',
-    'laboratory,report': 'Laboratory and reports',
-    'vital-signs': 'Vital signs',
-    immunization: 'Vaccinations',
-    'encounter,procedure': 'Visits and procedures',
-    document: 'Documents',
-    '': 'Everything',
-  })
-  const PURPOSES = Object.entries({
-    TREAT: 'Treatment',
-    ETREAT: 'Emergency treatment, with consent',
-    HPAYMT: 'Payment',
-    HRESCH: 'Research',
-  })
+  /** With `patient`, a number or id, that chart opens at once. */
+  const { me, ledger, persona, isEmergency, patient }: { me: Me; ledger: Ledger; persona: Persona; isEmergency: boolean; patient?: string } = $props()
+  const PURPOSES = Object.entries({ TREAT: 'Treatment', ETREAT: 'Emergency treatment, with consent', HPAYMT: 'Payment', HRESCH: 'Research' })
+  const task = new Task()
+  const signInAgain = $derived(`./staff/sign-in?again&as=${encodeURIComponent(me.subject)}`)
 
-  let patient = $state('')
-  let kind = $state('allergy')
+  let text = $state('')
   let purpose = $state('TREAT')
   let reason = $state('')
-  let answer = $state('')
-  let records = $state.raw<Titled[]>([])
+  let found = $state.raw<Found>()
+  let opened = $state.raw<{ chart: Chart; who: Located }>()
 
-  async function work() {
-    answer = ''
-    records = []
-    const why = isEmergency ? { purpose: 'BTG', reason } : { purpose, reason: null }
-    const wish = { patient, classes: kind ? kind.split(',') : [], ...why }
-    const accesses = await askFor(ledger, persona, wish)
-    const count = accesses.flatMap((one) => one.sealed).length
-    const denial = accesses.find((one) => one.denial)?.denial
-    answer = `Patient ${wish.patient}: ${count ? `${words.count(count)} allowed.` : 'nothing of this kind is open to you.'}`
-    if (denial) answer += ` Refused: ${denial}.`
-    for (const access of accesses)
-      for await (const record of openRecords(ledger, persona, access)) records = [...records, titled(record)]
-    if (records.length < count) answer += ` ${count - records.length} of them open only with 'p2pledger record get'.`
+  const find = (wanted: string) => task.run(async () => {
+    const reader = { ledger, persona, ...(isEmergency ? { purpose: 'BTG', reason } : { purpose, reason: null }) }
+    found = undefined
+    found = await findPatient(reader, wanted)
+    if (!found.exact) return
+    opened = { chart: new Chart(), who: found.exact }
+    void opened.chart.add(sourceOf(reader, found.exact))
+  })
+
+  function onsubmit(event: Event) {
+    event.preventDefault()
+    void find(text)
   }
+
+  /** The next patient must not inherit this one's emergency reason. */
+  function close() {
+    opened?.chart.close()
+    opened = found = undefined
+    text = reason = ''
+  }
+
+  onMount(() => void (patient && find(patient)))
+  onDestroy(() => opened?.chart.close())
 </script>
 
-{#snippet options(all: [string, string][])}
-  {#each all as [value, name] (value)}<option {value}>{name}</option>{/each}
+{#snippet explain(error: unknown)}
+  {#if error instanceof Declined}
+    <p class="note error" role="alert">
+      {error.message}
+      {#if error.status === SIGNED_OUT}<a href="./staff/sign-in">Sign in</a>{:else if isEmergency && opened}<a href={signInAgain} target="_blank">Sign in again in a new tab</a>{/if}
+    </p>
+  {:else}
+    <Trouble {error} />
+  {/if}
 {/snippet}
 
-{#if isEmergency}
-  <Title text="In an emergency" lead="Records open without consent. The patient and a privacy officer will read your reason." />
-{:else}
-  <Title text="Ask for records" lead="The patient sees each question, and its answer." />
-{/if}
-
-{#if isEmergency}
-  <p class="note">
-    Your hospital signs with you, within five minutes of your second factor.
-    <a href="./staff/sign-in?again&as={encodeURIComponent(me.subject)}">Sign in again</a>
-  </p>
-{/if}
-{#if !isEmergency || me.hasFreshFactor}
-  <Job action={isEmergency ? 'Break the glass' : 'Ask'} {work}>
-    <label class="field">Patient's number or id <input required autocomplete="off" maxlength="512" bind:value={patient} /></label>
-    <label class="field">What <select bind:value={kind}>{@render options(KINDS)}</select></label>
-    {#if isEmergency}
-      <label class="field">Written reason <textarea required rows="3" maxlength="1000" spellcheck="false" bind:value={reason}></textarea></label>
-    {:else}
-      <label class="field">Why <select bind:value={purpose}>{@render options(PURPOSES)}</select></label>
+{#if opened}
+  {@const { chart, who } = opened}
+  {@const failure = !chart.entries.length && !chart.isLoading && chart.feeds[0]?.trouble}
+  <div class="row">
+    <Title text="Chart at {who.hospital}" />
+    {#if isEmergency}<span class="badge danger">Emergency access</span>{/if}
+    <button class="close" onclick={close}>Close the chart</button>
+  </div>
+  {#if failure}
+    {@render explain(failure)}
+    <p class="lead">Nothing is shown. This does not mean that the patient has no records.</p>
+    <p class="actions"><button onclick={chart.retry}>{words.errors.again}</button></p>
+  {:else}
+    {#if !who.patient && !chart.of('patient').length && !chart.status('patient').isLoading}
+      <p class="note warning">The patient's name is not available to you. Check the number with the patient before you rely on this chart.</p>
     {/if}
-  </Job>
+    <Summary {chart} known={{ patient: who.patient, number: who.number, id: text || who.pid }} {explain} />
+  {/if}
+{:else}
+  {#if isEmergency}
+    <Title text="In an emergency" lead="The chart opens without consent. The patient and a privacy officer will read your reason." />
+    <p class="note {me.hasFreshFactor ? 'info' : 'warning'} narrow">This works only within five minutes of your second factor. <a href={signInAgain}>Sign in again</a></p>
+  {:else}
+    <Title text="Open a chart" lead="Patients see who has asked for their records, and what was opened." />
+  {/if}
+  {#if !isEmergency || me.hasFreshFactor}
+    <form class="card narrow" {onsubmit}>
+      <label class="field">Patient's number or name <input required autocomplete="off" spellcheck="false" maxlength="512" aria-describedby="search-hint" bind:value={text} /></label>
+      <p id="search-hint" class="soft small">A number opens the chart. A name lists the matches; add a date of birth, such as 1956-03-04, to narrow them.</p>
+      {#if isEmergency}
+        <label class="field">Written reason <textarea required rows="3" maxlength="1000" spellcheck="false" bind:value={reason}></textarea></label>
+      {:else}
+        <label class="field">Purpose <select bind:value={purpose}>{#each PURPOSES as [value, name] (value)}<option {value}>{name}</option>{/each}</select></label>
+      {/if}
+      <p class="actions">
+        <button class="solid" class:danger={isEmergency} aria-disabled={task.isBusy}>{isEmergency ? 'Break the glass' : 'Find the patient'}</button>
+        <span role="status">{task.isBusy ? words.working : found ? `Matches: ${found.matches.length}` : ''}</span>
+      </p>
+      {#if task.trouble}{@render explain(task.trouble)}{/if}
+    </form>
+  {/if}
+  {#if found}
+    <div class="card narrow">
+      {#if found.matches.length}
+        <Table label="Matching patients" columns={['Name', 'Date of birth', 'Number', 'Chart']}>
+          {#each found.matches as match (match.key)}
+            {@const { name, birthDate, gender } = identityOf(match.patient)}
+            <tr>
+              <th scope="row">{name} <span class="soft small">{gender}</span></th>
+              <td class="number">{birthDate && dateText(birthDate)}</td>
+              <td>{match.number}</td>
+              <td><button class="quiet" class:danger={isEmergency} aria-label="Open the chart of {name}" onclick={() => find(match.key)}>Open</button></td>
+            </tr>
+          {/each}
+        </Table>
+      {:else}
+        <p><strong>No patient was found.</strong></p>
+      {/if}
+      {#if !found.isComplete}<p class="note warning">This list may be incomplete. Add a first name or the date of birth, or use the patient's number.</p>{/if}
+      <p class="empty small">A name finds only your own hospital's patients, and may leave out those who have given you no permission. For anybody else, enter the number.</p>
+    </div>
+  {/if}
 {/if}
 
-<p role="status" class:sentence={answer}>{answer}</p>
-{#each records as one (one)}
-  <details>
-    <summary>{one.title} · {shown.month(+new Date(one.month / 100, (one.month % 100) - 1))}</summary>
-    <pre>{one.text}</pre>
-    <button onclick={() => saveAs(`record-${one.index}.${ENDINGS[one.mediaType] ?? 'bin'}`, one.data)}>Save the file</button>
-  </details>
-{/each}
+<style>
+  .close { margin-left: auto; }
+  .narrow { max-width: 44.5rem; }
+</style>

@@ -1,5 +1,6 @@
 /** Asking for records through the house's server (p2pledger/portal/staff/record_requests.py), and opening them here. */
 
+import { type Coverage } from '../clinical/source'
 import { type Bytes, concat, demand, equal, fail, random, utf8 } from '../core/bytes'
 import { type Value, pack, unpack } from '../core/codec'
 import { said, x25519 } from '../core/crypto'
@@ -10,7 +11,9 @@ import { bytes, maybe, number, row, text, type Row } from '../core/rows'
 import { type Ledger } from '../ledger'
 import { Declined } from './server'
 
-export interface Wish { patient: string; classes: string[]; purpose: string; reason: string | null }
+/** `windows` are RecordWindows of p2pledger/vault/summary_wire.py. */
+export interface Wish { patient: string; windows: Value[]; purpose: string; reason: string | null }
+export interface WindowContent { refs: Row; hasMore: boolean; coverage: Coverage }
 
 /** One request, and what came of it. */
 export interface Access {
@@ -72,17 +75,20 @@ async function signed(ledger: Ledger, reader: Persona, wish: Wish, [drafted, cos
   return { access, slip: [await reader.sign(body), body, inner] }
 }
 
-/** Each of them is a line in the patient's log. Throws Declined, Unavailable, ProofError. */
-export async function askFor(ledger: Ledger, reader: Persona, wish: Wish): Promise<Access[]> {
-  const server = converse([reader.account, wish.patient, wish.classes, wish.purpose, wish.reason])
+/** Request the records. Each access is a line in the patient's log. Throws Declined, Unavailable, ProofError. */
+export async function askFor(ledger: Ledger, reader: Persona, wish: Wish): Promise<{ windows: WindowContent[]; accesses: Access[] }> {
+  const server = converse([reader.account, wish.patient, wish.windows, wish.purpose, wish.reason])
   const accesses: Access[] = []
+  let windows: WindowContent[] = []
   try {
     for (;;) {
       const [kind, ...fields] = await server.next()
-      if (kind === 'done') return accesses
+      if (kind === 'done') return { windows, accesses }
       if (kind === 'failed') throw new Declined(number(fields[0]), text(fields[1]))
       if (kind === 'hello') {
         server.send(await reader.sign(said('p2pl/client-hello/1', ledger.chain, pack(fields))))
+      } else if (kind === 'listed') {
+        windows = row(fields[0]).map(row).map(([refs, hasMore, coverage]) => ({ refs: row(refs), hasMore: hasMore === true, coverage: text(coverage) as Coverage }))
       } else if (kind === 'sign') {
         const { access, slip } = await signed(ledger, reader, wish, fields)
         accesses.push(access)

@@ -1,0 +1,67 @@
+"""Send the portal's signed reads to a FHIR gateway (`gateway/portal_access.py`), and relay those of patients."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+import trio
+from starlette.requests import HTTPConnection, Request
+from starlette.responses import PlainTextResponse, Response
+from starlette.routing import Route
+
+from p2pledger.gateway.http import client as http
+from p2pledger.gateway.http.errors import Ended, Fault
+from p2pledger.gateway.portal_access import portal_body
+from p2pledger.gateway.portal_wire import PORTAL_PATH, PORTAL_REQUEST_BYTES_MAX, SignedPortalRead
+from p2pledger.portal.notices.rate_limit import WindowRateLimiter
+from p2pledger.portal.staff.sign_in import is_safe
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
+
+READS_PER_MINUTE = 240
+"""The limit per visitor. Opening a chart takes about twenty reads."""
+_RELAYED_MAX = 16
+_ANSWER_S = 90.0
+_SILENT = Fault(503, "transient", "The gateway does not answer.")
+_HEADERS = {"cache-control": "no-store", "access-control-allow-origin": "*"}
+"""Other members' pages may read the answers, which are encrypted to the patient who signed the request."""
+
+
+@dataclass(frozen=True, slots=True)
+class PortalGateway:
+    """An organisation's FHIR gateway."""
+
+    base: str
+
+    def __post_init__(self) -> None:
+        if not is_safe(self.base):
+            raise ConfigError(f"--gateway {self.base!r} must be an https URL; http is allowed only for localhost")
+
+    async def send(self, signed: SignedPortalRead) -> bytes:
+        """Return the gateway's encoded answer. Raises Unavailable if it is down or refuses the signature."""
+        try:
+            async with http.client(_ANSWER_S) as client:
+                status, body = await http.post(client, self.base.rstrip("/") + PORTAL_PATH, {}, encode(signed), _SILENT)
+        except Ended as error:
+            raise Unavailable("the FHIR gateway does not answer; tell your operator") from error
+        if status != 200:
+            raise Unavailable(f"the FHIR gateway answered with status {status}: {body[:200].decode(errors='replace')}")
+        return body
+
+
+def patients_route(gateways: Mapping[bytes, PortalGateway], visitor: Callable[[HTTPConnection], str]) -> Route:
+    """Return the route that relays patients' reads to their organisations' gateways."""
+    rate, relayed = WindowRateLimiter(READS_PER_MINUTE, 60), trio.Semaphore(_RELAYED_MAX)
+
+    async def relay(request: Request) -> Response:
+        if not rate.take(visitor(request), trio.current_time()):
+            return PlainTextResponse("too many requests; wait a minute", 429, _HEADERS)
+        try:
+            signed = decode(SignedPortalRead, await portal_body(request), PORTAL_REQUEST_BYTES_MAX)
+            if signed.read.staff is not None or signed.read.organisation not in gateways:
+                raise InvalidInput("this portal relays only patients' reads, to the gateways in --gateway")
+            async with relayed:
+                return Response(await gateways[signed.read.organisation].send(signed), headers=_HEADERS)
+        except (InvalidInput, Unavailable) as error:
+            return PlainTextResponse(str(error), 400 if isinstance(error, InvalidInput) else 503, _HEADERS)
+
+    return Route("/gateway", relay, methods=["POST"])

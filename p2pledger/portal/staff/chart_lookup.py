@@ -1,0 +1,156 @@
+"""Find a practitioner's patient by number or name, and read from the organisation's FHIR gateway on their behalf.
+
+Records in vaults are requested in `record_requests.py`.
+"""
+
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Annotated, Any
+
+import msgspec
+import trio
+from msgspec import Meta
+
+from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.service.coverage import CoverageQuery
+from p2pledger.custodian.service.patient_index import PeopleTable
+from p2pledger.gateway.http.client import ANSWER_BYTES_MAX
+from p2pledger.gateway.portal_wire import PEOPLE_TARGET, PortalAnswer, PortalRead, PortalStaff, SignedPortalRead, Target
+from p2pledger.health import state_keys
+from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.identity.directory import Identity, Organisation
+from p2pledger.portal.gateway_client import PortalGateway
+from p2pledger.portal.staff.patient_names import PatientNames, search_words
+from p2pledger.portal.staff.record_requests import REASON_CHARACTERS_MAX, AskingDesk
+from p2pledger.portal.staff.sign_in import SignedIn
+from p2pledger.primitives.codec import decode
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError
+from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
+from p2pledger.vault.summary_wire import Coverage
+
+MATCHES_MAX = 20
+_CANDIDATES_MAX = 200
+"""The most patients whose consents are checked in one search."""
+_SEARCH_LETTERS_MIN = 2
+_SIGNED_FOR_MS = 5 * 60_000
+
+
+class ChartCall(msgspec.Struct, frozen=True):
+    """The device from which a practitioner asks, and why."""
+
+    account: Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
+    purpose: Purpose
+    reason: Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)] | None
+
+    @property
+    def key(self) -> AccountKey:
+        return AccountKey(bytes.fromhex(self.account))
+
+
+class FindCall(ChartCall, frozen=True):
+    """A search by number, id, or name and date of birth."""
+
+    text: Annotated[str, Meta(min_length=1, max_length=1024)]
+
+
+class GatewayCall(ChartCall, frozen=True):
+    """A read or search at the gateway."""
+
+    target: Target
+
+
+@dataclass(frozen=True, slots=True)
+class ChartLookup:
+    """The lookups of one staff server. They raise InvalidInput, Unavailable and StoreError."""
+
+    asking: AskingDesk
+    names: PatientNames
+    gateway: PortalGateway | None
+
+    async def prepare(self) -> None:
+        """Build the name index before the first search needs it."""
+        with suppress(StoreError):  # Each search tries again, and reports the failure.
+            await self.names.refresh()
+
+    async def find(self, person: SignedIn, call: FindCall) -> dict[str, Any]:
+        """Return the patient who has this number or id, or else the vault's patients who match this name."""
+        await self.asking.require_entitled(person, call.key, call.purpose, call.reason)
+        system = await self._gateway_system(person, call)
+        try:
+            patient = await self.asking.house.patient(call.text)
+        except Rejected as error:
+            if error.code is not Code.E_NOT_FOUND:
+                raise
+            return {"exact": None, "gatewaySystem": system, **await self._by_name(call)}
+        exact = await self._locate(patient, call, system)
+        return {"exact": exact, "gatewaySystem": system, "matches": [], "isComplete": True}
+
+    async def read(self, person: SignedIn, call: GatewayCall) -> bytes:
+        """Return the gateway's encoded `PortalAnswer`. The gateway applies the consents and logs the access."""
+        await self.asking.require_entitled(person, call.key, call.purpose, call.reason)
+        return await self._send(person, call, call.target)
+
+    async def _locate(self, patient: Identity, call: FindCall, system: str | None) -> dict[str, Any]:
+        """Say where a patient's chart is. Our own patients are also named, if the reader may see any of the chart."""
+        pid = patient.did
+        found: dict[str, Any] = {"pid": pid.hex(), "number": None, "patient": None, "fhirId": None, "coverage": {}}
+        found["hospital"] = await self._name_of(patient.organisation)
+        if patient.organisation == self.asking.house.wallet().organisation:
+            found["coverage"] = await self._coverage(call, pid)
+            found["fhirId"] = None if system is None else await self._identifier(system, pid)
+            if _covers_any(found["coverage"]):
+                found["number"] = await self._identifier(self.asking.house.people, pid)
+                found["patient"] = await self.names.describe(pid)
+        return found
+
+    async def _by_name(self, call: FindCall) -> dict[str, Any]:
+        """List only patients whose chart the reader could open, so that a search does not reveal who else is one."""
+        wanted, matches = search_words(call.text), list[dict[str, Any]]()
+        if len("".join(wanted).encode()) < _SEARCH_LETTERS_MIN:
+            return {"matches": [], "isComplete": True}
+        candidates = await self.names.candidates(wanted)
+        for pid in candidates.pids[:_CANDIDATES_MAX]:
+            if len(matches) == MATCHES_MAX:
+                return {"matches": matches, "isComplete": False}
+            if _covers_any(await self._coverage(call, pid)) and (patient := await self.names.describe(pid, wanted)):
+                number = await self._identifier(self.asking.house.people, pid)
+                matches.append({"key": pid.hex(), "number": number, "patient": patient})
+        return {"matches": matches, "isComplete": candidates.is_complete and len(candidates.pids) <= _CANDIDATES_MAX}
+
+    async def _name_of(self, organisation: bytes) -> str:
+        data = await self.asking.house.ledger().current(state_keys.organisation(organisation))
+        return organisation.hex() if data is None else decode(Organisation, data, STATE_VALUE_BYTES_MAX).name
+
+    async def _coverage(self, call: ChartCall, pid: bytes) -> dict[str, Coverage]:
+        employer = self.asking.house
+        wallet, cards = employer.wallet(), Cards(employer.tables, employer.ledger)
+        query = CoverageQuery(employer.ledger(), wallet.custodian, cards, call.key, wallet.organisation, call.purpose)
+        return await query.of(pid)
+
+    async def _identifier(self, system: str, pid: bytes) -> str | None:
+        """Return a patient's identifier in a system, unless it has since been given to somebody else."""
+        table = PeopleTable(self.asking.house.tables)
+        value = await trio.to_thread.run_sync(table.name, system, pid)
+        owner = None if value is None else await trio.to_thread.run_sync(table.find, system, value)
+        return value if owner is not None and owner.pid == pid else None
+
+    async def _gateway_system(self, person: SignedIn, call: ChartCall) -> str | None:
+        """Return the identifier system of the gateway's patient ids, or None if there is no gateway."""
+        if self.gateway is None:
+            return None
+        return decode(PortalAnswer, await self._send(person, call, PEOPLE_TARGET), ANSWER_BYTES_MAX).body.decode()
+
+    async def _send(self, person: SignedIn, call: ChartCall, target: str) -> bytes:
+        if self.gateway is None:
+            raise InvalidInput("this server has no FHIR gateway; your operator names it in --gateway")
+        wallet, ledger = self.asking.house.wallet(), self.asking.house.ledger()
+        factor_s = None if person.second_factor_s is None else int(person.second_factor_s)
+        staff = PortalStaff(person.subject, call.purpose, call.reason, factor_s)
+        read = PortalRead(Bytes16(wallet.organisation), target, ledger.time.now_ms() + _SIGNED_FOR_MS, staff)
+        signature = wallet.account.sign(read.to_sign(ledger.founding.chain))
+        return await self.gateway.send(SignedPortalRead(read, AccountKey(wallet.account.public), signature))
+
+
+def _covers_any(coverage: dict[str, Coverage]) -> bool:
+    return any(level != "none" for level in coverage.values())

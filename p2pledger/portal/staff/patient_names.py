@@ -1,0 +1,119 @@
+"""Find the patients of the organisation's own vault by name and date of birth.
+
+The index is built from the vault's Patient resources and lives only in memory. It merely proposes candidates: what is
+shown is read from the vault again, so an erased or corrected name never appears.
+"""
+
+import json
+import re
+import unicodedata
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import trio
+
+from p2pledger.primitives.errors import Rejected
+from p2pledger.records.manifest import Manifest, ManifestEntry
+from p2pledger.records.vault import Vault
+from p2pledger.records.version_history import last_versions
+
+_REFRESH_S = 5.0
+"""How long a search waits for new batches to be indexed."""
+_BATCHES_AT_ONCE = 64
+_WORD = re.compile(r"\d{4}-\d\d(?:-\d\d)?|\w+")
+_SHOWN = ("resourceType", "name", "birthDate", "gender")
+
+
+def search_words(text: str) -> frozenset[str]:
+    """Split text into words and ISO dates, ignoring case and accents."""
+    letters = unicodedata.normalize("NFKD", text.casefold())
+    return frozenset(_WORD.findall("".join(one for one in letters if not unicodedata.combining(one))))
+
+
+@dataclass(frozen=True, slots=True)
+class NameCandidates:
+    """The patients who may match a search."""
+
+    pids: list[bytes]
+    is_complete: bool
+    """False if part of the vault is not indexed yet, or cannot be read."""
+
+
+class PatientNames:
+    """The name index of one vault. Its methods raise StoreError."""
+
+    def __init__(self, vault: Vault) -> None:
+        self._vault = vault
+        self._indexed: set[bytes] = set()
+        self._words: dict[bytes, frozenset[str]] = {}
+        self._refreshing = trio.Lock()
+
+    async def refresh(self) -> bool:
+        """Index the batches that are new. Return whether all of them could be read."""
+        async with self._refreshing:
+            new = await trio.to_thread.run_sync(lambda: list(set(self._vault.batches()) - self._indexed))
+            for start in range(0, len(new), _BATCHES_AT_ONCE):
+                await trio.to_thread.run_sync(self._index, new[start : start + _BATCHES_AT_ONCE])
+            return self._indexed.issuperset(new)
+
+    async def candidates(self, wanted: frozenset[str]) -> NameCandidates:
+        """Return the patients for whom each wanted word starts a name or the date of birth."""
+        is_complete = False
+        with trio.move_on_after(_REFRESH_S):
+            is_complete = await self.refresh()
+        known = self._words.copy()
+        pids = await trio.to_thread.run_sync(lambda: [pid for pid, words in known.items() if _matches(wanted, words)])
+        return NameCandidates(pids, is_complete)
+
+    async def describe(self, pid: bytes, wanted: frozenset[str] = frozenset()) -> dict[str, Any] | None:
+        """Return a patient's name, date of birth and gender as a FHIR Patient, if they match the wanted words."""
+
+        def read() -> dict[str, Any] | None:
+            withheld = self._vault.withheld()
+            for manifest, entry in last_versions(self._vault.chart(pid)):
+                if _is_searchable(entry) and str(manifest.ref(entry.index)) not in withheld:
+                    patient = self._open(manifest, entry)
+                    if _matches(wanted, _words_of(patient)):
+                        return patient
+            return None
+
+        return await trio.to_thread.run_sync(read)
+
+    def _index(self, batches: list[bytes]) -> None:
+        for batch_id in batches:
+            try:
+                manifest = self._vault.manifest(batch_id)
+                for entry in filter(_is_searchable, manifest.entries):
+                    earlier = self._words.get(manifest.pid, frozenset())
+                    self._words[manifest.pid] = earlier | _words_of(self._open(manifest, entry))
+            except Rejected:
+                continue  # The batch is damaged. It stays unindexed, so searches say that they are incomplete.
+            self._indexed.add(batch_id)
+
+    def _open(self, manifest: Manifest, entry: ManifestEntry) -> dict[str, Any]:
+        resource = json.loads(self._vault.open_entry(manifest, entry))
+        return {key: resource[key] for key in _SHOWN if key in resource}
+
+
+def _is_searchable(entry: ManifestEntry) -> bool:
+    """Return whether this is a Patient resource without a sensitive label, such as that of a protected identity."""
+    return entry.resource_type == "Patient" and set(entry.labels) <= {"N"}
+
+
+def _matches(wanted: frozenset[str], words: frozenset[str]) -> bool:
+    return all(any(word.startswith(start) for word in words) for start in wanted)
+
+
+def _words_of(patient: Mapping[str, Any]) -> frozenset[str]:
+    return search_words(" ".join(_texts([patient.get("name"), patient.get("birthDate")])))
+
+
+def _texts(value: object) -> Iterator[str]:
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, list):
+        for one in value:
+            yield from _texts(one)
+    elif isinstance(value, dict):
+        yield from _texts([value.get(part) for part in ("text", "family", "given")])

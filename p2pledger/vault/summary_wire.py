@@ -1,0 +1,64 @@
+"""The messages with which the portal reads a chart in pages. Vault services up to release 0.2.0 refuse them."""
+
+from typing import Annotated, Literal, TypeAlias
+
+from msgspec import Meta
+
+from p2pledger.health.consent.purposes import Purpose
+from p2pledger.primitives.codec import Record
+from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32
+
+WINDOW_RECORDS_MAX = 1_024
+"""The most records in one window. A browser decrypts a few dozen records per second."""
+WINDOWS_MAX = 16
+
+Coverage: TypeAlias = Literal["full", "limited", "none"]
+"""How much of a class of records a reader's permissions cover.
+
+Only with `full` does an empty list mean that nothing is recorded. `limited` covers ordinary records, but perhaps not
+sensitive or excluded ones. With `none`, the reader may see at most particular records or periods.
+"""
+_Names: TypeAlias = Annotated[tuple[Annotated[str, Meta(max_length=64)], ...], Meta(max_length=32)]
+
+
+class RecordWindow(Record, frozen=True):
+    """A range of the records of some classes, counted from the newest one that the reader may see."""
+
+    classes: _Names
+    types: _Names
+    """The FHIR resource types to include. Empty means all types of these classes."""
+    skip: U64
+    count: Annotated[int, Meta(ge=1, le=WINDOW_RECORDS_MAX)]
+    resource_id: Annotated[str, Meta(max_length=512)] | None = None
+    """If set, the window has only the record with this FHIR id."""
+    is_essential: bool = False
+    """Whether to fill the window even if an emergency then needs a further access, with its own review."""
+
+
+Windows: TypeAlias = Annotated[tuple[RecordWindow, ...], Meta(max_length=WINDOWS_MAX)]
+
+
+class ListPage(Record, frozen=True, tag=170):
+    """List the records in these windows that the calling reader would be allowed now. Reply: PageReply."""
+
+    organisation: Bytes16
+    """The reader's organisation."""
+    pid: Bytes16
+    purpose: Purpose
+    windows: Windows
+
+
+class IdentifyPatient(Record, frozen=True, tag=171):
+    """Find the organisation's patient who has this key, and may use it now. Reply: PatientKeyReply.
+
+    Fails with E_ROLE, E_SUSPENDED, E_DECEASED or E_FROZEN.
+    """
+
+    account: AccountKey
+
+
+class PatientKeyReply(Record, frozen=True, tag=171):
+    """A patient's id, and the key to which records for that patient are encrypted."""
+
+    pid: Bytes16
+    box: Bytes32

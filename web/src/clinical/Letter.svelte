@@ -1,0 +1,62 @@
+<!-- Shows a text, HTML, PDF or image document. Nothing in it is run, and nothing that it points to is loaded. -->
+<script lang="ts">
+  import { concat } from '../core/bytes'
+  import { ENDINGS } from '../core/records'
+  import { saveAs } from '../files'
+  import { words } from '../words'
+  import { type Content, textOf } from './attachments'
+  import type { SafeNode } from './html'
+  import PdfPages from './PdfPages.svelte'
+
+  const { content }: { content: Content } = $props()
+  const told = words.chart.letter
+  const type = $derived(content.mediaType.split(';')[0]!.trim())
+  const isHtml = $derived(type === 'text/html' || type === 'application/xhtml+xml')
+  /** HTML is saved as text, because a browser would run the scripts of a saved page. */
+  const OTHER_ENDINGS = { 'text/html': 'html.txt', 'text/rtf': 'rtf', 'application/rtf': 'rtf', 'application/xml': 'xml', 'image/tiff': 'tif' }
+  const ending = $derived(new Map(Object.entries({ ...ENDINGS, ...OTHER_ENDINGS })).get(type) ?? 'bin')
+</script>
+
+{#snippet tree(nodes: SafeNode[])}
+  {#each nodes as node, at (at)}
+    {#if typeof node === 'string'}{node}{:else if node.children.length}
+      <svelte:element this={node.tag} {...node.spans}>{@render tree(node.children)}</svelte:element>
+    {:else}
+      <svelte:element this={node.tag} {...node.spans} />
+    {/if}
+  {/each}
+{/snippet}
+
+{#snippet failed()}<p class="note warning">{told.cannotShow}</p>{/snippet}
+
+<svelte:boundary {failed}>
+  {#if type === 'application/pdf'}
+    <PdfPages data={content.data} />
+  {:else if isHtml}
+    {#await import('./html').then(({ safeTree }) => safeTree(textOf(content), told.omitted)) then nodes}
+      <div class="letter">{@render tree(nodes)}</div>
+    {:catch}
+      {@render failed()}
+    {/await}
+  {:else if /^image\/(png|jpeg|gif|webp)$/.test(type)}
+    {#await createImageBitmap(new Blob([concat(content.data)])) then image}
+      <div role="img" aria-label={words.chart.document}>
+        <canvas width={image.width} height={image.height} {@attach (canvas) => canvas.getContext('2d')!.drawImage(image, 0, 0)}></canvas>
+      </div>
+    {:catch}
+      {@render failed()}
+    {/await}
+  {:else if /^text\/(?!rtf)|json$|xml$/.test(type)}
+    <pre class="letter">{textOf(content)}</pre>
+  {:else}
+    {@render failed()}
+  {/if}
+</svelte:boundary>
+<p class="actions"><button class="quiet" onclick={() => saveAs(`document.${ending}`, content.data)}>{told.save}</button></p>
+
+<style>
+  .letter { margin: 1rem 0 0; padding: 1rem; overflow-wrap: anywhere; background: var(--paper); border: 1px solid var(--line); border-radius: var(--radius); }
+  .letter :global(:is(p, h3, ul, ol, table)) { margin-bottom: 0.6rem; }
+  .letter :global(:is(ul, ol)) { padding-left: 1.5rem; }
+  canvas { max-width: 100%; margin-top: 1rem; }
+</style>

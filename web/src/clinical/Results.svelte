@@ -1,0 +1,47 @@
+<!-- The latest value of each test, with its flag, reference range and trend. -->
+<script lang="ts">
+  import Table from '../parts/Table.svelte'
+  import { words } from '../words'
+  import Badges from './Badges.svelte'
+  import Curve from './Curve.svelte'
+  import { isDangerous } from './entries'
+  import EntryName from './EntryName.svelte'
+  import { type Series, trendOf } from './measurements'
+  import When from './When.svelte'
+
+  const { all }: { all: Series[] } = $props()
+  const told = words.chart
+  const ARROWS = { up: '↑', down: '↓', same: '=' }
+  const ROWS = 12
+  let showsAll = $state(false)
+  const visible = $derived(all.filter((series, at) => showsAll || at < ROWS || series[0]!.badges.some((one) => one.tone)))
+</script>
+
+<Table label={told.sections.results} columns={[told.columns.name, told.columns.value, told.columns.range, told.columns.trend, told.columns.date]}>
+  {#each visible as series (series[0]!.record)}
+    {@const entry = series[0]!}
+    {@const trend = trendOf(series)}
+    <tr>
+      <th scope="row"><EntryName {entry} /></th>
+      <td><strong class:late={isDangerous(entry)}>{entry.detail}</strong><Badges badges={entry.badges} /></td>
+      <td><span class="range soft">{entry.measurement.range}</span></td>
+      <td>
+        {#if series[1]}
+          <Curve {series} size="spark" />
+          {#if trend}<span aria-hidden="true">{ARROWS[trend]}</span>{/if}
+          <span class="soft">{told.trends[trend ?? 'other'](series[1].detail)}</span>
+          <Badges badges={series[1].badges.filter((one) => one.tone === 'danger')} />
+        {/if}
+      </td>
+      <td><When {entry} /></td>
+    </tr>
+  {/each}
+</Table>
+{#if visible.length < all.length}<p><button class="quiet" onclick={() => (showsAll = true)}>{told.showMore(all.length - visible.length)}</button></p>{/if}
+
+<style>
+  strong, .range { white-space: pre-line; }
+  @media (width > 40rem) {
+    th { width: 27%; }
+  }
+</style>

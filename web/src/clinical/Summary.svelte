@@ -1,0 +1,108 @@
+<!-- The clinical summary that doctors and patients share. -->
+<script lang="ts">
+  import { type Snippet } from 'svelte'
+  import Trouble from '../parts/Trouble.svelte'
+  import { shown, words } from '../words'
+  import { type Chart } from './chart.svelte'
+  import { setSummary } from './context'
+  import { type Entry, isDangerous } from './entries'
+  import EntryDialog from './EntryDialog.svelte'
+  import { type Json, dateText, identityOf, joinTexts } from './fhir'
+  import SectionCard from './SectionCard.svelte'
+  import { SECTIONS, type Section } from './sections'
+  import Timeline from './Timeline.svelte'
+
+  interface Props {
+    chart: Chart
+    /** What is known about the patient before any record is open: a FHIR Patient, the hospital's number, the ledger's id. */
+    known?: { patient?: Json; number?: string | null; id?: string }
+    /** Further controls in an entry's dialog. */
+    actions?: Snippet<[Entry]>
+    /** Shows an error, if `Trouble` does not know all that can occur. */
+    explain?: Snippet<[unknown]>
+  }
+
+  const { chart, known = {}, actions, explain }: Props = $props()
+  const told = words.chart
+  const ROWS: Record<'summary' | 'more', Section[][]> = {
+    summary: [['allergies', 'medicines'], ['problems', 'letters'], ['results'], ['vitals']],
+    more: [['visits', 'vaccinations'], ['doses', 'other'], ['family', 'billing'], ['patient', 'drugs']],
+  }
+  const ALLERGIES_NAMED = 3
+  let view = $state<keyof typeof told.views>('summary')
+  let opened = $state.raw<Entry>()
+
+  setSummary({ get chart() { return chart }, open: (entry) => (opened = entry) })
+
+  const identities = $derived(chart.of('patient').filter((one) => one.resource).map((one) => ({ ...identityOf(one.resource), hospital: one.source.name })))
+  const who = $derived(identities[0] ?? identityOf(known.patient ?? {}))
+  const name = $derived(who.name || (chart.status('patient').isLoading ? told.empty.loading : told.nameless))
+  const born = $derived(who.birthDate && told.born(dateText(who.birthDate)))
+  const numbers = $derived(identities.map((one) => one.number && (chart.hospitals.length > 1 ? `${one.number} (${one.hospital})` : one.number)))
+  const number = $derived(known.number || joinTexts(numbers) || known.id)
+  const birthDates = $derived([...new Set(identities.map((one) => one.birthDate).filter(Boolean))])
+  const allergies = $derived(chart.of('allergies').filter((one) => one.isCurrent && !one.isNegation).sort((a, b) => +isDangerous(b) - +isDangerous(a)))
+  const allergens = $derived([...new Set(allergies.map((one) => one.title))])
+  const uncovered = $derived(SECTIONS.filter((one) => one !== 'drugs' && chart.status(one).isUncovered))
+  const silent = $derived(chart.hospitals.filter((one) => chart.feeds.every((feed) => feed.source.name !== one || (!feed.entries.length && !feed.trouble))))
+</script>
+
+{#snippet trouble(error: unknown, about = '')}
+  {#if explain}{@render explain(error)}{:else}<Trouble {error} {about} />{/if}
+{/snippet}
+
+<section class="banner" aria-label={told.patient}>
+  <p class="name">{name} {#if identities.some((one) => one.isDeceased)}<span class="badge warning">{told.deceased}</span>{/if}</p>
+  <p class="about">{joinTexts([born, who.gender, number && told.number(number)], ' · ')}</p>
+  {#if allergens.length}
+    <p class="allergens badge {allergies.some(isDangerous) ? 'danger' : 'warning'}">
+      {told.sections.allergies} ({allergens.length}): {allergens.slice(0, ALLERGIES_NAMED).join(', ')}{allergens.length > ALLERGIES_NAMED ? ', …' : ''}
+    </p>
+  {/if}
+</section>
+
+{#if birthDates.length > 1}<p class="note alarm" role="alert">{told.mismatch(shown.list(birthDates.map(dateText)))}</p>{/if}
+{#each chart.feeds as feed (feed)}
+  {#if feed.trouble}{@render trouble(feed.trouble, `${feed.source.name}: `)}{/if}
+{/each}
+{#if chart.feeds.some((one) => one.trouble)}<p class="actions"><button onclick={chart.retry}>{words.errors.again}</button></p>{/if}
+{#if uncovered.length || chart.isLimited}
+  <p class="note info small">
+    {#if uncovered.length}{told.uncovered(shown.list(uncovered.map((one) => told.sections[one])))}{/if}
+    {#if chart.isLimited}{told.limited}{/if}
+    {told.noHint}
+  </p>
+{/if}
+{#if silent.length && !chart.isLoading && !uncovered.length}<p class="note warning">{told.nothingFrom(shown.list(silent))}</p>{/if}
+
+<div class="actions">
+  {#each Object.entries(told.views) as [key, label] (key)}<button class="quiet" aria-pressed={view === key} onclick={() => (view = key as typeof view)}>{label}</button>{/each}
+  <span class="soft small" role="status">{chart.isLoading ? told.empty.loading : ''}</span>
+</div>
+{#if view === 'timeline'}
+  <Timeline />
+{:else}
+  {#each ROWS[view] as sections (sections)}
+    <div class="grid">{#each sections as section (section)}<SectionCard {section} />{/each}</div>
+  {/each}
+{/if}
+{#if opened}
+  {#key opened}<EntryDialog entry={opened} whose={joinTexts([name, born], ' · ')} onclose={() => (opened = undefined)} {actions} {trouble} />{/key}
+{/if}
+
+<style>
+  .banner { position: sticky; top: 0; z-index: 2; display: flex; flex-wrap: wrap; align-items: baseline; gap: 0.1rem 1.25rem; margin-top: 1rem; padding: 0.6rem clamp(0.8rem, 2vw, 1.25rem); background: var(--card); border: 1px solid var(--edge); border-radius: var(--radius); box-shadow: 0 2px 8px rgb(0 0 0 / 10%); }
+  .banner p { min-width: 0; }
+  .name { font-size: 1.35rem; font-weight: 700; line-height: 1.2; }
+  .allergens { overflow: hidden; text-overflow: ellipsis; white-space: nowrap; }
+  .about { flex-grow: 1; }
+  .grid { --column: 27rem; }
+  .actions { margin-top: 1rem; gap: 0.4rem; }
+  @media (max-width: 40rem) {
+    .name { font-size: 1.1rem; }
+    .about { font-size: 0.8rem; line-height: 1.25; }
+  }
+  @media (max-height: 24rem), print {
+    .banner { position: static; }
+  }
+</style>

@@ -1,0 +1,41 @@
+/** The sections of a clinical summary, in the order in which they load, and the records that belong to each. */
+
+export interface Selector {
+  /** Classes of p2pledger/fhir/compartments.py. */
+  classes: readonly string[]
+  /** FHIR resource types. Without any, all types of the classes. */
+  types?: readonly string[]
+  /** How many of the newest records are loaded when a chart is opened. */
+  first: number
+  /** Whether an old record can matter as much as a new one. */
+  isEssential?: boolean
+}
+
+const TABLE = {
+  patient: { classes: ['demographics'], types: ['Patient'], first: 8, isEssential: true },
+  allergies: { classes: ['allergy'], first: 500, isEssential: true },
+  medicines: { classes: ['medication'], types: ['MedicationRequest', 'MedicationStatement'], first: 500, isEssential: true },
+  /** The products that prescriptions refer to. */
+  drugs: { classes: ['medication'], types: ['Medication'], first: 500, isEssential: true },
+  problems: { classes: ['condition'], types: ['Condition'], first: 500, isEssential: true },
+  results: { classes: ['laboratory', 'observation'], first: 100 },
+  vitals: { classes: ['vital-signs'], first: 60 },
+  letters: { classes: ['document', 'report'], first: 15 },
+  doses: { classes: ['medication'], types: ['MedicationAdministration', 'MedicationDispense'], first: 15 },
+  vaccinations: { classes: ['immunization'], first: 25 },
+  visits: { classes: ['encounter', 'procedure'], first: 25 },
+  other: { classes: ['careplan', 'device', 'social-history', 'other'], first: 15 },
+  family: { classes: ['condition', 'demographics'], types: ['FamilyMemberHistory', 'RelatedPerson'], first: 10 },
+  billing: { classes: ['billing', 'directory'], first: 0 },
+} satisfies Record<string, Selector>
+
+export type Section = keyof typeof TABLE
+export const SELECTORS: Record<Section, Selector> = TABLE
+export const SECTIONS = Object.keys(TABLE) as Section[]
+/** How many records "Load older entries" adds. One emergency access holds this many. */
+export const OLDER_COUNT = 256
+
+export function sectionOf(resourceClass: string, type: string): Section {
+  const holds = ({ classes, types }: Selector) => classes.includes(resourceClass) && (types?.includes(type) ?? true)
+  return SECTIONS.find((one) => holds(SELECTORS[one])) ?? 'other'
+}

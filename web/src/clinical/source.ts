@@ -1,0 +1,40 @@
+/** What the clinical summary needs from a vault or a FHIR gateway. */
+
+import { type Bytes, hex } from '../core/bytes'
+import { type OwnRecord } from '../core/records'
+import { type Section } from './sections'
+
+/** Only with `full` does an empty section mean that nothing is recorded (p2pledger/vault/summary_wire.py). */
+export type Coverage = 'full' | 'limited' | 'none'
+
+export interface SourceRecord {
+  /** Unique within its source. */
+  key: string
+  mediaType: string
+  data: Bytes
+  /** Set for a record from a vault. */
+  stored?: OwnRecord
+}
+
+export interface Page {
+  section: Section
+  records: SourceRecord[]
+  coverage: Coverage
+  hasMore: boolean
+  /** Whether records that the reader may see are missing, for example because a server failed. */
+  hasGaps?: boolean
+}
+
+export type Wanted = readonly { section: Section; count: number }[]
+
+export interface Source {
+  /** The hospital's name. */
+  readonly name: string
+  /** Yield the next records of each section, newest first. A source remembers how far it has read. */
+  load(wanted: Wanted): AsyncIterable<Page>
+  /** Fetch the Binary resource that a document points to. Null if it is missing or not allowed. */
+  binary(id: string): Promise<SourceRecord | null>
+}
+
+export const recordKey = (batch: Bytes, index: number): string => `${hex(batch)}/${index}`
+export const fromVault = (stored: OwnRecord): SourceRecord => ({ key: recordKey(stored.batch, stored.index), mediaType: stored.mediaType, data: stored.data, stored })

@@ -1,0 +1,102 @@
+/** Where a patient's own records come from: a hospital's vault, its FHIR gateway, or a file from its desk. */
+
+import { GatewaySource, readAnswer } from '../clinical/gateway'
+import { SECTIONS, SELECTORS, type Section, sectionOf } from '../clinical/sections'
+import { type Page, type Source, type SourceRecord, type Wanted, fromVault } from '../clinical/source'
+import { concat, fail, hex } from '../core/bytes'
+import { pack } from '../core/codec'
+import { said } from '../core/crypto'
+import { Unavailable } from '../core/errors'
+import { type Wallet, boxSecrets } from '../core/keyring'
+import { boxOpener } from '../core/opening'
+import { type CopiedBatch, type ListedRecord } from '../core/records'
+import { type OwnChart, openChart } from './chart'
+import { type Patient } from './patient.svelte'
+
+const SIGNED_FOR_MS = 600_000
+const ANSWER_MS = 100_000
+/** A page of scanned letters stops here, so that it arrives on a phone. */
+const PAGE_BYTES = 8 * 2 ** 20
+
+class VaultSource implements Source {
+  private opened?: { chart: OwnChart; left: Map<Section, ListedRecord[]> }
+
+  constructor(readonly name: string, private readonly open: () => Promise<OwnChart>, private readonly isWhole: boolean) {}
+
+  async *load(wanted: Wanted): AsyncGenerator<Page> {
+    const { chart, left } = await this.contents()
+    // Allergies, medicines and problems do not wait for the download of the rest.
+    for (const stage of Map.groupBy(wanted, (one) => SELECTORS[one.section].isEssential).values()) {
+      const pages = stage.map(({ section, count }) => ({ section, listed: firstOf(left.get(section) ?? [], count) }))
+      const decrypt = await chart.fetch(pages.flatMap((one) => one.listed))
+      for (const { section, listed } of pages) {
+        const records = (await decrypt(listed)).map(fromVault)
+        const rest = left.get(section)?.slice(listed.length) ?? []
+        left.set(section, rest)
+        yield { section, records, coverage: this.isWhole ? 'full' : 'limited', hasMore: rest.length > 0, hasGaps: chart.hasClosed || records.length < listed.length }
+      }
+    }
+  }
+
+  async binary(id: string): Promise<SourceRecord | null> {
+    const { chart } = await this.contents()
+    const listed = chart.listed.filter((one) => one.type === 'Binary' && one.id === id)
+    const [record] = listed.length === 1 ? await (await chart.fetch(listed))(listed) : []
+    return record ? fromVault(record) : null
+  }
+
+  private async contents() {
+    if (this.opened) return this.opened
+    const chart = await this.open()
+    const newestFirst = chart.listed.toSorted((a, b) => (a.date < b.date ? 1 : a.date > b.date ? -1 : 0))
+    return (this.opened = { chart, left: Map.groupBy(newestFirst, (one) => sectionOf(one.resourceClass, one.type)) })
+  }
+}
+
+function firstOf(listed: readonly ListedRecord[], count: number): ListedRecord[] {
+  let size = 0
+  return listed.slice(0, count).filter((one, at) => (size += one.size) <= PAGE_BYTES || at === 0)
+}
+
+/** `onClosed` is called if some records are encrypted to a key that the wallet does not have. */
+export function vaultSource(patient: Patient, wallet: Wallet, onClosed: () => void, file?: readonly CopiedBatch[]): Source {
+  async function open() {
+    const chart = await openChart(patient, wallet, file)
+    if (chart.hasClosed) onClosed()
+    return chart
+  }
+  // The records of a merged duplicate stay under its own id.
+  return new VaultSource(patient.house.name, open, !patient.view.status?.merged.length)
+}
+
+/** The gateway encrypts each answer to the patient, so the portal server that relays it cannot read it. */
+function gatewaySource({ ledger, persona, house }: Patient, wallet: Wallet): Source {
+  const open = boxOpener(boxSecrets(wallet, persona.organisation)[0]!)
+  async function get(target: string) {
+    const read = [persona.organisation, target, ledger.nowMs() + SIGNED_FOR_MS, null]
+    const body = concat(pack([read, persona.account, await persona.sign(said('p2pl/portal-read/1', ledger.chain, pack(read)))]))
+    const address = new URL('./gateway', ledger.serverOf(hex(persona.organisation)))
+    const sealed = await fetch(address, { method: 'POST', body, signal: AbortSignal.timeout(ANSWER_MS) }).then((one) => (one.ok ? one.arrayBuffer() : null)).catch(() => null)
+    if (!sealed) throw new Unavailable('the gateway does not answer')
+    return readAnswer(open(new Uint8Array(sealed)) ?? fail('an answer that does not open'))
+  }
+  return new GatewaySource(house.name, get, null, () => 'full')
+}
+
+/**
+ * Return a hospital's vault and gateway. Each asks the hospital's portal whether it exists only when it first loads, so
+ * that a slow hospital shows as loading, and does not delay the others.
+ */
+export function onlineSources(patient: Patient, wallet: Wallet, onClosed: () => void): Source[] {
+  const sources = { vault: vaultSource(patient, wallet, onClosed), gateway: gatewaySource(patient, wallet) }
+  return (['vault', 'gateway'] as const).map((kind) => ({
+    name: patient.house.name,
+    binary: (id) => sources[kind].binary(id),
+    async *load(wanted) {
+      const offered = await patient.ledger.recordSources(patient.persona.organisation)
+      // A portal of release 0.2.0 does not tell other members' pages what it offers. It can only have a vault.
+      if (offered ? offered[kind] : kind === 'vault') yield* sources[kind].load(wanted)
+      else yield* SECTIONS.map((section): Page => ({ section, records: [], coverage: offered ? 'full' : 'limited', hasMore: false }))
+    },
+  }))
+}
