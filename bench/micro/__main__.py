@@ -3,13 +3,15 @@
 import sys
 from collections.abc import Callable, Sequence
 
-from bench.micro import blocks, disk, epochs, intake, medicines, port, release, shares, vitals
+from bench.micro import blocks, disk, epochs, headers, intake, medicines, port, release, shares, tree, vitals
 
 BENCHMARKS: dict[str, Callable[[Sequence[str]], None]] = {
     "port": port.main,
     "shares": shares.main,
     "release": release.main,
     "disk": disk.main,
+    "headers": headers.main,
+    "tree": tree.main,
     "epochs": epochs.main,
     "intake": intake.main,
     "vitals": vitals.main,

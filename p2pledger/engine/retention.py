@@ -1,12 +1,13 @@
 """The retention policy: which old blocks this node keeps in full. It is a local choice, not part of consensus.
 
-Dropping a block removes its batches, receipts and events. Headers and the state remain, so proofs based
-on them still work. Each step is archived first, then dropped from the state store, and finally from the ledger store. A
-crash in between only leaves extra data behind, which the next start removes. Dropped blocks are then thinned: their
-headers are packed, and only the certificates that proofs need are kept (`storage/header_packs.py`).
+Dropping a block removes its batches, receipts and events. Headers and the state remain, so proofs based on them still
+work. Each step is archived first, then dropped from the state store, and finally from the ledger store. A crash in
+between only leaves extra data behind, which the next start removes. Dropped blocks are then thinned: their headers are
+packed, and only the certificates that proofs need are kept (`storage/header_packs.py`).
 """
 
 from collections.abc import Callable, Iterator
+from typing import Literal
 
 from p2pledger.engine.events import Archive, EngineEffect, Write
 from p2pledger.engine.executor import Executor
@@ -38,8 +39,15 @@ class Retention(Value, frozen=True):
     """The maximum disk space for batches and receipts."""
     grace_ms: int = 0
     """How far the oldest block may exceed `age_ms` before a step begins. It gathers blocks into fewer archives."""
-    thins: bool = True
-    """Whether dropped blocks are also thinned. It applies only if there is a limit."""
+    thin: Literal["auto", "always", "never"] = "auto"
+    """Whether dropped blocks are also thinned. `auto` waits for protocol version 3: until then the operator may want to
+    return to release 0.2.0, which cannot open a thinned store.
+    """
+
+    def thins(self, version: int) -> bool:
+        """Tell whether to thin. A node without limits does not, although state sync may leave it bare headers."""
+        has_limit = self.age_ms is not None or self.bytes_max is not None
+        return has_limit and (self.thin == "always" or (self.thin == "auto" and version >= 3))
 
 
 class RetentionEnforcer:
@@ -85,10 +93,9 @@ class RetentionEnforcer:
             yield self._let_go(upto)
 
     def _thin(self) -> Iterator[EngineEffect]:
-        """Thin the next run of dropped blocks. A node without limits may have such blocks too, from state sync."""
-        retention, upto = self.retention, Height(self._thinned + PACK_HEIGHTS)
-        has_limit = retention.age_ms is not None or retention.bytes_max is not None
-        if retention.thins and has_limit and upto <= self._limit():
+        """Thin the next run of dropped blocks."""
+        upto = Height(self._thinned + PACK_HEIGHTS)
+        if self.retention.thins(self._executor.last.version) and upto <= self._limit():
             self._thinned, self._thin_ms = upto, self._timers.monotonic_ms + THIN_MS
             self._timers.at("thin", self._thin_ms)
             yield Write(Thin(upto))

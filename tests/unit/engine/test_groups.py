@@ -1,21 +1,27 @@
 """State sync sends a deep or very large part of the state in pieces, and verifies each piece on arrival."""
 
 from collections.abc import Callable
+from contextlib import closing
+from itertools import islice
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from p2pledger.engine.ports import StateFlush
-from p2pledger.engine.statesync import serve
+from p2pledger.engine.statesync import install, serve
 from p2pledger.engine.statesync.missing import MissingState
-from p2pledger.engine.statesync.received import ReceivedState
+from p2pledger.engine.statesync.received import ROW, ReceivedState, bucket_key
 from p2pledger.messages import GroupsReply, GroupsRequest, PairsReply, PairsRequest, StateShown
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.primitives.ids import Height
+from p2pledger.primitives.ids import ChainId, Height
 from p2pledger.state import tree
-from p2pledger.state.tree_shape import TreeShape
+from p2pledger.state.buckets import bucket_of
+from p2pledger.state.tree_shape import SHAPE_KEY, TreeShape
 from p2pledger.storage.memory import MemoryStateStore
 from p2pledger.storage.staging import MemoryStagingStore
+from p2pledger.storage.state_store import LmdbStateStore
+from tests.unit.state.test_tree import Tree
 
 PAIRS = [(number << 495).to_bytes(64, "big") for number in range(256)]
 """Four pairs for each group of the first part."""
@@ -84,3 +90,26 @@ def test_a_forged_piece_is_refused_and_requested_again(name: str) -> None:
     with pytest.raises(InvalidInput, match="part 0"):
         download.missing.take_groups(FORGERIES[name](reply))
     assert download.finish() == 4
+
+
+@pytest.mark.parametrize("written", range(3, 10))
+def test_an_interrupted_installation_of_a_deeper_state_can_be_repeated(
+    written: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(install, "ROWS_EACH", 2)
+    old = {SHAPE_KEY: TreeShape(7, 7).to_bytes(), b"kept": b"1", b"deleted": b"2"}
+    new = {SHAPE_KEY: TreeShape(9, 9).to_bytes(), b"kept": b"1", b"added": b"3"}
+    before, after, staging = Tree(old).records, Tree(new).records, MemoryStagingStore()
+    for key, value in new.items():
+        hashed = tree.key_hash(key)
+        staging.put({ROW + key: value, bucket_key(bucket_of(hashed)): hashed + tree.value_hash(value)})
+    with closing(LmdbStateStore(tmp_path, ChainId(bytes(32)))) as store:
+        store.install([StateFlush(Height(1), old, (), (), before, ())], Height(0))
+        for pieces in (written, None):
+            with store.snapshot() as own:
+                taken = install._Taken(staging, own, StateShown(Height(1), tree.part_hashes(after.get)))
+                assert taken.is_whole()
+                store.install(islice(taken.pieces(), pieces), Height(0))
+        with store.snapshot() as view:
+            assert dict(view.scan(b"")) == new
+            assert {key: view.tree(key) for key in before | after} == dict.fromkeys(before) | after

@@ -1,6 +1,7 @@
 """What a node lets go is in archives: proven to anybody, readable, and ready to come back."""
 
 import gzip
+import io
 import json
 import shutil
 from collections.abc import Iterator
@@ -14,6 +15,7 @@ from p2pledger.engine.retention import Retention
 from p2pledger.messages import PastReply
 from p2pledger.node.client_port.archived_blocks import ArchivedBlocks
 from p2pledger.node.home.home import Home
+from p2pledger.node.maintenance import snapshot
 from p2pledger.node.maintenance.part_files import read_parts, write_part
 from p2pledger.node.maintenance.resync import stopped
 from p2pledger.primitives.codec import Shape
@@ -145,6 +147,23 @@ def test_archived_blocks_come_back(before: Home, home: Home) -> None:
     assert lives(home, 30_000_000, Retention(), PEOPLE + 2)[: len(whole)] == whole
     (row, *_) = json.loads(run("--output", "json", "archive", "list", "--home", home.layout.root).stdout)
     assert row["file"] == str(file)
+
+
+def test_a_thinned_node_saves_snapshots_and_takes_its_archives_back(
+    home: Home, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """On a chain that release 0.2.0 can run, thinning waits until the operator asks for it."""
+    with lone_node(home) as node:
+        gone = node.ledger.gone()
+    monkeypatch.setattr("p2pledger.engine.retention.PACK_HEIGHTS", gone)
+    for number, (policy, thinned) in enumerate([(NOTHING, 0), (replace(NOTHING, thin="always"), gone)], start=2):
+        lives(home, number * 10_000_000, policy, PEOPLE + number)
+        with lone_node(home) as node:
+            assert node.ledger.thinned() == thinned
+    file = io.BytesIO()
+    assert snapshot.save(home, file) == snapshot.check(home.founding, io.BytesIO(file.getvalue())).saved
+    run("archive", "import", *(one.path for one in archives_in(home.archives)), "--home", home.layout.root)
+    assert lives(home, 40_000_000, Retention(), PEOPLE + 4)[0] == 1
 
 
 def test_a_crash_after_the_archive_leaves_everything_in_the_stores(before: Home, tmp_path: Path) -> None:
