@@ -23,17 +23,8 @@ from typing import Annotated, BinaryIO
 
 from msgspec import Meta
 from msgspec.structs import replace
-from nacl.bindings import (
-    crypto_secretstream_xchacha20poly1305_init_pull,
-    crypto_secretstream_xchacha20poly1305_init_push,
-    crypto_secretstream_xchacha20poly1305_pull,
-    crypto_secretstream_xchacha20poly1305_push,
-    crypto_secretstream_xchacha20poly1305_state,
-    crypto_secretstream_xchacha20poly1305_TAG_FINAL,
-    crypto_secretstream_xchacha20poly1305_TAG_MESSAGE,
-)
-from nacl.exceptions import CryptoError
 
+from p2pledger.custodian.encrypted_stream import DecryptingReader, EncryptingWriter
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected, StoreError
@@ -48,12 +39,7 @@ from p2pledger.storage.files import (
 )
 from p2pledger.vault.objects import OBJECT_BYTES_MAX, ObjectStore, is_content
 
-_MAGIC = b"p2pl/backup/1\n"
 _COPIES = "copies"
-_HEADER_BYTES = 24
-_CHUNK_BYTES = 64 * 1024
-_CHUNK_OVERHEAD = 17
-"""The bytes that encryption adds to each chunk."""
 _SET_BYTES_MAX = 64 * 1024 * 1024
 """The size limit of a set's description. At 50 bytes per batch, it allows a million batches."""
 
@@ -227,69 +213,13 @@ def _destroy(path: Path) -> None:
     sync_folder(path.parent)
 
 
-class _EncryptingWriter:
-    """A file-like writer that encrypts tar's output in chunks, and tags the last chunk as final."""
-
-    def __init__(self, file: BinaryIO, one: BackupSet) -> None:
-        self._file, self._set = file, one
-        self._state = crypto_secretstream_xchacha20poly1305_state()
-        self._rest = bytearray()
-        file.write(_MAGIC + one.set_id + crypto_secretstream_xchacha20poly1305_init_push(self._state, one.key))
-
-    def write(self, data: bytes) -> int:
-        self._rest += data
-        while len(self._rest) > _CHUNK_BYTES:
-            self._push(bytes(self._rest[:_CHUNK_BYTES]), crypto_secretstream_xchacha20poly1305_TAG_MESSAGE)
-            del self._rest[:_CHUNK_BYTES]
-        return len(data)
-
-    def finish(self) -> None:
-        self._push(bytes(self._rest), crypto_secretstream_xchacha20poly1305_TAG_FINAL)
-
-    def _push(self, chunk: bytes, tag: int) -> None:
-        self._file.write(crypto_secretstream_xchacha20poly1305_push(self._state, chunk, self._set.set_id, tag))
-
-
-class _DecryptingReader:
-    """A file-like reader that decrypts a set for tar. Raises ProofError if it was altered or truncated."""
-
-    def __init__(self, file: BinaryIO, one: BackupSet) -> None:
-        self._file, self._set = file, one
-        self._state = crypto_secretstream_xchacha20poly1305_state()
-        self._ready = bytearray()
-        self.is_complete = False
-        if file.read(len(_MAGIC) + 16) != _MAGIC + one.set_id:
-            raise ProofError(f"{one.path} is not backup {one.set_id.hex()}")
-        try:
-            header = file.read(_HEADER_BYTES)
-            crypto_secretstream_xchacha20poly1305_init_pull(self._state, header, one.key)
-        except (CryptoError, ValueError, TypeError) as error:
-            raise ProofError(f"{one.path} is truncated") from error
-
-    def read(self, size: int) -> bytes:
-        while len(self._ready) < size and not self.is_complete:
-            self._ready += self._pull()
-        taken = bytes(self._ready[:size])
-        del self._ready[:size]
-        return taken
-
-    def _pull(self) -> bytes:
-        sealed = self._file.read(_CHUNK_BYTES + _CHUNK_OVERHEAD)
-        try:
-            chunk, tag = crypto_secretstream_xchacha20poly1305_pull(self._state, sealed, self._set.set_id)
-        except (CryptoError, ValueError, TypeError) as error:
-            raise ProofError(f"{self._set.path} was changed or truncated") from error
-        self.is_complete = tag == crypto_secretstream_xchacha20poly1305_TAG_FINAL
-        return bytes(chunk)
-
-
 def _write(file: BinaryIO, one: BackupSet, store: ObjectStore) -> tuple[tuple[Bytes16, Bytes32], ...]:
     """Write the whole store, and return each manifest's batch id and hash.
 
     Manifests are listed before objects, so a batch that is being ingested is either complete or has no manifest.
     """
     batches = list(store.batches())
-    sealing = _EncryptingWriter(file, one)
+    sealing = EncryptingWriter(file, one)
     manifests = []
     with tarfile.open(fileobj=sealing, mode="w|", format=tarfile.PAX_FORMAT) as tar:  # type: ignore[call-overload]
         for name in (*filter(is_content, store.names()), *batches):
@@ -312,7 +242,7 @@ def _members(path: Path, one: BackupSet) -> Iterator[tuple[bytes, bytes]]:
     except OSError as error:
         raise StoreError(f"backup {path} cannot be read: {error.strerror}") from error
     with file:
-        opening = _DecryptingReader(file, one)
+        opening = DecryptingReader(file, one)
         try:
             with tarfile.open(fileobj=opening, mode="r|") as tar:  # type: ignore[call-overload]
                 for member in tar:
@@ -322,7 +252,4 @@ def _members(path: Path, one: BackupSet) -> Iterator[tuple[bytes, bytes]]:
                     yield bytes.fromhex(member.name.rpartition("/")[2]), content.read()
         except (tarfile.TarError, ValueError) as error:
             raise ProofError(f"{path} is not a backup: {error}") from error
-        while opening.read(_CHUNK_BYTES):
-            pass
-        if file.read(1):
-            raise ProofError(f"{path} has extra data after its end")
+        opening.finish()

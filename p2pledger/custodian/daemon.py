@@ -267,6 +267,7 @@ class VaultProcess:
                     ) from error
                 nursery.start_soon(self._raise_alarms)
                 nursery.start_soon(self._follow_members)
+                nursery.start_soon(self._follow_account)
                 if self._briefers:
                     nursery.start_soon(self._update_failover_replicas)
                 nursery.start_soon(self._dispatcher.patients.send_always)
@@ -293,13 +294,19 @@ class VaultProcess:
             for place, briefer in self._briefers.items():
                 nursery.start_soon(briefer.brief_always, partial(self._open_holder, place))
 
-    async def _follow_members(self) -> None:
+    async def _follow_account(self) -> None:
+        """Notice a rotated account key quickly, because no reader is served with the old one."""
         while True:
-            await trio.sleep(MEMBERS_EVERY_S)
+            await trio.sleep(POST_EVERY_S)
             try:
                 self._node.follow_account()
             except ConfigError as error:
                 log.warning("account_key_not_read", reason=str(error))
+                await trio.sleep(MEMBERS_EVERY_S)
+
+    async def _follow_members(self) -> None:
+        while True:
+            await trio.sleep(MEMBERS_EVERY_S)
             await self._node.refresh_members()
             await self._node.refresh_address_book()
             self.reload_members()
@@ -425,8 +432,12 @@ def committed_batches(home: Home) -> list[bytes] | None:
     return None if roots is None else list(roots)
 
 
-def committed_roots(home: Home, most: int | None = None) -> dict[bytes, bytes] | None:
-    """Return the Merkle root of each batch that `committed_batches` lists, or of the first `most`, by batch id."""
+def committed_roots(home: Home, most: int | None = None, custodian: bytes | None = None) -> dict[bytes, bytes] | None:
+    """Return the Merkle root of each batch that `committed_batches` lists, or of the first `most`, by batch id.
+
+    `custodian` selects another organisation's batches.
+    """
+    custodian = custodian or home.card.organisation
     if not home.state.is_dir():
         return None
     state = LmdbStateStore(home.state, home.founding.chain, home.map_size)
@@ -436,7 +447,7 @@ def committed_roots(home: Home, most: int | None = None) -> dict[bytes, bytes] |
                 (key, decode(RecordedBatch, value, STATE_VALUE_BYTES_MAX))
                 for key, value in snapshot.scan(state_keys.BATCH)
             )
-            own = ((key[1:], one.terms.root) for key, one in found if one.terms.custodian == home.card.organisation)
+            own = ((key[1:], one.terms.root) for key, one in found if one.terms.custodian == custodian)
             return dict(islice(own, most))
     finally:
         state.close()

@@ -14,6 +14,7 @@ import trio
 from p2pledger.client.doctor import DoctorFinding
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.threshold_keys import newest
+from p2pledger.custodian import reader_checks
 from p2pledger.custodian.backup import Backups
 from p2pledger.custodian.daemon import committed_roots, own_store, replicas_of
 from p2pledger.health import state_keys
@@ -71,7 +72,23 @@ async def check_records(home: Home, ledger: LedgerClient | None, now_ms: int) ->
             await trio.to_thread.run_sync(lambda: list(own_store(home).batches()))
     except (P2PLedgerError, OSError) as error:
         health.fail(f"its vault cannot be checked: {error}", "check the disk, and the settings under [vault]")
+    else:
+        if roots and ledger is not None:
+            await _check_readers(health, home, ledger)
     return health
+
+
+async def _check_readers(health: RecordHealth, home: Home, ledger: LedgerClient) -> None:
+    """Follow a reader's path. Firewalls may treat this machine differently, so what is out of reach is only a note."""
+    try:
+        published = await reader_checks.own_publication(home, ledger)
+        if published is not None and (outdated := reader_checks.outdated_publication(home, published)):
+            health.findings += outdated
+        elif published is not None:
+            health.remarks += await reader_checks.unreachable_publication(home, published)
+        health.remarks += await reader_checks.unreachable_validators(ledger)
+    except P2PLedgerError as error:
+        health.note(f"the addresses that readers use were not checked: {error}", "run 'p2pledger doctor' again later")
 
 
 async def _check_on_chain(health: RecordHealth, home: Home, ledger: LedgerClient) -> None:
@@ -129,6 +146,8 @@ async def _check_share(health: RecordHealth, home: Home, ledger: LedgerClient) -
 async def _check_service(health: RecordHealth, home: Home) -> None:
     lock = home.layout.vault_lock
     locks = list(lock.parent.glob(f"{lock.stem}*{lock.suffix}"))
+    if lock in locks and holder_of(lock) is not None:
+        health.findings += await reader_checks.silent_vault(home)
     if any(holder_of(one) is not None for one in locks):
         return
     listen = home.config.vault_listen

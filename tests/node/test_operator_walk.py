@@ -167,7 +167,10 @@ async def test_a_custodian_that_replaced_its_machine_and_left_still_serves_its_r
     await walk.check(city, "--vault", f"{await walk.serve_vault(city)}={city}")
     vault = await walk.replace_machine(city, {name: cluster.member(name).created.p2p for name in others}, 1)
     await walk.reshared(MACHINE, *others)
+    await cluster.stop(others[-1])  # Now readers need the new machine, whose address they were never given.
     await walk.check(city, "--vault", f"{vault}={city}")
+    start_governed(cluster, others[-1])
+    await cluster.wait_ready(others[-1], timeout_s=120)
     await walk.eventually("member", "leave", *walk.home(MACHINE))
     await epoch_comes(cluster, 2, MACHINE, *others)
     await walk.check(city, "--vault", f"{vault}={city}")
@@ -225,12 +228,9 @@ async def clinic_joins(walk: Walk, validators: list[str]) -> None:
     lake, *others = validators
     source = f'\n[observers.sources]\n"{lake}" = "127.0.0.1:{walk.cluster.member(lake).ports()["observers"]}"\n'
     card = await walk.new_node(CLINIC, ["init", "--name", CLINIC, "--kind", "hospital"], {}, source)
-    draft, cosigners = walk.folder / "clinic.draft", [word for name in others for word in ("--with", name)]
-    await walk.types("member", "register", card, *cosigners, "--to", draft, *walk.home(lake))
-    for name in (*others, CLINIC):
-        await walk.types("tx", "sign", draft, "--to", signed := walk.folder / f"signed by {name}", *walk.home(name))
-        draft = signed
-    await walk.types("tx", "submit", draft, *walk.home(lake))
+    made = await walk.types("member", "register", card, *walk.home(lake))
+    for name in others[:2]:
+        await walk.types("proposal", "agree", made["proposal"], *walk.home(name))
     vault = await walk.serve_vault(CLINIC)
     await walk.eventually("member", "publish", "--vault", vault, *walk.home(CLINIC), "--node", walk.entry)
     await walk.cluster.wait_ready(CLINIC, timeout_s=120)

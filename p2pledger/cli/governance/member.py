@@ -11,6 +11,7 @@ from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import DurationValue, Hex
 from p2pledger.cli.governance.addresses import list_addresses, publish
 from p2pledger.cli.governance.proposals import fetch_membership, propose
+from p2pledger.cli.node.handover import hand_over, take_over
 from p2pledger.cli.node.member_backup import backup, drill, restore
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
@@ -49,7 +50,7 @@ _VALID_FOR = click.option(
 _TO = click.option("--to", "target", type=FILE, help="Write a draft to this file. [default with --with: stdout]")
 
 
-@click.group(cls=CommandGroup, commands=[backup, drill, restore, publish, list_addresses])
+@click.group(cls=CommandGroup, commands=[backup, drill, restore, hand_over, take_over, publish, list_addresses])
 def member() -> None:
     """List, admit, remove and suspend members; back up and restore your own.
 
@@ -157,12 +158,13 @@ def leave(connection: Connection, give_up_records: bool) -> None:
     """Withdraw this organisation's validators from the consortium.
 
     This needs no vote. If you keep records, keep the node and the vault service running: the node goes on following the
-    chain without voting, and readers still reach the vault.
+    chain without voting, and readers still reach the vault. To close down altogether, use 'member hand-over' next.
     """
     from p2pledger.execution.proposals import SeatsChange
 
     own = connection.home().card.organisation.hex()
     propose(connection, lambda found: SeatsChange(_ids(_validators_of(found, own)), (), give_up_records))
+    say("if you keep records, keep your node and vault service running, or pass them on with 'member hand-over'")
 
 
 @member.command("replace")

@@ -70,6 +70,8 @@ def doctor(connection: Connection, certificates: tuple[str, ...], gateways: tupl
         decisions = [] if ledger is None or not found.answers else await _visible_proposals(connection, ledger)
         await _check_records(connection, found, ledger, checked)
         _show(connection, found, decisions, checked)
+        if not gateways and connection.genesis_file is None and connection.home().config.vault.gateways:
+            say("This member's gateways and their upstream servers were not checked. To do so, add --gateway FOLDER")
         if found.findings or checked.findings:
             status[0] = FAILURE if found.answers else UNREACHABLE
 

@@ -1,9 +1,12 @@
 """`doctor` finds what keeps a member's records from being opened."""
 
+import json
 import shutil
 
 import pytest
+import trio
 
+from p2pledger.custodian import reader_checks
 from p2pledger.custodian.backup import Backups
 from p2pledger.custodian.daemon import own_store
 from p2pledger.custodian.record_checks import check_records
@@ -46,3 +49,12 @@ async def test_lost_records_are_a_failure(home, lost):
     shutil.rmtree(home.layout.root / lost)
     health = await check_records(home, None, 0)
     assert (health.opened, reasons(health.findings)) == (0, ["a record that the chain lists cannot be opened"])
+
+
+async def test_a_frozen_vault_service_is_a_failure(home, monkeypatch):
+    monkeypatch.setattr(reader_checks, "ANSWER_S", 0.05)
+    (frozen,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    home.layout.vault_ports.write_text(json.dumps({"vault": frozen.socket.getsockname()[1]}))
+    with frozen.socket, exclusive_lock(home.layout.vault_lock):
+        health = await check_records(home, None, 0)
+    assert reasons(health.findings) == ["its vault service runs but does not answer"]

@@ -1,0 +1,146 @@
+"""`p2pledger member hand-over` and `take-over`: pass a closing custodian's records to another member."""
+
+import json
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.output import say
+from p2pledger.primitives.errors import ConfigError, InvalidInput
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient
+    from p2pledger.health.identity.directory import Organisation
+    from p2pledger.node.home.home import Home
+
+
+@click.command("hand-over")
+@click.argument("successor")
+@click.option("--to", "target", required=True, type=FILE, help="The file to write, which only SUCCESSOR can decrypt.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@with_connection
+def hand_over(connection: Connection, successor: str, target: Path, yes: bool) -> None:
+    """Hand this organisation's records and keys over to the member SUCCESSOR, before closing down.
+
+    Run 'member leave' first, and stop adding records and patients. The successor can then read all of your records and
+    act in your name. This needs protocol version 3.
+
+    \b
+    Example:
+      p2pledger member hand-over "Lakeside Hospital" --to city.handover
+    """
+    from p2pledger.cli.node.resync import step_progress_bar
+    from p2pledger.custodian.handover import write_handover
+
+    home, chosen = connection.home(), connection.organisation_id(successor)
+    if chosen == home.card.organisation:
+        raise InvalidInput("name another member as the successor; to move to a new machine, see 'member replace'")
+
+    async def work(ledger: "LedgerClient") -> "Organisation":
+        await _require_transferable(ledger, home)
+        return await _active_organisation(ledger, chosen)
+
+    found = connection.ask(connection.organisation().account, work)
+    if not yes:
+        question = f"{found.name} will be able to read all records of {home.card.name} and act in its name. Continue?"
+        click.confirm(question, abort=True, err=True)
+    with step_progress_bar() as progress:
+        records = write_handover(home, found.box, target, progress)
+    connection.session.show({"successor": found.name, "records": records, "file": target})
+    say(
+        f"next: {found.name} runs 'member take-over' with this file. Keep your node and vault service running until it "
+        "has finished. Then destroy the file, this home, your bucket and your backups: erasures no longer reach them"
+    )
+
+
+@click.command("take-over")
+@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.option("--to", "root", required=True, type=click.Path(path_type=Path), help="The new home for the records.")
+@click.option("--listen", required=True, metavar="HOST:PORT", help="Where the new home's vault service will listen.")
+@with_connection
+def take_over(connection: Connection, file: Path, root: Path, listen: str) -> None:
+    """Take over the records in FILE, which a closing member wrote with 'member hand-over'.
+
+    Run this in your own home, whose node must set observers.listen. It creates a second home, and checks every record
+    against the chain. Nothing changes for readers until you publish the new home's address.
+
+    \b
+    Example:
+      p2pledger member take-over city.handover --to /srv/city \\
+          --listen 0.0.0.0:7433
+    """
+    from p2pledger.cli.node.resync import step_progress_bar
+    from p2pledger.custodian.daemon import committed_roots
+    from p2pledger.custodian.handover import open_all, taking_over
+
+    own = connection.home()
+    with step_progress_bar() as progress, taking_over(file, own, root, _settings(own, listen), progress) as new:
+        connection.ask(connection.organisation().account, lambda ledger: _require_transferable(ledger, new))
+        roots = committed_roots(own, custodian=new.card.organisation)
+        if roots is None:
+            raise ConfigError("this home has no chain to check the records against; run this beside your node")
+        records = open_all(new, roots, progress)
+    connection.session.show({"member": new.card.name, "records": records, "home": root, "node": new.node})
+    name = json.dumps(new.card.name, ensure_ascii=False)
+    say(
+        f"Next, add this line under [observers.admitted] in {own.layout.config}, and run 'p2pledger node reload':\n"
+        f'  {name} = "{new.node.hex()}"\n'
+        f"Then, each with --home {root}:\n"
+        "1. Run 'start', and wait until 'status' says that the node is ready.\n"
+        "2. Run 'erase recheck', 'vault serve' and 'member publish --host HOST'. Readers now come to you.\n"
+        "3. Run 'keys next' and 'keys rotate', so that the former operator can no longer act.\n"
+        f"4. Run 'member backup' and 'member drill'. Then delete {file}, and tell {new.card.name} to shut down."
+    )
+
+
+async def _require_transferable(ledger: "LedgerClient", home: "Home") -> None:
+    """Raise InvalidInput unless this home has the current keys of an active organisation without a validator."""
+    from p2pledger.execution.addresses import AddressesPublish
+    from p2pledger.node.home.home import load_seed
+    from p2pledger.primitives.crypto import SigningKey
+
+    if not await ledger.can(AddressesPublish):
+        raise InvalidInput("a handover needs protocol version 3, in which readers find a vault that has moved")
+    found = await _active_organisation(ledger, home.card.organisation)
+    if (found.name, found.account) != (home.card.name, SigningKey(load_seed(home.layout.account_present)).public):
+        raise InvalidInput(f"these are not the current keys of {found.name}; it may have been taken over already")
+    await ledger.update_epochs()
+    if any(seat.organisation == found.id for seat in ledger.epochs.charters.newest.validators.members):
+        raise InvalidInput(f"{found.name} still has a validator, which is not handed over; run 'member leave' first")
+
+
+async def _active_organisation(ledger: "LedgerClient", identifier: bytes) -> "Organisation":
+    from p2pledger.health import state_keys
+    from p2pledger.health.identity.directory import Organisation
+    from p2pledger.primitives.codec import decode
+    from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
+
+    _, data = await ledger.state(state_keys.organisation(identifier))
+    if data is None:
+        raise InvalidInput(f"the chain has no organisation {identifier.hex()}")
+    found = decode(Organisation, data, STATE_VALUE_BYTES_MAX)
+    if not found.is_active:
+        raise InvalidInput(f"{found.name} is suspended; the members must resume it before a handover")
+    return found
+
+
+def _settings(successor: "Home", listen: str) -> str:
+    """Return the settings of a home that runs beside the successor's own and follows its node."""
+    from p2pledger.node.config import Address
+
+    served = successor.config.observers.listen
+    if not served or not Address.parse(served).port:
+        raise ConfigError(
+            'the new home follows your node as an observer: set observers.listen, such as "127.0.0.1:7426", and '
+            "restart your node"
+        )
+    host, port = Address.parse(served)
+    source = Address({"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host), port)  # noqa: S104
+    return (
+        "# Port 0 is any free port, so that this home can run beside another.\n"
+        '[client]\nlisten = "127.0.0.1:0"\n\n[ops]\nlisten = "127.0.0.1:0"\n\n'
+        f'[vault]\nlisten = "{Address.parse(listen)}"\nops_listen = "127.0.0.1:0"\n\n'
+        f'[observers.sources]\n"{successor.card.organisation.hex()}" = "{source}"\n'
+    )

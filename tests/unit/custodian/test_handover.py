@@ -1,0 +1,83 @@
+"""A successor gets all of a closing custodian's records, or nothing."""
+
+import shutil
+import tarfile
+
+import pytest
+
+from p2pledger.custodian import handover
+from p2pledger.custodian.daemon import committed_roots
+from p2pledger.custodian.handover import open_all, taking_over, write_handover
+from p2pledger.node.genesis.ceremony import init_member, install_genesis
+from p2pledger.node.home.home import Home
+from p2pledger.primitives.errors import InvalidInput, ProofError
+from tests.unit.custodian.test_member_backup import member_with_chart
+
+pytestmark = pytest.mark.slow
+
+
+def quiet(*_progress):
+    pass
+
+
+@pytest.fixture(scope="module")
+def closing(tmp_path_factory):
+    home = member_with_chart(tmp_path_factory.mktemp("member") / "homes")
+    home.layout.labels.mkdir(exist_ok=True)
+    home.layout.withheld.write_text("a withheld record")
+    return home
+
+
+@pytest.fixture
+def successor(closing, tmp_path):
+    init_member(tmp_path / "successor", "Successor", "hospital")
+    install_genesis(tmp_path / "successor", closing.founding.signed, joins=True)
+    return Home.load(tmp_path / "successor", {})
+
+
+@pytest.fixture
+def file(closing, successor, tmp_path):
+    assert write_handover(closing, successor.card.box, tmp_path / "file", quiet) == 61
+    return tmp_path / "file"
+
+
+def take(file, successor, roots):
+    with taking_over(file, successor, file.with_name("new"), "", quiet) as new:
+        return open_all(new, roots, quiet)
+
+
+def test_the_new_home_has_the_records_and_their_restrictions_but_its_own_node(closing, successor, file):
+    assert take(file, successor, committed_roots(closing)) == 61
+    new = Home.load(file.with_name("new"), {})
+    assert new.card.organisation == closing.card.organisation and new.node != closing.node
+    assert new.layout.withheld.read_text() == "a withheld record"
+    with pytest.raises(InvalidInput, match="already exists"):
+        take(file, successor, {})
+
+
+def test_a_misdirected_outdated_or_truncated_handover_leaves_nothing(closing, successor, file):
+    with pytest.raises(InvalidInput, match="for another member"):
+        take(file, closing, {})
+    with pytest.raises(ProofError, match="incomplete"):
+        take(file, successor, {bytes(16): bytes(32)})
+    with pytest.raises(ProofError, match="differs from the chain"):
+        take(file, successor, dict.fromkeys(committed_roots(closing), bytes(32)))
+    file.write_bytes(file.read_bytes()[:-1])
+    with pytest.raises(ProofError, match="truncated"):
+        take(file, successor, {})
+    assert not list(file.parent.glob("new*"))
+
+
+@pytest.mark.parametrize("name", ["config.toml", "keys/node.key", "labels/../../outside"])
+def test_only_a_custodian_s_files_are_unpacked(closing, successor, tmp_path, monkeypatch, name):
+    monkeypatch.setattr(handover, "_add_files", lambda tar, _layout: tar.addfile(tarfile.TarInfo(name)))
+    write_handover(closing, successor.card.box, tmp_path / "file", quiet)
+    with pytest.raises(ProofError, match="it contains"):
+        take(tmp_path / "file", successor, {})
+
+
+def test_a_vault_that_has_lost_records_is_not_handed_over(closing, successor, tmp_path):
+    emptied = shutil.copytree(closing.layout.root, tmp_path / "emptied", ignore=shutil.ignore_patterns("vault"))
+    with pytest.raises(ProofError, match="vault repair"):
+        write_handover(Home.load(emptied, {}), successor.card.box, tmp_path / "file", quiet)
+    assert not list(tmp_path.glob("file*"))
