@@ -193,11 +193,14 @@ def test_new_worlds_use_the_newest_version_and_old_scenarios_the_first():
 
 @pytest.mark.slow
 def test_a_recorded_seed_keeps_its_meaning():
-    """The digest was recorded when all worlds had version 1. With a later version, only the hashes differ."""
+    """The digest was recorded when all worlds had version 1. With version 2, only the hashes differ.
+
+    Version 3 seals and paces its blocks differently, so its runs take another course.
+    """
     plan = draw(2, 4, "swarm", 8)
-    first, newest = run_plan(replace(plan, rules=1)), run_plan(plan)
+    first, second = run_plan(replace(plan, rules=1)), run_plan(replace(plan, rules=2))
     assert first.trace == "fcde08d6b160067e3f37f73853c68589bffedc0aae22bc8382ebab4a17d023a7"
-    assert (newest.messages, newest.simulated_ms, newest.reached) == (first.messages, first.simulated_ms, first.reached)
+    assert (second.messages, second.simulated_ms, second.reached) == (first.messages, first.simulated_ms, first.reached)
 
 
 # Saved failures
