@@ -16,7 +16,7 @@ from p2pledger.wallet.keyring import Persona, Wallet
 
 HOUR_MS = 3_600_000
 LEASE_MS = 300_000
-_VALID_MS = 10 * 365 * 24 * HOUR_MS
+_VALID_MS = 1_000 * 365 * 24 * HOUR_MS
 
 
 class Region:
