@@ -1,6 +1,8 @@
 """Read a process's CPU time, memory and bytes written from Linux's /proc. An unavailable figure is None."""
 
 import os
+import time
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -37,6 +39,11 @@ def usage(pid: int) -> Usage | None:
         lines = (root / "io").read_text().splitlines()
         written = next((int(line.split()[1]) for line in lines if line.startswith("wchar:")), None)
     return Usage((int(fields[11]) + int(fields[12])) / _TICKS, resident * _PAGE, written)
+
+
+def exact_cpu_s(pids: Iterable[int]) -> float:
+    """Return the total CPU time of running processes, without the 10 ms steps of `usage`."""
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)  # The clock id of clock_getcpuclockid(3).
 
 
 def map_bytes(pid: int) -> int | None:

@@ -26,7 +26,7 @@ async def run_release(scenario: Scenario, folder: Path, missing: list[str], show
     missing += [f"release, stage {stage.name}: {reason}" for stage in scenario.stages if stage.name not in stages]
     if not stages:
         return []
-    await _unpack(folder)
+    await unpack(folder, RELEASE, COMMIT)
     plan, out = folder / "plan.toml", folder / "out"
     plan.write_text(plan_for(msgspec.structs.replace(scenario, stages=tuple(stages.values()))))
     show.step(f"release {RELEASE}: the same stages, {scenario.baseline_seconds:g} s for each load")
@@ -55,15 +55,16 @@ class _Results(msgspec.Struct):
     points: list[PointResult]
 
 
-async def _unpack(folder: Path) -> None:
+async def unpack(folder: Path, release: str, commit: str) -> None:
+    """Put a release's source and benchmarks into a folder. Raise Unavailable."""
     archive = folder / "release.tar"
-    command = ["git", "archive", "--output", str(archive), COMMIT, "p2pledger", "bench"]
+    command = ["git", "archive", "--output", str(archive), commit, "p2pledger", "bench"]
     try:
         done = await trio.run_process(command, cwd=CHECKOUT, capture_stderr=True, check=False)
     except OSError as error:
-        raise Unavailable(f"git is not installed; it is needed to check out release {RELEASE}") from error
+        raise Unavailable(f"git is not installed; it is needed to check out release {release}") from error
     if done.returncode:
-        raise Unavailable(f"commit {COMMIT} of release {RELEASE} is not in this checkout; run git fetch --unshallow")
+        raise Unavailable(f"commit {commit} of release {release} is not in this checkout; run git fetch --unshallow")
     with tarfile.open(archive) as source:
         source.extractall(folder, filter="data")
 

@@ -1,10 +1,11 @@
-"""Measure the latency that the FHIR gateway adds to a search, and the throughput of one and two gateways.
+"""Measure the latency that the FHIR gateway adds to a search, the cost of opening charts, and the throughput.
 
-The upstream server is HAPI FHIR, which `make build/peers/classpath` downloads and builds. The same server is measured
-with and without the ledger. Everything runs on this machine, so only ratios within a run carry over to other machines.
+The upstream server is HAPI's JPA server, which is downloaded and built on first use. The same server is measured alone
+and behind the gateway. Everything runs on this machine, so only ratios within a run carry over to other machines.
 """
 
 import argparse
+import sys
 import tempfile
 from collections.abc import Sequence
 from contextlib import nullcontext
@@ -13,35 +14,37 @@ from pathlib import Path
 import trio
 
 from bench.gateway.charts import copies
-from bench.gateway.hospital import hapi, small_server
+from bench.gateway.hospital import hapi, small_server, store_charts
 from bench.gateway.measurement import MODES, Measurement, Pairs, Point, measured_hospital
 from bench.gateway.programs import stop_in_order
 from bench.progress import ProgressDisplay
 from bench.stats import median, quantile
+from p2pledger.primitives.errors import Unavailable
 
 DOCTORS = 8
+ALONE = "the FHIR server alone"
 
 
 def table_of(pairs: Pairs) -> str:
-    """Format the latency quantiles, and the added latency next to its goal."""
+    """Format the latency quantiles."""
     lines = ["milliseconds                        p50    p95"]
     rows = {
-        "the FHIR server alone": pairs.direct,
+        ALONE: pairs.direct,
         "the ledger alone, until final": pairs.final,
         "through the gateway": pairs.through,
         "added by the gateway": pairs.added,
         "the first search in a chart": pairs.first,
     }
     found = {name: [quantile(sorted(values), share) for share in (0.5, 0.95)] for name, values in rows.items()}
-    lines += [f"{name:32}{p50:7.0f}{p95:7.0f}" for name, (p50, p95) in found.items()]
-    over = found["added by the gateway"][1] - found["the ledger alone, until final"][1]
-    lines.append(f"added latency minus commit latency, both at p95: {over:.0f} ms; the goal is below 50")
+    lines += [f"{name:32}{p50:7.1f}{p95:7.1f}" for name, (p50, p95) in found.items()]
     return "\n".join(lines)
 
 
-def table_of_loads(rounds: Sequence[Sequence[Point]]) -> str:
+def table_of_loads(title: str, rounds: Sequence[Sequence[Point]]) -> str:
     """Format the medians of the load figures over all rounds."""
-    lines = [f"{'':24}{'reads/s':>9}{'p50 ms':>8}{'p99 ms':>8}{'MB':>6}{'gateway ms':>12}{'nodes ms':>10}{'failed':>8}"]
+    lines = [
+        f"{title:24}{'reads/s':>9}{'p50 ms':>8}{'p99 ms':>8}{'MB':>6}{'gateway ms':>12}{'nodes ms':>10}{'failed':>8}"
+    ]
     for points in zip(*rounds, strict=True):
         name = points[0].name
         values = [
@@ -55,7 +58,7 @@ def table_of_loads(rounds: Sequence[Sequence[Point]]) -> str:
 
 async def loads(measurement: Measurement, clients: int, seconds: float) -> list[Point]:
     """Run one round: each configuration in turn."""
-    cases = {"no ledger": [measurement.direct]}
+    cases = {ALONE: [measurement.direct]}
     for mode in dict.fromkeys(MODES):
         both = [measurement.base(number) for number, one in enumerate(MODES) if one == mode]
         cases |= {f"{mode}, one gateway": both[:1], f"{mode}, two gateways": both}
@@ -68,17 +71,33 @@ async def run(given: argparse.Namespace) -> None:
     with nullcontext(given.out) if given.out else tempfile.TemporaryDirectory(prefix="p2pledger-bench-") as name:
         Path(name).mkdir(exist_ok=True)
         folder, charts = Path(name), dict(copies(given.patients))
-        make = small_server if given.small else hapi
-        upstream = await make(folder, charts.values())
-        async with measured_hospital(folder, upstream, charts, show, DOCTORS) as measurement:
-            show.step("timing single searches")
-            print(table_of(await measurement.pairs(given.pairs)))
-            rounds = []
-            for number in range(given.rounds):
-                show.step(f"load, round {number + 1} of {given.rounds}")
-                rounds.append(await loads(measurement, given.clients, given.seconds))
-            if rounds:
-                print(table_of_loads(rounds))
+        show.step("starting the FHIR server")
+        upstream = await (small_server(folder, charts.values()) if given.small else hapi(folder))
+        try:
+            await upstream.start()
+            if not given.small:
+                await store_charts(upstream, charts.values())
+            async with measured_hospital(folder, upstream, charts, show, DOCTORS) as measurement:
+                await measure(measurement, given, show)
+        finally:
+            upstream.kill()
+
+
+async def measure(measurement: Measurement, given: argparse.Namespace, show: ProgressDisplay) -> None:
+    show.step("warming up the FHIR server")
+    for _ in range(3):
+        await measurement.openings(ALONE, measurement.direct)
+    show.step("timing single searches")
+    print(table_of(await measurement.pairs(given.pairs)), flush=True)
+    show.step("opening charts")
+    bases = {ALONE: measurement.direct} | {mode: measurement.base(number) for number, mode in enumerate(MODES)}
+    print(table_of_loads("chart openings", [[await measurement.openings(*one) for one in bases.items()]]), flush=True)
+    rounds = []
+    for number in range(given.rounds):
+        show.step(f"load, round {number + 1} of {given.rounds}")
+        rounds.append(await loads(measurement, given.clients, given.seconds))
+    if rounds:
+        print(table_of_loads("small searches", rounds))
 
 
 def main() -> None:
@@ -91,7 +110,13 @@ def main() -> None:
     parser.add_argument("--out", help="a new folder in which to keep the logs of all programs")
     parser.add_argument("--small", action="store_true", help="use the demo's FHIR server, which needs no Java")
     stop_in_order()
-    trio.run(run, parser.parse_args())
+    given = parser.parse_args()
+    if given.patients < 2 or min(given.pairs, given.clients, given.seconds) <= 0:
+        parser.error("--patients must be at least 2, and --pairs, --clients and --seconds above 0")
+    try:
+        trio.run(run, given)
+    except Unavailable as error:
+        sys.exit(f"error: {error}")
 
 
 if __name__ == "__main__":

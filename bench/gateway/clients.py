@@ -71,6 +71,7 @@ class Client:
         if self._stream is None:
             self._stream = await trio.open_tcp_stream(self._host, self._port)
         headers = [("Host", f"{self._host}:{self._port}"), ("Accept", "application/fhir+json"), *wanted.headers]
+        headers.append(("Cache-Control", "no-cache"))  # As the gateway asks, or HAPI would reuse old results.
         if wanted.token:
             headers.append(("Authorization", f"Bearer {wanted.token}"))
         if wanted.body:

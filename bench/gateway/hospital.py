@@ -14,7 +14,7 @@ from pathlib import Path
 
 import trio
 
-from bench.gateway.programs import Program
+from bench.gateway.programs import READY_S_MAX, Program
 from p2pledger.chain.transaction import sign
 from p2pledger.client.bulk import UnprovenResult
 from p2pledger.client.ledger import LedgerClient, Receipt
@@ -30,6 +30,7 @@ from p2pledger.demo.r4_server import BASE, R4Server
 from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.config import FILE
 from p2pledger.gateway.folder import STAFF, Addresses, create
+from p2pledger.gateway.http.client import client
 from p2pledger.node.config import ENV_PREFIX
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
@@ -256,13 +257,28 @@ def serving_charts(charts: Path, port: int, delay_s: float = 0.0) -> list[str]:
     return [sys.executable, "-m", "p2pledger.demo.r4_server", str(charts), str(port), str(delay_s)]
 
 
-async def hapi(folder: Path, bundles: Iterable[bytes]) -> Program:
-    """Prepare a HAPI FHIR server with these Bundles."""
-    port, charts = await free_port(), folder / "charts"
-    charts.mkdir(exist_ok=True)
-    for number, bundle in enumerate(bundles):
-        (charts / f"{number}.json").write_bytes(R4Server([bundle]).collection())
-    built = Path(__file__).parents[2] / "build" / "peers"
+async def hapi(folder: Path) -> Program:
+    """Prepare an empty HAPI JPA server, building it first if necessary. Raise Unavailable."""
+    root, port = Path(__file__).parents[2], await free_port()
+    built = root / "build" / "peers" / "jpa"
+    make = ["make", "--silent", "-C", str(root), "build/peers/jpa/classpath"]
+    if not all(map(shutil.which, ("java", "make"))) or (await trio.run_process(make, check=False)).returncode:
+        raise Unavailable("HAPI's JPA server cannot be built; install Java, Maven and make, or use --small")
     classpath = f"{built / 'classes'}:{(built / 'classpath').read_text()}"
-    command = ["java", "-XX:+UseSerialGC", f"-Dport={port}", "-cp", classpath, "peers.Hospital"]
-    return Program("upstream", [*command, *map(str, sorted(charts.iterdir()))], port, folder / "upstream.log")
+    command = ["java", "-XX:+UseSerialGC", f"-Dport={port}", "-cp", classpath, "peers.JpaServer"]
+    return Program("upstream", command, port, folder / "upstream.log")
+
+
+async def store_charts(server: Program, bundles: Iterable[bytes]) -> None:
+    """Store Bundles in a running FHIR server, keeping the records' ids. Raise Unavailable."""
+    async with client(READY_S_MAX) as http:
+        for bundle in bundles:
+            entries = [
+                {"resource": json.loads(one.data), "request": {"method": "PUT", "url": "/".join(name)}}
+                for name, one in R4Server([bundle]).records.items()
+            ]
+            answer = await http.post(
+                server.url + BASE, json={"resourceType": "Bundle", "type": "transaction", "entry": entries}
+            )
+            if answer.status_code != 200:
+                raise Unavailable(f"the FHIR server refuses a chart: {answer.text[:500]}")

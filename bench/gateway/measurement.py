@@ -3,9 +3,10 @@
 import math
 import secrets
 import time
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 from pathlib import Path
 
@@ -13,6 +14,7 @@ import trio
 
 from bench.gateway.clients import Answer, Ask, client, closed_loop
 from bench.gateway.hospital import Hospital, made, standing
+from bench.gateway.openings import SMALL_SEARCH, open_chart
 from bench.gateway.programs import Program
 from bench.procfs import usage
 from bench.progress import ProgressDisplay
@@ -31,8 +33,8 @@ from p2pledger.wallet.keyring import Persona
 
 OVERLAY, VAULT = "overlay", "vault"
 MODES = (OVERLAY, OVERLAY, VAULT, VAULT)
-_SEARCH = "AllergyIntolerance?patient="
-"""A search with small results, so that the gateway dominates the measurement."""
+_PATIENCE = "limits.decision_s = 20\nlimits.request_s = 50\nlimits.upstream_s = 50\n"
+"""A busy machine must not count as an outage, during which reads would bypass the chain."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,10 +100,10 @@ class Measurement:
         found, token = Pairs(), self.hospital.token(self.doctors[0])
         async with client(self.direct) as direct, client(self.base(0)) as through:
             for patient in self.patients[1:]:  # The first chart was already opened at sign-in.
-                found.first.append(_ms(await through.ask(Ask(_SEARCH + patient, token))))
+                found.first.append(_ms(await through.ask(Ask(SMALL_SEARCH + patient, token))))
             for number in range(count):
                 patient = self.patients[number % len(self.cards)]
-                wanted = Ask(_SEARCH + patient, token)
+                wanted = Ask(SMALL_SEARCH + patient, token)
                 for kind in range(3):
                     match (kind + number) % 3:
                         case 0:
@@ -136,16 +138,36 @@ class Measurement:
             turn = number
             while True:
                 turn += 1
-                yield Ask(_SEARCH + self.patients[turn % len(self.cards)], tokens[number % len(tokens)])
+                yield Ask(SMALL_SEARCH + self.patients[turn % len(self.cards)], tokens[number % len(tokens)])
 
         def each_chart(number: int) -> Iterator[Ask]:
             return islice(draw(number), len(self.cards))
 
         await closed_loop(bases, clients, math.inf, each_chart)  # Warm up: opening a chart is measured separately.
+        return await self._point(name, bases, partial(closed_loop, bases, clients, seconds, draw))
+
+    async def openings(self, name: str, base: str) -> Point:
+        """Measure two physicians who open every chart, at the same time and in opposite order."""
+        answers = list[Answer]()
+
+        async def work(who: str, patients: Sequence[str]) -> None:
+            token = self.hospital.token(who)
+            for patient in patients:
+                answers.extend(await open_chart(base, token, patient))
+
+        async def both() -> list[Answer]:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(work, self.doctors[1], self.patients[1:])  # The first was opened at sign-in.
+                nursery.start_soon(work, self.doctors[2], self.patients[:0:-1])
+            return answers
+
+        return await self._point(name, [base], both)
+
+    async def _point(self, name: str, bases: Sequence[str], work: Callable[[], Awaitable[list[Answer]]]) -> Point:
         nodes = self.hospital.cluster.pids().values()
         before = [_cpu_s(nodes), self._gateways_s()]
         began = trio.current_time()
-        answers = await closed_loop(bases, clients, seconds, draw)
+        answers = await work()
         lasted = trio.current_time() - began
         after = [_cpu_s(nodes), self._gateways_s()]
         good = [one for one in answers if one.status == 200]
@@ -169,7 +191,7 @@ async def measured_hospital(
     with Cluster.create(folder / "consortium", MEMBERS) as cluster:
         await cluster.start()
         await cluster.wait_ready()
-        with standing(await made(cluster, folder, upstream, modes=MODES)) as hospital:
+        with standing(await made(cluster, folder, upstream, modes=MODES, settings=_PATIENCE)) as hospital:
             hospital.staff(dict.fromkeys(names, "physician"))
             await hospital.start()
             house = cluster.wallet(hospital.member)
@@ -201,7 +223,7 @@ async def measured_hospital(
                 for gateway in range(len(MODES)):
                     async with client(measurement.base(gateway)) as one:
                         for who in names:
-                            answer = await one.ask(Ask(_SEARCH + next(iter(charts)), hospital.token(who)))
+                            answer = await one.ask(Ask(SMALL_SEARCH + next(iter(charts)), hospital.token(who)))
                             assert answer.status == 200, (gateway, who, answer.status, answer.body[:300])
                 yield measurement
 

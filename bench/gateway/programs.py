@@ -12,7 +12,8 @@ import trio
 from bench.procfs import Usage, usage
 from p2pledger.primitives.errors import Unavailable
 
-READY_S_MAX = 60.0
+READY_S_MAX = 240.0
+"""HAPI's JPA server takes minutes to start on a busy machine."""
 _POLL_S = 0.02
 
 

@@ -101,6 +101,7 @@ public class JpaServer {
         var server = new Server();
         var connector = new ServerConnector(server);
         connector.setHost("127.0.0.1");
+        connector.setPort(Integer.getInteger("port", 0));
         server.addConnector(connector);
         var servlet = new ServletHolder(fhir);
         servlet.setInitOrder(1);

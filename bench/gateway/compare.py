@@ -1,0 +1,238 @@
+"""Measure what a read through the gateway costs, beside release 0.2.0 and in turn with it.
+
+Each release runs its own four validators, vault service and gateway, in front of the same demo FHIR server. Two
+physicians open each chart, and the chain rests in between, as in a region with a few openings a second. Both releases
+must show the same records. This needs Linux and the Git history, but no Java.
+"""
+
+import argparse
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from statistics import fmean, median
+
+import trio
+
+from bench.baselines.released import CHECKOUT, unpack
+from bench.gateway.charts import copies
+from bench.gateway.clients import client
+from bench.gateway.hospital import small_server
+from bench.gateway.openings import SEARCHES, SMALL_SEARCH, open_chart, records_in, search
+from bench.gateway.programs import stop_in_order
+from bench.procfs import exact_cpu_s
+from bench.progress import ProgressDisplay
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
+from p2pledger.demo.r4_server import BASE
+from p2pledger.fhir.spans import extract_bundle
+from p2pledger.primitives.errors import Unavailable
+
+RELEASE, COMMIT = "0.2.0", "16bba46"
+_PARTS = ("gateway", "vault service", "four nodes")
+_REST_S = {"overlay": 0.5, "vault": 2.5}
+"""How long the stores must be unchanged. Validators report their key releases after two seconds."""
+_IDLE_S, _IN_A_ROW = 4.0, 10
+
+
+@dataclass
+class Contender:
+    """One release's running hospital, and what has been measured of it."""
+
+    process: trio.Process
+    folder: Path
+    base: str
+    tokens: Sequence[str]
+    pids: Sequence[Sequence[int]]
+    """The processes of each of `_PARTS`."""
+    idle: Sequence[float] = (0, 0, 0)
+    """CPU milliseconds per second at rest."""
+    openings: list[Sequence[float]] = field(default_factory=list)
+    """CPU milliseconds of each opening."""
+    closing_ms: float = 0
+    transactions: list[int] = field(default_factory=list)
+    """Of each opening that showed no sensitive record."""
+    added_ms: list[float] = field(default_factory=list)
+
+    @property
+    def read_ms(self) -> list[float]:
+        """CPU milliseconds per read: of each part, and of the nodes at the end."""
+        return [
+            total / len(self.openings) / SEARCHES
+            for total in (*map(sum, zip(*self.openings, strict=True)), self.closing_ms)
+        ]
+
+    def cpu_ms(self, part: int) -> float:
+        """Read a clock that stands still while this part is at rest."""
+        return 1000 * exact_cpu_s(self.pids[part]) - self.idle[part] * time.monotonic()
+
+    async def rest(self, seconds: float) -> None:
+        """Wait until no node has written to its stores for this long."""
+        files, before = list(self.folder.rglob("data.mdb")), None
+        while before != (before := [path.stat().st_mtime_ns for path in files]):
+            await trio.sleep(seconds)
+
+    async def warm_up(self, patient: str) -> None:
+        """Sign everybody in by opening a chart that is not measured, and then measure the cost of doing nothing."""
+        for token in self.tokens:
+            await open_chart(self.base, token, patient)
+        await self.rest(3)
+        before, began_s = [self.cpu_ms(part) for part in range(3)], time.monotonic()
+        await trio.sleep(_IDLE_S)
+        self.idle = [(self.cpu_ms(part) - early) / (time.monotonic() - began_s) for part, early in enumerate(before)]
+
+    async def open(self, doctor: int, patient: str, sensitive: set[str], rest_s: float) -> list[str]:
+        """Measure one opening, and return the records that it showed."""
+        executed, before = await self._executed(), [self.cpu_ms(part) for part in range(3)]
+        shown = records_in(await open_chart(self.base, self.tokens[doctor], patient))
+        await trio.sleep(1)  # The gateway delivers its access details once a second.
+        await self.rest(rest_s)
+        self.openings.append([self.cpu_ms(part) - early for part, early in enumerate(before)])
+        if sensitive.isdisjoint(shown):
+            self.transactions.append(await self._executed() - executed)
+        return shown
+
+    async def time_searches(self, upstream: str, patient: str) -> None:
+        """Time a small search in an open chart, alternating with the same search at the FHIR server."""
+        async with client(upstream) as direct, client(self.base) as through:
+            for number in range(_IN_A_ROW + 1):
+                alone, added = [await search(one, SMALL_SEARCH + patient, self.tokens[0]) for one in (direct, through)]
+                if number:  # The first pair also connects.
+                    self.added_ms.append(1000 * (added.seconds - alone.seconds))
+        await self.rest(0.2)
+
+    async def close(self) -> None:
+        """Stop the gateway, which closes its leases, and measure what that costs the nodes."""
+        before = self.cpu_ms(2)
+        os.kill(self.pids[0][0], signal.SIGTERM)
+        await self.rest(3)
+        self.closing_ms = self.cpu_ms(2) - before
+
+    async def _executed(self) -> int:
+        assert self.process.stdin is not None
+        await self.process.stdin.send_all(b"\n")
+        return int(float(await _line(self.process)))
+
+
+@asynccontextmanager
+async def contender(source: Path, folder: Path, order: Mapping[str, object]) -> AsyncIterator[Contender]:
+    """Run a hospital from the code in `source`."""
+    folder.mkdir()
+    script = str(Path(__file__).with_name("contender.py"))
+    process = await trio.lowlevel.open_process(
+        [sys.executable, "-P", "-Wignore::DeprecationWarning", script, json.dumps(order)],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        cwd=folder,
+        env={**os.environ, "PYTHONPATH": str(source)},
+    )
+    try:
+        yield Contender(process, folder, **json.loads(await _line(process)))
+    finally:
+        with trio.CancelScope(shield=True):
+            assert process.stdin is not None
+            await process.stdin.aclose()
+            await process.wait()
+
+
+async def _line(process: trio.Process) -> bytes:
+    assert process.stdout is not None
+    line = b""
+    while not line.endswith(b"\n"):
+        if not (more := await process.stdout.receive_some()):
+            raise Unavailable("a hospital has stopped; its error is above")
+        line += more
+    return line
+
+
+def _sensitive(bundle: bytes) -> set[str]:
+    items = extract_bundle(bundle)
+    labelled = zip(items, LabellingPolicy().label(items).labels, strict=True)
+    return {f"{item.resource_type}/{item.resource['id']}" for item, labels in labelled if labels != ("N",)}
+
+
+def table_of(old: Contender, new: Contender) -> str:
+    """Format both releases' figures."""
+    lines = [f"{'':58}{RELEASE:>9}{'this tree':>11}"]
+
+    def row(name: str, before: float, after: float, remark: str = "") -> None:
+        lines.append(f"{name:58}{before:9.2f}{after:11.2f}  {remark}".rstrip())
+
+    row("CPU ms per second at rest, left out below", sum(old.idle), sum(new.idle))
+    for name, *values in zip((*_PARTS, "four nodes, when the gateway stops"), old.read_ms, new.read_ms, strict=True):
+        row(f"CPU ms per read: {name}", values[0], values[1])
+    before, after = 1000 / sum(old.read_ms), 1000 / sum(new.read_ms)
+    row("reads per CPU second", before, after, f"{after / before:.1f} times")
+    before, after = median(old.added_ms), median(new.added_ms)
+    row("p50 ms added to a small search in an open chart", before, after, f"1/{before / after:.1f}")
+    if new.transactions:
+        remark = f"mean of {len(new.transactions)} openings, at most {max(new.transactions)}"
+        row(
+            "transactions per opening without sensitive records",
+            fmean(old.transactions),
+            fmean(new.transactions),
+            remark,
+        )
+    return "\n".join(lines)
+
+
+async def run(given: argparse.Namespace, folder: Path) -> None:
+    show, charts = ProgressDisplay(), dict(copies(given.charts + 1))
+    (warm, *patients), records = charts, 0
+    (source := folder / "release").mkdir()
+    await unpack(source, RELEASE, COMMIT)
+    upstream = await small_server(folder, charts.values())
+    files = {name: str(folder / "charts" / f"{number}.json") for number, name in enumerate(charts)}
+    order = {"mode": given.mode, "port": upstream.port, "charts": files}
+    try:
+        await upstream.start()
+        show.step(f"starting release {RELEASE} and this tree")
+        async with contender(source, folder / "old", order) as old, contender(CHECKOUT, folder / "new", order) as new:
+            for one in old, new:
+                await one.warm_up(warm)
+            for number, patient in enumerate(patients, start=1):
+                show.step(f"opening chart {number} of {len(patients)}")
+                sensitive = _sensitive(charts[patient])
+                for doctor in range(2):
+                    shown = [await one.open(doctor, patient, sensitive, _REST_S[given.mode]) for one in (old, new)]
+                    if shown[0] != shown[1]:
+                        raise Unavailable(
+                            f"the releases show different records: {sorted({*shown[0]} ^ {*shown[1]})[:5]}"
+                        )
+                    records += len(shown[0])
+            show.step("timing single searches")
+            for number in range(-(-given.pairs // _IN_A_ROW)):
+                for one in old, new:
+                    await one.time_searches(upstream.url + BASE, patients[number % len(patients)])
+            for one in old, new:
+                await one.close()
+    finally:
+        upstream.kill()
+    print(f"{given.mode} mode: {len(new.openings)} openings of {SEARCHES} searches each, with {records} records in all")
+    print(table_of(old, new))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python -m bench.gateway.compare", description=__doc__)
+    parser.add_argument("--charts", type=int, default=12, help="number of charts; each is opened twice")
+    parser.add_argument("--pairs", type=int, default=240, help="number of single searches to time")
+    parser.add_argument("--mode", choices=list(_REST_S), default="overlay")
+    given = parser.parse_args()
+    if min(given.charts, given.pairs) < 1:
+        parser.error("--charts and --pairs must be at least 1")
+    stop_in_order()
+    with tempfile.TemporaryDirectory(prefix="p2pledger-bench-") as name:
+        try:
+            trio.run(run, given, Path(name))
+        except Unavailable as error:
+            sys.exit(f"error: {error}")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,54 @@
+"""The load of a clinical application that opens a chart: twelve searches, four at a time, and then eight in turn."""
+
+import json
+from collections.abc import Iterable, Sequence
+
+import trio
+
+from bench.gateway.clients import Answer, Ask, Client, client
+from p2pledger.primitives.errors import Unavailable
+
+SMALL_SEARCH = "AllergyIntolerance?patient="
+"""A search with small results, so that the gateway dominates the measurement."""
+_AT_ONCE = (
+    "Patient?_id=",
+    *(f"{kind}?patient=" for kind in ("AllergyIntolerance", "Condition", "MedicationRequest", "Encounter")),
+    *(f"Observation?category={category}&patient=" for category in ("vital-signs", "laboratory")),
+    *(f"{kind}?patient=" for kind in ("Immunization", "Procedure", "CarePlan", "CareTeam", "DiagnosticReport")),
+)
+_IN_TURN = (
+    *(f"Observation?code={code}&patient=" for code in ("29463-7", "55284-4", "8302-2")),
+    "Observation?category=survey&patient=",
+    *(f"{kind}?patient=" for kind in ("Goal", "DocumentReference", "ImagingStudy", "Device")),
+)
+SEARCHES = len(_AT_ONCE) + len(_IN_TURN)
+
+
+async def open_chart(base: str, token: str, patient: str) -> list[Answer]:
+    """Return the answers to the twenty searches. The page size is stated, because servers' defaults differ."""
+    waiting, answers = iter(_AT_ONCE), list[Answer]()
+
+    async def ask(connection: Client, paths: Iterable[str]) -> None:
+        for path in paths:
+            answers.append(await search(connection, f"{path}{patient}&_count=50", token))
+
+    async with client(base) as a, client(base) as b, client(base) as c, client(base) as d:
+        async with trio.open_nursery() as nursery:
+            for connection in (a, b, c, d):
+                nursery.start_soon(ask, connection, waiting)
+        await ask(a, _IN_TURN)
+    return answers
+
+
+async def search(connection: Client, path: str, token: str) -> Answer:
+    """Send a search. Raise Unavailable if it fails or bypasses the chain, since that would falsify a measurement."""
+    answer = await connection.ask(Ask(path, token))
+    if answer.status != 200 or "warning" in answer.headers:
+        raise Unavailable(f"{path} got {answer.status}: {answer.headers.get('warning') or answer.body[:300]!r}")
+    return answer
+
+
+def records_in(answers: Sequence[Answer]) -> list[str]:
+    """Return `Type/id` for each entry of these Bundles, sorted."""
+    resources = (entry["resource"] for one in answers for entry in json.loads(one.body).get("entry", ()))
+    return sorted(f"{one['resourceType']}/{one['id']}" for one in resources)
