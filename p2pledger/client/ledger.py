@@ -23,7 +23,7 @@ from p2pledger.client.guardian_status import GuardianStatus, decode_guardian_sta
 from p2pledger.client.links import Links, Node, named
 from p2pledger.client.nonces import Lane
 from p2pledger.client.requests import FAULTS
-from p2pledger.client.shares import ShareReplies, ask_all
+from p2pledger.client.shares import HolderChoice, ShareReplies, ask_all
 from p2pledger.client.submission import Outcome, Receipt, Submitter
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.client.validator_addresses import unlisted_validators
@@ -262,7 +262,9 @@ class LedgerClient(Submitter):
             await self.update_epochs()  # Only the epochs tell of an upgrade that lets members publish addresses.
             self._links.unlisted = tuple(await unlisted_validators(self, self._links.unreachable))
 
-    async def shares(self, request: ShareRequest, enough: int | None = None) -> ShareReplies:
+    async def shares(
+        self, request: ShareRequest, enough: int | None = None, choice: HolderChoice | None = None
+    ) -> ShareReplies:
         """Ask `share_nodes` for their key shares for an allowed access, stopping once `enough` have sent them."""
         epoch = self.epochs.charters.newest.epoch
         if epoch and self._links.start_lookup(epoch):  # Otherwise we might wait for a frozen node that we do not need.
@@ -274,6 +276,7 @@ class LedgerClient(Submitter):
             self.epochs.charters,
             request,
             enough,
+            choice,
         )
 
     async def check_release(self, request: ReleaseRequest, node: Node | None = None) -> Code:

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Collection, Coroutine
 from dataclasses import dataclass
-from functools import partial
 from typing import Any
 
 import trio
@@ -17,6 +16,8 @@ from p2pledger.network.api import SharesReply
 from p2pledger.primitives.errors import InvalidInput, PeerFault, ProofError, Unavailable
 
 Ask = Callable[[Node], Coroutine[Any, Any, SharesReply]]
+HEAD_START_S, HEAD_START_PER_RECORD_S = 0.15, 0.005
+"""The most by which a validator that has just become slow can delay a read. Computing a share takes about 1 ms."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,13 +30,33 @@ class ShareReplies:
     """The nodes that failed, with their errors. A Rejected carries the code of the refusal."""
 
 
+class HolderChoice:
+    """The nodes that sent their shares first last time. They get a head start, which usually spares the others."""
+
+    def __init__(self) -> None:
+        self.quickest: frozenset[Node] = frozenset()
+
+    def forget(self) -> None:
+        self.quickest = frozenset()
+
+
 async def ask_all(
-    nodes: list[Node], ask: Ask, founding: Trusted, request: ShareRequest, enough: int | None = None
+    nodes: list[Node],
+    ask: Ask,
+    founding: Trusted,
+    request: ShareRequest,
+    enough: int | None = None,
+    choice: HolderChoice | None = None,
 ) -> ShareReplies:
-    """Ask all nodes concurrently, and stop waiting once `enough` have replied."""
+    """Ask all nodes concurrently, and stop waiting once `enough` have replied.
+
+    With a `choice`, its nodes are asked first, and the others only if one of those fails or is slow.
+    """
     seats = charters_of(founding).seats
     replies: list[SharesReply] = []
     failures: list[tuple[Node, Exception]] = []
+    first = [node for node in nodes if choice is not None and node in choice.quickest]
+    answered, has_failed = set[Node](), trio.Event()
 
     async def one(node: Node) -> None:
         try:
@@ -43,14 +64,25 @@ async def ask_all(
             _check(node, reply, seats, request)
         except (Unavailable, PeerFault, ProofError, InvalidInput, trio.TooSlowError) as error:
             failures.append((node, error))
+            has_failed.set()
             return
         replies.append(reply)
+        if enough is not None and len(answered) < enough:
+            answered.add(node)
         if enough is not None and len(replies) >= enough:
             nursery.cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:
+        for node in first:
+            nursery.start_soon(one, node)
+        if enough is not None and len(first) >= enough:
+            with trio.move_on_after(HEAD_START_S + HEAD_START_PER_RECORD_S * len(request.openings)):
+                await has_failed.wait()
         for node in nodes:
-            nursery.start_soon(partial(one, node))
+            if node not in first:
+                nursery.start_soon(one, node)
+    if choice is not None:
+        choice.quickest = frozenset(answered)
     return ShareReplies(tuple(replies), tuple(failures))
 
 

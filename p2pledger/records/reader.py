@@ -20,7 +20,7 @@ import trio
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.plurals import counted
-from p2pledger.client.shares import ShareReplies
+from p2pledger.client.shares import HolderChoice, ShareReplies
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.key_release.policy import ReleaseRequest, label_of
@@ -203,8 +203,12 @@ async def read_records(
     ticket: Ticket,
     wanted: Sequence[RecordRef] | None = None,
     progress: Progress = silent,
+    *,
+    choice: HolderChoice | None = None,
 ) -> ReadResult:
     """Fetch, decrypt and verify the `wanted` records of an allowed access, by default its whole scope.
+
+    A program that reads often should pass the same `choice` each time, to spare the validators that it does not need.
 
     Raises RecordMismatch if a record does not match its commitment, Rejected if more than f validators refuse with the
     same code, Unavailable (with each validator's reason) if fewer than t send valid shares, and the source's errors.
@@ -219,7 +223,7 @@ async def read_records(
         for places in portions([opening_of(one) for one in sealed]):
             portion = [sealed[place] for place in places]
             job = _Job(ticket, portion, partial(_report_progress, progress, len(opened), len(refs)))
-            content_keys, names = await _keys_of(ledger, job)
+            content_keys, names = await _keys_of(ledger, job, choice)
             blamed.update(dict.fromkeys(names))
             opened += await trio.to_thread.run_sync(_decrypted, job, content_keys)
     order = {(ref.batch_id, ref.index): place for place, ref in enumerate(refs)}
@@ -262,14 +266,18 @@ class _Job:
         return ReleaseRequest(ticket.access_id, ticket.salt, ticket.scope, openings)
 
 
-async def _keys_of(ledger: LedgerClient, job: _Job) -> tuple[list[bytes], list[ValidatorFailure]]:
+async def _keys_of(
+    ledger: LedgerClient, job: _Job, choice: HolderChoice | None
+) -> tuple[list[bytes], list[ValidatorFailure]]:
     """Recover the content keys from the first t replies, or from all validators' replies if those are not enough."""
     secret = secret_of(opening_of(job.sealed[0]))
     holders = await holders_of(ledger, secret)
-    heard = await ledger.shares(job.request, enough=holders.release.threshold)
+    heard = await ledger.shares(job.request, holders.release.threshold, choice)
     opening = _Opening(job, holders)
     await trio.to_thread.run_sync(opening.add, heard.replies)
     if opening.lacks_shares:
+        if choice is not None:
+            choice.forget()
         if opening.was_reshared:
             opening = _Opening(job, await newest_holders_of(ledger, secret))
         await ledger.find_validators()

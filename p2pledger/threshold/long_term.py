@@ -10,10 +10,9 @@ The private key x never exists in one place.
 4. The reader decrypts with x·U = Σ λ_i·D_i from any t shares. If that fails, it verifies the proofs, notes the invalid
    shares, and uses others.
 
-Three alternatives were rejected. One proof for all shares of a request would need as many multiplications, and if its
-coefficients were the capsules' challenges, a cheater would know them in advance. If readers asked only t holders, one
-slow holder would delay them. And if proofs were made only on demand, an unreported release could not be traced to its
-validator.
+Two alternatives were rejected. One proof for all shares of a request would need as many multiplications, and if its
+coefficients were the capsules' challenges, a cheater would know them in advance. And if proofs were made only on
+demand, an unreported release could not be traced to its validator.
 """
 
 from collections.abc import Callable, Mapping

@@ -20,6 +20,7 @@ from p2pledger.gateway.access.query import RecordQuery, Slice, Visible
 from p2pledger.gateway.access.timing import DecisionTiming
 from p2pledger.gateway.backends.failover import Failover
 from p2pledger.gateway.backends.vault_sessions import SESSION_MS, Readable, VaultSessions, VaultUnreachable, served_part
+from p2pledger.gateway.backends.vault_sketches import CodeSketches
 from p2pledger.gateway.bundles import remarks_of
 from p2pledger.gateway.http.errors import NEEDS_PATIENT, NO_LEDGER, NO_METHOD, NOT_FOUND, Ended, Fault
 from p2pledger.gateway.provenance import custodian_reference, provenance
@@ -76,6 +77,7 @@ class VaultReading:
     directory: PeopleDirectory
     sessions: VaultSessions
     pace: DecisionTiming = field(default_factory=DecisionTiming)
+    _sketches: CodeSketches = field(default_factory=CodeSketches)
     _written: OrderedDict[tuple[str, str, str], str] = field(default_factory=OrderedDict)
     """The patient of each record that was created recently, by its writer's subject, its type and its id."""
 
@@ -186,7 +188,11 @@ class VaultReading:
         if filters or enquiry.caller.scopes.has_conditions:
             if len(found) > _OPENED_MAX:
                 raise Ended(_TOO_MANY_TO_OPEN)
-            fitting = search.results(await self._paired(enquiry, asker, found), lambda pair: pair[1].resource)
+            async with self._sketches.turn((asker.persona.account, patient, resource_types[0])):
+                candidates = self._sketches.candidates(found, resource_types[0], filters, enquiry.now_ms)
+                opened = await self._paired(enquiry, asker, candidates)
+                self._sketches.note(opened, enquiry.now_ms)
+            fitting = search.results(opened, lambda pair: pair[1].resource)
             if ranking is not None:
                 fitting = ranking.sorted(
                     fitting, lambda pair: name(pair[0]), lambda pair: ranking.rank(pair[1].resource)

@@ -9,15 +9,19 @@ from collections import OrderedDict
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from secrets import token_bytes
 
 import trio
 
+from p2pledger.client.shares import HolderChoice
 from p2pledger.custodian.client import CustodianClient, RequestableRecords
 from p2pledger.fhir.compartments import RELATED_CLASSES
 from p2pledger.gateway.access.decisions import Decisions
 from p2pledger.gateway.access.ledgers import Ledgers
 from p2pledger.gateway.access.precheck import Request, Requester, slip_of
+from p2pledger.gateway.backends.chart_changes import ChartChanges
+from p2pledger.gateway.backends.vault_batches import ReleaseBatches
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
@@ -100,20 +104,27 @@ class _Session:
     denied_until_ms: int = 0
     records: tuple[Readable, ...] = ()
     office: CustodianClient | None = None
-    is_outdated: bool = False
-    """One of its records has a newer version, for which the chain is to be asked."""
+    stamp: bytes = b""
+    """The chart's stamp when it was listed. If that changes, the chain is asked again."""
     lock: trio.Lock = field(default_factory=trio.Lock)
 
 
 class VaultSessions:
     """The accesses in use at one gateway."""
 
-    def __init__(self, chain: ChainId, ledgers: Ledgers, decisions: Decisions, denial_every_ms: int = 0) -> None:
+    def __init__(
+        self,
+        chain: ChainId,
+        ledgers: Ledgers,
+        decisions: Decisions,
+        denial_every_ms: int = 0,
+        changes: ChartChanges | None = None,
+    ) -> None:
         """A reader who may see nothing of a chart gets at most one log entry for it in `denial_every_ms`."""
-        self._denial_every_ms = denial_every_ms
+        self._denial_every_ms, self._changes = denial_every_ms, changes or ChartChanges()
         self._chain, self._ledgers, self._decisions = chain, ledgers, decisions
         self._sessions: OrderedDict[tuple[bytes, str, bytes, bytes], _Session] = OrderedDict()
-        self._cache = SealedCache()
+        self._cache, self._batches, self._holders = SealedCache(), ReleaseBatches(), HolderChoice()
 
     async def records(self, asker: Requester, office: CustodianClient, pid: bytes, now_ms: int) -> tuple[Readable, ...]:
         """What somebody may read of a chart, after the chain has allowed it; nothing, with a line in the log, else."""
@@ -123,14 +134,15 @@ class VaultSessions:
         if len(self._sessions) > _SESSIONS_MAX:
             self._sessions.popitem(last=False)
         async with session.lock:
-            if session.until_ms <= now_ms or session.is_outdated:
+            stamp = self._changes.stamp(pid)
+            if session.until_ms <= now_ms or session.stamp != stamp:
                 parts = await office.allowed(asker.persona, pid, asker.purpose)
                 is_logged = not parts and now_ms < session.denied_until_ms
                 session.records = () if is_logged else await self._asked(asker, pid, office, parts)
                 if not is_logged:
                     session.denied_until_ms = 0 if parts else now_ms + self._denial_every_ms
                 session.until_ms = asker.not_after_ms if session.records else 0
-                session.office, session.is_outdated = office, False
+                session.office, session.stamp = office, stamp
         return session.records
 
     async def versions(self, asker: Requester, one: Readable) -> tuple[Readable, ...]:
@@ -144,15 +156,14 @@ class VaultSessions:
 
     def outdate(self, pid: bytes) -> None:
         """This patient's chart must be listed anew: a record has a new version, or its vault is silent."""
-        for key, session in self._sessions.items():
-            session.is_outdated |= key[3] == pid
+        self._changes.note(pid)
 
     async def renew(self, asker: Requester, now_ms: int) -> None:
         """Ask anew for charts that somebody is reading, and that have changed."""
         mine = (asker.persona.account, asker.purpose)
         for (account, purpose, _, pid), session in list(self._sessions.items()):
             is_read = (account, purpose) == mine and session.until_ms > now_ms
-            if is_read and session.is_outdated and session.office is not None:
+            if is_read and session.stamp != self._changes.stamp(pid) and session.office is not None:
                 with suppress(Unavailable, PeerFault):  # whoever asks for a record of that chart hears it
                     await self.records(asker, session.office, pid, now_ms)
 
@@ -200,14 +211,12 @@ class VaultSessions:
 
         Who is refused asks the chain anew next time.
         """
-        ledger, found = self._ledgers.of(asker.persona.signing), dict[RecordRef, OpenedRecord]()
+        found = dict[RecordRef, OpenedRecord]()
         tickets = {one.ticket.access_id: one for one in wanted}
         for access_id, first in tickets.items():
             refs = [one.record.ref for one in wanted if one.ticket.access_id == access_id]
-            office = first.office
-            vault = VaultSource(office.address, asker.persona.signing, self._chain, office.links)
             try:
-                reading = await read_records(ledger, CachedSource(vault, self._cache), first.ticket, refs)
+                opened = await self._batches.read(access_id, refs, partial(self._read, asker, first))
             except (VaultUnreachable, trio.Cancelled):  # a vault that hangs lets the request run out of time
                 self.outdate(first.ticket.pid)
                 raise
@@ -217,8 +226,15 @@ class VaultSessions:
                 else:
                     self._end(access_id)
                 raise
-            found.update((one.ref, one) for one in reading.records)
+            found.update((one.ref, one) for one in opened)
         return [found[one.record.ref] for one in wanted]
+
+    async def _read(self, asker: Requester, access: Readable, refs: Sequence[RecordRef]) -> Sequence[OpenedRecord]:
+        office, signing = access.office, asker.persona.signing
+        source = CachedSource(VaultSource(office.address, signing, self._chain, office.links), self._cache)
+        return (
+            await read_records(self._ledgers.of(signing), source, access.ticket, refs, choice=self._holders)
+        ).records
 
     def _end(self, access_id: bytes) -> None:
         for session in self._sessions.values():
