@@ -18,6 +18,8 @@ from p2pledger.node.home.home import read_bounded
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 FILE = "gateway.toml"
+WORKERS_MAX = 8
+"""A node accepts 16 sessions of one key, and an organisation should be able to run two gateways."""
 OWN_VAULT = "vault"
 """The name of our own vault as a source of a merged chart."""
 _SOURCE_NAME = "^[a-z0-9-]{1,32}$"
@@ -166,7 +168,7 @@ class RoleLimitsSection(_Section, frozen=True):
 
 
 class LimitsSection(_Section, frozen=True):
-    """Limits on the load of one gateway process."""
+    """Limits on the load of each worker process. Those for one caller and for exports hold for the whole gateway."""
 
     requests: Annotated[int, Meta(ge=1, le=10_000)] = 200
     """Requests in progress at one time, from all callers together."""
@@ -179,7 +181,9 @@ class LimitsSection(_Section, frozen=True):
     this many of each. Beyond that it searches for references, which misses those in extensions. Raise it if you have
     such references; every answer then costs more."""
     memory_mib: Annotated[int, Meta(ge=16, le=65_536)] = 128
-    """Total size of the records that all requests may hold, as sent. The process needs several times as much memory."""
+    """Total size of the records that all requests may hold, as sent. An eighth as much again is kept in parsed form
+    between requests. The process needs several times as much memory.
+    """
     exports_mib: Annotated[int, Meta(ge=1, le=16_777_216)] = 1_024
     """Total size of the bulk exports on disk. Each is kept for a day, unless its client deletes it."""
     request_s: Seconds = 10.0
@@ -236,6 +240,8 @@ class GatewayConfig(_Section, frozen=True):
     """
     listen: str = "127.0.0.1:8443"
     """The address of the FHIR interface. It must be loopback unless `certificate` is set."""
+    workers: Annotated[int, Meta(ge=1, le=WORKERS_MAX)] = 1
+    """How many processes share `listen`; use up to one for each core. Each caller is served by one of them."""
     ops_listen: str = "127.0.0.1:7425"
     """The address for health checks and metrics. It has no authentication, so it must normally be loopback."""
     ops_allow_remote: bool = False

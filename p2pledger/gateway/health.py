@@ -5,6 +5,7 @@ out of service would stop patient care.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 
 import httpx2
@@ -19,15 +20,18 @@ from p2pledger.gateway.auth.staff_keys import GATEWAY
 from p2pledger.gateway.federation.exchange import NO_HOUSE
 from p2pledger.gateway.http.client import client, get
 from p2pledger.gateway.http.errors import FHIR_JSON, NO_UPSTREAM, NOT_FOUND, Ended
+from p2pledger.gateway.http.forwarding import Endpoint
 from p2pledger.gateway.upstream import SEARCH_REFUSED, Upstream
 from p2pledger.gateway.wiring import GatewaySetup, Running, open_custodian_client, opened
+from p2pledger.gateway.worker_metrics import CombinedMetrics
+from p2pledger.gateway.workers import Workers
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.vault.connection import VaultAddress, open_vault
 from p2pledger.vault.custodian_wire import AllowedReply, ListAllowed
 from p2pledger.vault.wire import AskStandIn
 
-_CHECK_S, _CHART_S = 3.0, 60.0
+_CHECK_S, _CHART_S, _WORKER_S = 3.0, 60.0, 20.0
 _NOBODY = "p2pledger-check"
 """The patient id that is searched for if no test patient is configured."""
 Check = Callable[[], Awaitable[object]]
@@ -146,7 +150,7 @@ async def _answers(http: httpx2.AsyncClient, base: str) -> None:
         raise Ended(NO_HOUSE)
 
 
-def ops_app(running: Running) -> Starlette:
+def ops_app(running: Running, workers: Workers | None = None) -> Starlette:
     """Build the application for the ops port. It has no authentication, so it is for this machine only."""
     registry = running.registry
     Gauge("p2pledger_gateway_degraded", "1 while the chain gives no decisions.", registry=registry).set_function(
@@ -181,7 +185,34 @@ def ops_app(running: Running) -> Starlette:
     async def metrics(request: Request) -> Response:
         return PlainTextResponse(generate_latest(registry))
 
-    return Starlette(routes=[Route("/livez", livez), Route("/readyz", readyz), Route("/metrics", metrics)])
+    endpoints = {"/livez": livez, "/readyz": readyz, "/metrics": metrics}
+    return Starlette(
+        routes=[Route(at, one if workers is None else _of_all(workers, one)) for at, one in endpoints.items()]
+    )
+
+
+def _of_all(workers: Workers, endpoint: Endpoint) -> Endpoint:
+    """Return an endpoint that asks every worker, and fails if one does. Partial metrics would look like a restart."""
+    known_as = workers.forwarding.register(endpoint)
+
+    async def answer(request: Request) -> Response:
+        found: list[Response] = [
+            PlainTextResponse(f"worker {one} does not answer\n", 503) for one in range(workers.count)
+        ]
+
+        async def ask(worker: int) -> None:
+            with trio.move_on_after(_WORKER_S), suppress(Ended):
+                found[worker] = await workers.forwarding.forward(worker, known_as, request)
+
+        async with trio.open_nursery() as nursery:
+            for worker in range(workers.count):
+                nursery.start_soon(ask, worker)
+        worst = max(found, key=lambda one: one.status_code)
+        if worst.status_code != 200 or request.url.path != "/metrics":
+            return worst
+        return PlainTextResponse(generate_latest(CombinedMetrics([bytes(one.body).decode() for one in found])))
+
+    return answer
 
 
 __getattr__ = names_of(__name__)

@@ -41,6 +41,7 @@ from p2pledger.gateway.auth.role_limits import RoleLimitTable
 from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.auth.tokens import Provider
 from p2pledger.gateway.auth.upstream_credentials import upstream_auth
+from p2pledger.gateway.backends.chart_changes import ChartChanges
 from p2pledger.gateway.backends.failover import Failover, FailoverLinks
 from p2pledger.gateway.backends.overlay import OverlayReading
 from p2pledger.gateway.backends.overlay_write import OverlayWriting
@@ -61,6 +62,7 @@ from p2pledger.gateway.folder import LABELS, STAFF
 from p2pledger.gateway.http.client import client, get
 from p2pledger.gateway.http.errors import NO_PROVIDER, Ended
 from p2pledger.gateway.r4 import ELSEWHERE, OVERLAY, VAULT
+from p2pledger.gateway.record_cache import RecordCache
 from p2pledger.gateway.routes.export import ExportHandler
 from p2pledger.gateway.routes.export_files import Bounds, ExportFolder
 from p2pledger.gateway.routes.export_jobs import Exports
@@ -115,6 +117,7 @@ class GatewaySetup:
     """The other vault services of the custodian at each address, our own included."""
     worker: int = 0
     """The number of this process among those that share the gateway's folder."""
+    chart_changes: ChartChanges = field(default_factory=ChartChanges)
 
     @property
     def journal_folder(self) -> Path:
@@ -136,6 +139,8 @@ class GatewaySetup:
     def vault_links(self, nursery: trio.Nursery) -> FailoverLinks:
         """Return the gateway's connections to vault services."""
         links = FailoverLinks(nursery, self.founding.chain, self.staff_keys().persona("", GATEWAY).signing)
+        # However many workers it has, a gateway takes at most half of what a vault service accepts.
+        links.connections_max = 2 * links.connections_max // max(self.config.workers, 2)
         for address, others in self.further_services.items():
             links.add_services(address, others)
         return links
@@ -175,7 +180,9 @@ class GatewaySetup:
             yield None
             return
         async with client(limits.upstream_s, upstream_auth(self.folder, settings, http, self.now_s)) as own:
-            yield Upstream(own, settings.upstream.rstrip("/"), limits.records)
+            yield Upstream(
+                own, settings.upstream.rstrip("/"), limits.records, cache=RecordCache(limits.memory_mib * 2**20 // 8)
+            )
 
 
 @dataclass(frozen=True, slots=True)
@@ -312,7 +319,9 @@ def _deciders(
     ledgers = Ledgers(directory.ledger)
     decisions = Decisions(ledgers, journal, setup.own_node)
     is_merged = setup.config.vault.merge or setup.custodians or any(one.is_merged for one in setup.houses)
-    sessions = VaultSessions(setup.founding.chain, ledgers, decisions, DENIAL_EVERY_MS if is_merged else 0)
+    sessions = VaultSessions(
+        setup.founding.chain, ledgers, decisions, DENIAL_EVERY_MS if is_merged else 0, setup.chart_changes
+    )
     return decisions, sessions, Leases(setup.config.leases, directory, decisions, ledgers, details, setup.own_node)
 
 

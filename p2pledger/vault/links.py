@@ -39,7 +39,10 @@ class VaultConnectionPool:
     def __init__(self, nursery: trio.Nursery, chain: ChainId, account: SigningKey) -> None:
         self._nursery, self._chain, self._account = nursery, chain, account
         self._idle: defaultdict[VaultAddress, list[_PooledConnection]] = defaultdict(list)
-        self._room: defaultdict[VaultAddress, trio.Semaphore] = defaultdict(lambda: trio.Semaphore(CONNECTIONS_MAX))
+        self.connections_max = CONNECTIONS_MAX
+        self._room: defaultdict[VaultAddress, trio.Semaphore] = defaultdict(
+            lambda: trio.Semaphore(self.connections_max)
+        )
         self._direct_until: dict[VaultAddress, float] = {}
         """For vaults that do not support requests on behalf of a reader: when to try one again."""
 

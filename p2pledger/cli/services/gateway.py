@@ -178,9 +178,8 @@ def start(
     Example:
       p2pledger gateway start gw
     """
-    import trio
-
-    from p2pledger.gateway.serve import run
+    from p2pledger.gateway.serve import run_process
+    from p2pledger.gateway.workers import run_workers
     from p2pledger.node.monitoring.logs import configure_logs
     from p2pledger.node.process import become_daemon
 
@@ -193,7 +192,7 @@ def start(
     become_daemon()
     configure_logs(setup.config.log_level, setup.config.log_format)
     gc.freeze()  # Otherwise every full garbage collection scans all modules, and delays every response.
-    trio.run(run, setup)
+    run_workers(setup, run_process)
 
 
 def _start_own(connection: Connection, vaults: tuple[str, ...], port: int) -> None:

@@ -6,7 +6,7 @@ custodian service is down, and nothing is lost in a crash. The same sync extends
 
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from itertools import chain, compress
 from pathlib import Path
@@ -144,6 +144,15 @@ class DetailQueue:
                     yield self._store
         except (sqlite3.Error, OSError) as error:
             raise StoreError(f"{self._path}: {error}") from error
+
+
+def is_drained(folder: Path) -> bool:
+    """Return whether a journal folder has no details to deliver and no leases to close. Raises StoreError."""
+    try:
+        with closing(_opened(folder / FILE)) as store:
+            return store.execute("SELECT 1 FROM details UNION ALL SELECT 1 FROM leases").fetchone() is None
+    except (sqlite3.Error, OSError) as error:
+        raise StoreError(f"{folder / FILE}: {error}") from error
 
 
 def _opened(path: Path) -> sqlite3.Connection:

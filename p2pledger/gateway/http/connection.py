@@ -49,7 +49,7 @@ class Connection:
         self._start_idling()
         with self._reading, suppress(*_BROKEN):
             while data := await self._stream.receive_some():
-                await protocol.handle(RawData(data))
+                await protocol.handle(RawData(bytes(data)))
         await protocol.handle(Closed())
 
     def close_if_idle(self) -> None:

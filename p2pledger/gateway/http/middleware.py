@@ -5,6 +5,7 @@ The log line has the route, status and duration, but never an address, query, id
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from hashlib import blake2b
 from typing import TypeAlias
 
@@ -27,6 +28,8 @@ from p2pledger.gateway.http.errors import (
     Fault,
     fault_of,
 )
+from p2pledger.gateway.http.forwarding import Endpoint
+from p2pledger.network.tracing import HEADER, record_http_status, request_span
 
 _TAKEN = ("application/fhir+json", "application/json", "application/*", "*/*", "json")
 _GONE = Fault(400, "invalid", "The client disconnected before the request was complete.")
@@ -45,21 +48,21 @@ class HttpReply:
 
 
 Handler: TypeAlias = Callable[[Request], Awaitable[HttpReply]]
+Placement: TypeAlias = Callable[[Endpoint, str, float], Endpoint]
+"""Given an endpoint, its route and its time limit, returns one that runs it in the right worker process."""
 
 
 class Gate:
     """Lets in as much as the gateway can take."""
 
-    def __init__(self, limits: LimitsSection, registry: CollectorRegistry) -> None:
-        self._limits = limits
+    def __init__(self, limits: LimitsSection, registry: CollectorRegistry, place: Placement | None = None) -> None:
+        self._limits, self._place = limits, place
         self._admission = Admission(limits)
         self._seconds = Histogram(
             "p2pledger_gateway_request_seconds", "Time to answer a request.", ("route", "status"), registry=registry
         )
 
-    def to(
-        self, handler: Handler, route: str, also: Sequence[str] = (), at_least_s: float = 0
-    ) -> Callable[[Request], Awaitable[Response]]:
+    def to(self, handler: Handler, route: str, also: Sequence[str] = (), at_least_s: float = 0) -> Endpoint:
         """Wrap a handler for Starlette.
 
         `also` lists the formats that clients may ask for besides JSON, and `at_least_s` raises the time limit.
@@ -68,13 +71,21 @@ class Gate:
 
         async def answer(request: Request) -> Response:
             began = trio.current_time()
-            found = await self._answered(handler, request, also, limit_s)
+            with request_span(route, request.headers.get(HEADER, "")):
+                found = await self._answered(handler, request, also, limit_s)
+                record_http_status(found.status)
             seconds = trio.current_time() - began
             self._seconds.labels(route, str(found.status)).observe(seconds)
             _log.info("request_answered", route=route, status=found.status, ms=round(seconds * 1000))
             return _response(found)
 
-        return answer
+        return answer if self._place is None else partial(self._placed, self._place(answer, route, limit_s))
+
+    async def _placed(self, endpoint: Endpoint, request: Request) -> Response:
+        try:
+            return await endpoint(request)
+        except Exception as error:
+            return _response(_refusal(self._told(error)))
 
     async def unknown(self, request: Request, error: Exception) -> Response:
         """What no route leads to."""

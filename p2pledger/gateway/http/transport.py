@@ -15,6 +15,7 @@ import httpx2
 import trio
 
 from p2pledger.network.streams import RECEIVE_BYTES, TcpStream
+from p2pledger.network.tracing import HEADER, call_span, current_traceparent, record_http_status
 
 CONNECTIONS_MAX, _IDLE_MAX = 100, 32
 _IDLE_S = 4.0
@@ -35,6 +36,14 @@ class PooledTransport(httpx2.AsyncBaseTransport):
 
     async def handle_async_request(self, request: httpx2.Request) -> httpx2.Response:
         """Return the response once its head has arrived. Raise httpx2.TransportError."""
+        with call_span("HTTP"):
+            if parent := current_traceparent():
+                request.headers[HEADER] = parent
+            response = await self._send(request)
+            record_http_status(response.status_code)
+            return response
+
+    async def _send(self, request: httpx2.Request) -> httpx2.Response:
         data, url = _head(request) + request.content, request.url
         if url.scheme not in _PORTS:
             raise httpx2.UnsupportedProtocol("only http and https are supported")

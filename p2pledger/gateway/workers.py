@@ -1,0 +1,163 @@
+"""Run a gateway as several processes that share one port, and start and stop them together.
+
+The process that was started is the first worker, and forks the others. Each is a whole gateway with its own journal
+folder; `affinity` decides which one answers. If any worker dies, the gateway stops, so that its service manager
+restarts it and every journal is taken up again.
+"""
+
+import os
+import signal
+import socket
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import NoReturn
+
+import structlog
+import trio
+
+from p2pledger.gateway.access.detail_queue import is_drained
+from p2pledger.gateway.access.journal import Journal
+from p2pledger.gateway.config import WORKERS_MAX
+from p2pledger.gateway.http.forwarding import Forwarding
+from p2pledger.gateway.wiring import GatewaySetup
+from p2pledger.node.config import Address
+from p2pledger.primitives.errors import ConfigError, Unavailable
+
+_STOP, _STEP = b"s", b"."
+_STEP_S = 60.0
+"""How long the first worker waits for another to start, or to finish a step of stopping."""
+_log = structlog.get_logger()
+
+
+class Workers:
+    """One worker's view of all of them."""
+
+    def __init__(self, number: int, shared: "_Shared", lifelines: Sequence[socket.socket]) -> None:
+        self.number, self.count = number, len(shared.entrances)
+        self.listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(one)) for one in shared.ports]
+        self.forwarding = Forwarding(shared.entrances[number][0], [outer for _, outer in shared.entrances])
+        self.has_failed = self._is_finishing = False
+        self._lifelines = [trio.socket.from_stdlib_socket(one) for one in lifelines]
+        """The first worker has a connection to each of the others. Its end tells that a process has died."""
+        self._steps = [trio.open_memory_channel[None](4) for _ in lifelines]
+
+    def watch(self, nursery: trio.Nursery, stopping: trio.Event) -> None:
+        """Set `stopping` when the first worker says so, or when another one dies."""
+        for place in range(len(self._lifelines)):
+            nursery.start_soon(self._listen, place, stopping)
+
+    async def meet(self) -> None:
+        """Wait until every living worker has come to this step."""
+        if self.number:
+            await self._tell(_STEP)
+            await self._heard(0)
+            return
+        for place in range(len(self._lifelines)):
+            await self._heard(place)
+        await self._tell(_STEP)
+
+    async def stop_all(self) -> None:
+        if not self.number:
+            await self._tell(_STOP)
+
+    async def in_turn(self, work: Callable[[], Awaitable[None]]) -> None:
+        """Have the workers do their last work one after another, because they sign with the same key."""
+        self._is_finishing = True
+        if self.number:
+            await self._heard(0)
+        await work()
+        for place, lifeline in enumerate(() if self.number else self._lifelines):
+            with suppress(OSError):
+                await lifeline.send(_STEP)
+            await self._heard(place)  # It answers by exiting.
+
+    async def _listen(self, place: int, stopping: trio.Event) -> None:
+        with self._steps[place][0] as steps, suppress(OSError):
+            while message := await self._lifelines[place].recv(1):
+                if message == _STOP:
+                    stopping.set()
+                else:
+                    steps.send_nowait(None)
+        if self.number:  # Free the port and the journal at once, since the gateway may already be restarting.
+            os._exit(1)
+        self.has_failed |= not self._is_finishing
+        stopping.set()
+
+    async def _heard(self, place: int) -> None:
+        with trio.move_on_after(float("inf") if self.number else _STEP_S), suppress(trio.EndOfChannel):
+            await self._steps[place][1].receive()
+
+    async def _tell(self, message: bytes) -> None:
+        for lifeline in self._lifelines:
+            with suppress(OSError):
+                await lifeline.send(message)
+
+
+Serve = Callable[[GatewaySetup, Workers | None], Awaitable[None]]
+
+
+@dataclass(frozen=True, slots=True)
+class _Shared:
+    """The sockets that all workers inherit."""
+
+    ports: Sequence[socket.socket]
+    entrances: Sequence[tuple[socket.socket, socket.socket]]
+
+
+def run_workers(setup: GatewaySetup, serve: Serve) -> None:
+    """Run `serve` in every worker. Call it before any thread starts. Raise ConfigError, or Unavailable if one dies."""
+    setups = [replace(setup, worker=number) for number in range(WORKERS_MAX)]
+    setups = [one for one in setups if one.worker < setup.config.workers or _has_backlog(one)]
+    if len(setups) == 1:
+        trio.run(serve, setup, None)
+        return
+    shared = _Shared(_bind(setup.config.listen), [socket.socketpair() for _ in setups])
+    children: dict[int, socket.socket] = {}
+    try:
+        for number, own in enumerate(setups[1:], start=1):
+            ours, theirs = socket.socketpair()
+            if not (pid := os.fork()):
+                for other in ours, *children.values():
+                    other.close()
+                _run_child(serve, own, Workers(number, shared, [theirs]))
+            theirs.close()
+            children[pid] = ours
+        workers = Workers(0, shared, [*children.values()])
+        trio.run(serve, setup, workers)
+    finally:
+        for pid in children:
+            os.kill(pid, signal.SIGKILL)  # After an orderly stop it has exited already.
+            os.waitpid(pid, 0)
+    if workers.has_failed:
+        raise Unavailable("a worker process has died, so the gateway has stopped; check its log and start it again")
+
+
+def _run_child(serve: Serve, setup: GatewaySetup, workers: Workers) -> NoReturn:
+    try:
+        for number in signal.SIGINT, signal.SIGTERM:  # These reach all processes, but the first worker leads the stop.
+            signal.signal(number, lambda *_: None)
+        structlog.contextvars.bind_contextvars(worker=setup.worker)
+        trio.run(serve, setup, workers)
+        os._exit(0)
+    except BaseException as error:
+        _log.error("gateway_worker_failed", exc_info=error)
+    finally:
+        os._exit(1)
+
+
+def _has_backlog(setup: GatewaySetup) -> bool:
+    """Return whether a worker that is no longer configured must still run, to deliver or report what it has left."""
+    if not setup.journal_folder.exists():
+        return False
+    journal = Journal(setup.journal_folder)
+    return bool(len(journal) or journal.contradicted) or not is_drained(setup.journal_folder)
+
+
+def _bind(listen: str) -> list[socket.socket]:
+    where = Address.parse(listen)
+    try:
+        found = socket.getaddrinfo(where.host, where.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        return [socket.create_server(address, family=family) for family, _, _, _, address in dict.fromkeys(found)]
+    except OSError as error:
+        raise ConfigError(f"listen = {listen!r} cannot be used: {error.strerror}; choose another address") from error

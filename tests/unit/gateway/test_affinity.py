@@ -1,0 +1,89 @@
+"""Requests reach the right worker whole. Here two workers share a process; tests/hospital has real ones."""
+
+import socket
+from collections.abc import AsyncIterator
+from functools import partial
+from types import SimpleNamespace
+from typing import Any
+
+import httpx2
+import pytest
+import trio
+from prometheus_client import CollectorRegistry
+from starlette.applications import Starlette
+from starlette.requests import Request
+from starlette.routing import Route
+
+from p2pledger.gateway.affinity import Affinity, worker_of
+from p2pledger.gateway.auth.scopes import Scopes
+from p2pledger.gateway.auth.tokens import Bearer
+from p2pledger.gateway.config import LimitsSection
+from p2pledger.gateway.http.errors import NO_TOKEN, Ended
+from p2pledger.gateway.http.forwarding import Forwarding
+from p2pledger.gateway.http.limits import Room
+from p2pledger.gateway.http.middleware import Gate, HttpReply
+from p2pledger.gateway.portal_wire import VERIFIED_CALLER
+from p2pledger.gateway.routes.write import body_of
+
+CALLERS = {worker_of(name, 2): {"Authorization": name} for name in "abcdefgh"}
+SIGNED = Bearer("issuer", CALLERS[1]["Authorization"], Scopes.parse("patient/*.rs?code=1"), "7", True, None, 1.5)
+
+
+async def with_portal(app: Starlette, scope: Any, receive: Any, send: Any) -> None:
+    await app(scope | ({VERIFIED_CALLER: SIGNED} if "portal" in Request(scope).headers else {}), receive, send)
+
+
+async def caller(authorization: str | None) -> Any:
+    if authorization is None:
+        raise Ended(NO_TOKEN)
+    return SimpleNamespace(subject=authorization)
+
+
+async def echo(worker: int, request: Request) -> HttpReply:
+    assert request.client is not None
+    assert request.scope.get(VERIFIED_CALLER) == (SIGNED if "portal" in request.headers else None)
+    seen = f"{worker} {request.client.host} {request.path_params['id']} {request.query_params}"
+    return HttpReply(await body_of(request, 1_000_000), {"Seen": seen})
+
+
+@pytest.fixture
+async def fronts(nursery: trio.Nursery) -> list[httpx2.AsyncClient]:
+    """A client of each worker."""
+    entrances, found = [socket.socketpair() for _ in range(2)], []
+    provider: Any = SimpleNamespace(caller=caller)
+    for number, (entrance, _) in enumerate(entrances):
+        forwarding = Forwarding(entrance, [outer.dup() for _, outer in entrances])
+        gate = Gate(LimitsSection(), CollectorRegistry(), Affinity(number, 2, forwarding, provider).placed)
+        paths = "/Patient/{id}", "/$export/{id}", "/Subscription/{id}"
+        app = Starlette(routes=[Route(at, gate.to(partial(echo, number), at), methods=["POST"]) for at in paths])
+        nursery.start_soon(forwarding.serve, Room(2**24))
+        found.append(
+            httpx2.AsyncClient(transport=httpx2.ASGITransport(partial(with_portal, app)), base_url="http://gateway")
+        )
+    return found
+
+
+async def test_a_caller_has_one_worker_and_the_first_has_what_is_shared(fronts: list[httpx2.AsyncClient]) -> None:
+    cases = [
+        ("Patient", CALLERS[0], 0),
+        ("Patient", CALLERS[1], 1),
+        ("Patient", {}, 0),
+        ("Patient", {"Portal": "1"}, 1),
+    ]
+    for http in fronts:
+        for kind, headers, worker in [*cases, ("$export", CALLERS[1], 0), ("Subscription", CALLERS[1], 0)]:
+            answer = await http.post(f"/{kind}/7?a=b", headers=headers, content=b"x" * 500_000)
+            assert (answer.headers["seen"], answer.content) == (f"{worker} 127.0.0.1 7 a=b", b"x" * 500_000)
+
+
+@pytest.mark.parametrize(("pause_s", "status"), [(0, 413), (15, 503), (100, 503)])
+async def test_a_body_that_is_too_long_or_too_slow_leaves_the_next_request_intact(
+    fronts: list[httpx2.AsyncClient], autojump_clock: object, pause_s: float, status: int
+) -> None:
+    async def endless() -> AsyncIterator[bytes]:
+        while True:
+            yield b"x" * 100_000
+            await trio.sleep(pause_s)
+
+    assert (await fronts[0].post("/Patient/7", headers=CALLERS[1], content=endless())).status_code == status
+    assert (await fronts[0].post("/Patient/8", headers=CALLERS[1], content=b"next")).content == b"next"
