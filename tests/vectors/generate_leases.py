@@ -37,7 +37,7 @@ def vectors() -> dict[str, Any]:
         _answer(now_ms + 1),
         _answer(now_ms + 2, "Goal/größe"),
     ]
-    close = LeaseClose(LEASE_ID, 3, 2, reduce(next_hash, answers, first_hash(LEASE_ID)))
+    close = LeaseClose(LEASE_ID, 3, 2, reduce(next_hash, answers, first_hash(LEASE_ID)), now_ms + 2)
     (event,) = world.events(GATEWAY, close)
     return {
         "pid": PID.hex(),

@@ -26,6 +26,7 @@ from p2pledger.custodian.service.spare_keys import SpareKeys
 from p2pledger.custodian.service.staff import Staff
 from p2pledger.health import state_keys
 from p2pledger.health.enrolment.decisions import PatientConsents
+from p2pledger.health.enrolment.status import decode_status
 from p2pledger.health.identity.directory import Identity
 from p2pledger.network.api import ConsentsReply, GetAlerts, GetConsents, GetErasures, GetGuardians, GetLine, GetLog
 from p2pledger.primitives import limits
@@ -288,12 +289,21 @@ class CustodianDispatcher:
         """Raise Rejected(E_ROLE) unless the caller is a patient making a permitted request about themselves."""
         pid = _patient_in(question)
         patient = None if pid is None else await self._patient(pid)
+        if isinstance(question, ListDetails) and patient is not None and patient.key != account:
+            patient = await self._owner_of_duplicate(question.pid, account)
         if patient is None or patient.key != account or patient.is_suspended:
             what = type(question).__name__
             raise Rejected(
                 Code.E_ROLE,
                 f"{what} is only for this organisation's gateways (vault.gateways), and its patients about themselves",
             )
+
+    async def _owner_of_duplicate(self, pid: bytes, account: AccountKey) -> Identity | None:
+        """Return the patient with this key if they may read this duplicate's log, as in `is_duplicate_of`."""
+        status = decode_status(await self._ledger().current(state_keys.patient_status(pid)))
+        owners = [merge.pid for merge in status.merged] if status.is_unclaimed else [status.owner]
+        found = [await self._patient(one) for one in owners if one is not None]
+        return next((one for one in found if one is not None and one.key == account), None)
 
     async def _proposed(self, question: ProposeConsent | ProposeUpstreamConsent | ProposeEnd | ListProposed) -> Answer:
         pid = question.proposal.pid if isinstance(question, ProposeUpstreamConsent) else question.pid

@@ -25,6 +25,8 @@ SEND_AGAIN_S = 1.0
 _AT_ONCE = 256
 _RETRY_MS = 600_000
 """How long after its signing a failed access is signed again. Each failure counts against the reader's quota."""
+_NONCE_RETRY_MS = 20_000
+"""The same if another gateway has taken its nonce, which counts against no quota."""
 _log = structlog.get_logger()
 
 
@@ -171,7 +173,8 @@ class _Settlement:
         """Return whether a transaction that is not in the log should now be replaced."""
         now_ms = self.ledger.time.now_ms()
         has_failed = outcome.code is Code.E_NONCE if isinstance(outcome, Rejected) else _has_failed(outcome)
-        return self._has_expired(transaction) or (has_failed and now_ms > signed_ms(transaction) + _RETRY_MS)
+        retry_ms = _NONCE_RETRY_MS if isinstance(outcome, Rejected) else _RETRY_MS
+        return self._has_expired(transaction) or (has_failed and now_ms > signed_ms(transaction) + retry_ms)
 
     def _has_expired(self, transaction: Transaction) -> bool:
         return self.ledger.time.now_ms() > transaction.body.expires_ms

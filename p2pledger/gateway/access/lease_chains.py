@@ -26,8 +26,6 @@ class EndedLease:
 
     close: LeaseClose
     ends_ms: int
-    last_ms: int
-    """The time of the last answer, or 0."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,10 +60,10 @@ class LeaseChains:
         """Seal the chains of the leases that have ended by this time, and return all sealed ones, oldest first."""
         self.store.execute("UPDATE leases SET is_sealed = 1 WHERE ends_ms <= ? AND NOT is_sealed", (ended_by_ms,))
         rows = self.store.execute(
-            "SELECT id, answers, (SELECT COUNT(*) FROM lease_records WHERE lease = id), head, ends_ms, last_ms "
+            "SELECT id, answers, (SELECT COUNT(*) FROM lease_records WHERE lease = id), head, last_ms, ends_ms "
             "FROM leases WHERE is_sealed ORDER BY ends_ms"
         )
-        return [EndedLease(LeaseClose(*close), ends_ms, last_ms) for *close, ends_ms, last_ms in rows]
+        return [EndedLease(LeaseClose(*close), ends_ms) for *close, ends_ms in rows]
 
     def drop(self, lease_ids: list[bytes]) -> None:
         """Forget leases that need no further close."""

@@ -119,8 +119,8 @@ class LeaseCloser:
     async def _report_if_late(self, lease: EndedLease, status: LeaseStatus) -> None:
         """Tell the privacy officer of answers after a revocation, which happen if our node was cut off."""
         drift_ms = self.leases.directory.ledger.epochs.charters.newest.parameters.drift_ms
-        if status.revoked_ms is not None and lease.last_ms > status.revoked_ms + _LATE_MS + drift_ms:
+        if status.revoked_ms is not None and lease.close.last_ms > status.revoked_ms + _LATE_MS + drift_ms:
             await trio.to_thread.run_sync(
-                self.journal.contradict_lease, lease.close.access_id, status.revoked_ms, lease.last_ms
+                self.journal.contradict_lease, lease.close.access_id, status.revoked_ms, lease.close.last_ms
             )
             _log.error("lease_used_after_revocation", contradicted=self.journal.contradicted)

@@ -24,7 +24,7 @@ from p2pledger.health.identity import directory
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import Domain, tagged_hash
 from p2pledger.primitives.errors import Code, Refused
-from p2pledger.primitives.ids import U64, Bytes16, Bytes32
+from p2pledger.primitives.ids import U64, Bytes16, Bytes32, Millis
 from p2pledger.state.view import StateView, Writes
 
 LEASE, CLOSE = b"p2gl", b"p2gc"
@@ -36,7 +36,7 @@ COUNTED_ANSWERS_MAX = 20
 """The most accesses that one lease counts for in the break-glass alarm, so that a false count cannot silence it."""
 
 
-class LeaseClose(Record, frozen=True, tag=130):
+class LeaseClose(Record, frozen=True, tag=84):
     """Fix the list of the records that a gateway has shown under a lease, by adding its hash to the patient's log.
 
     Sent by the key that the lease names, as the only operation of its transaction, because a log line is proven by a
@@ -51,6 +51,8 @@ class LeaseClose(Record, frozen=True, tag=130):
     """How many different records the answers contained."""
     head: Bytes32
     """The last hash of the chain of answers."""
+    last_ms: Millis = Millis(0)
+    """The time of the last answer by the gateway's clock, or 0. Members can compare it with a revocation's."""
 
 
 def is_lease(request: AccessRequest) -> bool:

@@ -18,13 +18,15 @@ from structlog.testing import capture_logs
 
 from p2pledger.cli.common import clock
 from p2pledger.client.ledger import open_ledger
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.enrolment import PatientRegistry
 from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.gateway.access import cached_directory
 from p2pledger.gateway.access.journal_sender import send_once
 from p2pledger.health.access import log
 from p2pledger.health.enrolment.status import PatientStatus, status_of
-from p2pledger.primitives.errors import Code
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.vault.links import VaultConnectionPool
 from tests.unit.cli.town import run
 from tests.unit.gateway.place import PATIENT, Place, ids, observation, place_in
 
@@ -191,3 +193,20 @@ async def _claim(hospital: Hospital, ann: str, twin: str) -> None:
         await hospital.command("audit", "export", proof, *own, *where)
         verified = await hospital.command("verify", proof, "--genesis", place.home.layout.genesis, "--output", "json")
         assert json.loads(verified.stdout)["lines"] == len(hospital.log(name))
+    await _check_details(hospital, own, twin)
+
+
+async def _check_details(hospital: Hospital, own: Sequence[object], twin: str) -> None:
+    """Let the patient list what was shown of her duplicate's records. Another patient cannot."""
+    place, name = hospital.place, hospital.place.home.card.name
+    await place.running.details.send()
+    await place.running.lease_closer.close_all()
+    details = ["audit", "details", *own, "--at", name, "--vault", f"127.0.0.1:{place.setup.office.port}={name}"]
+    listed = await hospital.command(*details, "--pid", hospital.pid(twin).hex(), "--output", "json")
+    rows = json.loads(listed.stdout)
+    assert rows and all(row["proven"] for row in rows if row["purpose"] == "TREAT")
+    async with trio.open_nursery() as nursery:
+        links = VaultConnectionPool(nursery, place.chain.chain, place.enrol("neighbour").signing)
+        with pytest.raises(Rejected, match="about themselves"):
+            await CustodianClient(links, place.setup.office, place.home.card.organisation).details(hospital.pid(twin))
+        nursery.cancel_scope.cancel()

@@ -144,6 +144,7 @@ async def test_hidden_records_and_patients_leave_no_trace_in_the_new_interaction
     }
 
     async def world() -> list[object]:
+        place.chain.now_ms += 300_000  # Each world begins without a lease.
         found = list[object]()
         for path, wanted in expected.items():
             before = len(place.log("ann"))
