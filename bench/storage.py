@@ -26,7 +26,7 @@ from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.node.home.home import Home
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
-from p2pledger.state.tree import PAIR_BYTES
+from p2pledger.state.buckets import PAIR_BYTES
 from p2pledger.storage.sizes import table_sizes
 from p2pledger.storage.state_store import LINES, STATE
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from p2pledger.engine.events import EngineEffect, Transmit
 from p2pledger.engine.timers import Timers
-from p2pledger.messages import HeaderRequest, LinesRequest, RangeRequest, Status, Transfer
+from p2pledger.messages import HeaderRequest, RangeRequest, Status, Transfer
 from p2pledger.primitives.ids import NodeId
 
 ASK_MS = 20
@@ -41,9 +41,7 @@ class RateLimit:
         self.grown = 0
         """The bytes of transactions committed since the node started."""
 
-    def allows_request(
-        self, node: NodeId, message: Status | RangeRequest | HeaderRequest | Transfer | LinesRequest
-    ) -> bool:
+    def allows_request(self, node: NodeId, message: Status | RangeRequest | HeaderRequest | Transfer) -> bool:
         """Count a request against a node's allowance for its kind, and return whether to answer it."""
         key = (node, type(message))
         now = self._timers.monotonic_ms

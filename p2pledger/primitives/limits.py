@@ -59,6 +59,8 @@ CLIENT_REPLY_BYTES_MAX = 8 * 1024 * 1024
 LOG_PAGE_BYTES_MAX = 4 * 1024 * 1024
 """The size of the access log entries in one reply, about 15,000 entries. The proof's 64 headers add at most 2 MiB."""
 
+STORED_LOG_PAGE_BYTES_MAX = 256 * 1024
+"""The same for the line store, about 900 entries, because they are unpacked on the thread that votes."""
 LOG_CHUNK_LINES = 64
 """The number of log lines that are packed, and sent to a peer, together. Reading one line unpacks all of them."""
 LOG_CHUNKS_MAX = 128

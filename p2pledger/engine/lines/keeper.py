@@ -12,7 +12,7 @@ from p2pledger.engine.executor import Executor
 from p2pledger.engine.lines.gaps import GapFinder
 from p2pledger.engine.lines.packing import pack_step
 from p2pledger.engine.lines.store import VERIFIED, LineStore, Rows, chunk_start, read_chunk, verified_row, verify_chunk
-from p2pledger.engine.rate_limit import RateLimit
+from p2pledger.engine.rate_limit import BURST, RateLimit
 from p2pledger.engine.timers import Timers
 from p2pledger.execution.logs import LogFormat
 from p2pledger.gossip import Router
@@ -20,7 +20,7 @@ from p2pledger.messages import LinesReply, LinesRequest, LogChunk
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import NodeId
 
-STEP_MS = 50
+STEP_MS = 100
 """The interval between steps while there is work."""
 PACK_EVERY_MS = 3_600_000
 """The block time between two passes over the loose lines."""
@@ -28,7 +28,7 @@ REPLY_MS = 2_000
 """How long to wait for a reply before asking the next peer. A later reply is still used."""
 REST_MS = 10_000
 """How long a peer is left alone after it has sent nothing useful."""
-REPLY_LINES = 512
+REPLY_LINES = 256
 REPLY_BYTES = 256 * 1024
 """A reply ends with the chunk that reaches this size, or `REPLY_LINES` lines."""
 DEADLINE = "lines"
@@ -50,6 +50,8 @@ class LineKeeper:
         """The peer whose reply we are waiting for, and until when."""
         self._ready_ms: dict[NodeId, int] = {}
         """When each peer may be asked again. The one that has been ready for longest is next."""
+        self._served_ms: dict[NodeId | None, int] = {}
+        """The time until which each peer's allowance is used up. All observers share the one under None."""
         self.is_incomplete = False
         """Whether lines were found missing, and the search for more has not yet ended with all of them fetched."""
         executor.on_line_missing = self._suspect
@@ -137,7 +139,7 @@ class LineKeeper:
             return
         if isinstance(message, LinesReply):
             yield from self._take(logs, node, message)
-        elif self._limit.allows_request(node, message):
+        elif self._may_serve(node):
             yield from self._limit.paid(node, self._answer(logs, node, message))
 
     def _take(self, logs: LogFormat, node: NodeId, reply: LinesReply) -> Iterator[EngineEffect]:
@@ -154,7 +156,9 @@ class LineKeeper:
             if before is None:
                 yield Note("lines_refused", (("node", node.hex()), ("reason", "the lines do not match the log's head")))
                 break
-            store.put_chunk(end.log, before.count + 1, chunk.lines)
+            # Repairing a shared value can bring a pack back, and that pack may have grown since.
+            if tuple(store.packed(end.log, before.count + 1)[: len(chunk.lines)]) != chunk.lines:
+                store.put_chunk(end.log, before.count + 1, chunk.lines)
             self._finder.filled(before)
             work += len(chunk.lines)
         else:
@@ -163,6 +167,15 @@ class LineKeeper:
         yield from self._write(store.changes)
 
     # Serving
+
+    def _may_serve(self, node: NodeId) -> bool:
+        """Allow one request for each step of an honest peer. Unpacking is costly even if the reply is small."""
+        who, now_ms = node if node in self._router.links else None, self._timers.monotonic_ms
+        served_ms = max(now_ms, self._served_ms.get(who, now_ms)) + STEP_MS
+        if served_ms > now_ms + BURST * STEP_MS:
+            return False
+        self._served_ms[who] = served_ms
+        return True
 
     def _answer(self, logs: LogFormat, node: NodeId, request: LinesRequest) -> Iterator[EngineEffect]:
         source, chunks = self._executor.line_source(), []

@@ -221,11 +221,12 @@ class Server(LedgerServer):
         key = queries.log_head_key(request.pid)
         executor = self.engine.executor
         proven, state = executor.with_lines(snapshot), executor.with_lines(executor.state)
-        lines = queries.log_page(request.pid, proven, request.first, self.log_page_bytes)
+        most = limits.LOG_PAGE_BYTES_MAX if executor.logs is None else limits.STORED_LOG_PAGE_BYTES_MAX
+        lines = queries.log_page(request.pid, proven, request.first, min(most, self.log_page_bytes))
         reached = request.first - 1 + len(lines)
         is_last = reached >= queries.log_head(request.pid, snapshot).count
         room = self.log_page_bytes - sum(map(len, lines)) if is_last else 0
-        releases = queries.release_page(request.pid, proven, request.first_release, room) if room > 0 else ()
+        releases = queries.release_page(request.pid, proven, request.first_release, min(most, room)) if room > 0 else ()
         room -= sum(map(len, releases))
         newer = queries.log_page(request.pid, state, reached + 1, room) if room > 0 else ()
         proof = tree.prove(snapshot.tree, key)
