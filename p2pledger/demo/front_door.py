@@ -15,12 +15,14 @@ from starlette.routing import BaseRoute
 
 from p2pledger.client.ledger import open_ledger
 from p2pledger.client.links import Node
+from p2pledger.custodian.service.complaints import Complaints
+from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.controls import DemoControls
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.narrator import Narrator
-from p2pledger.demo.participants import AGENCY, MEMBERS, A, B, DemoStage, all_clients, enter
+from p2pledger.demo.participants import AGENCY, DAY_MS, MEMBERS, A, B, DemoStage, all_clients, client_of, enter, now_ms
 from p2pledger.demo.portal import PARAMETERS, live_story
 from p2pledger.demo.recent_chart import clinic_bundle, ward_bundle
 from p2pledger.demo.records import add_bundle
@@ -33,10 +35,14 @@ from p2pledger.portal.names import read_names
 from p2pledger.portal.network.api import TIMEOUTS, DescribeProposals, NetworkApi
 from p2pledger.portal.servers import PagesReach
 from p2pledger.primitives.ids import Bytes16
+from p2pledger.records.chart_index import ChartIndex
+from p2pledger.records.reader import OwnVault, ask_for, read_records
 from p2pledger.vault.connection import VaultAddress
+from p2pledger.vault.privacy_wire import Complaint, LineRef
 from p2pledger.wallet.keyring import Wallet
 
 PATIENT_NUMBERS = {A: PATIENT_NUMBER, B: "2001"}
+COMPLAINT = "I only allowed her to see my allergies. Why did she ask for my medicines?"
 PASSWORD = "demo-patient"  # noqa: S105 -- the front door shows it
 
 
@@ -54,6 +60,8 @@ async def show_pages(console: Console, folder: Path | None, describe_proposals: 
         await cluster.start()
         wallet = await live_story(stage)
         await _add_second_hospital(stage, wallet)
+        await _read_at_second_hospital(stage)
+        Complaints(tables_of(stage, A)).add(Complaint(LineRef(stage.patient[A].did, 2), COMPLAINT, now_ms()))
         stage.narrator.step(7, "Both hospitals start their vaults, portals and staff consoles")
         nursery = await stack.enter_async_context(trio.open_nursery())
         address = await _serve(stack, nursery, stage, wallet, describe_proposals)
@@ -90,6 +98,19 @@ async def _add_second_hospital(stage: DemoStage, wallet: Wallet) -> None:
         await stage.submit(stage.clients[AGENCY], Propose(ParametersChange(slower)))
 
 
+async def _read_at_second_hospital(stage: DemoStage) -> None:
+    doctor, pid, vault = stage.doctor, stage.patient[B].did, stage.vault(B)
+    assert doctor is not None
+    async with AsyncExitStack() as stack:
+        ledger = await client_of(stack, stage, doctor.signing, B)
+        (card,) = await Cards(tables_of(stage, B), lambda: ledger).of(pid)
+        wanted = ChartIndex.of(list(vault.chart(pid))).of_classes("laboratory", "document")
+        request, ticket = ask_for(doctor, ledger.founding.chain, wanted, "TREAT", now_ms() + DAY_MS, card=card)
+        await stage.submit(ledger, request)
+        read = await read_records(ledger, OwnVault(vault), ticket)
+        stage.narrator.check("its doctor reads the results and the letter", len(read.records) == len(wanted.refs))
+
+
 async def _serve(
     stack: AsyncExitStack,
     nursery: trio.Nursery,
@@ -106,7 +127,7 @@ async def _serve(
     vaults = [await one.address() for one in services]
     ports = {name: await free_port() for name in PATIENT_NUMBERS}
     origins = {name: f"http://localhost:{port}" for name, port in ports.items()}  # Passkeys need a host name.
-    options = [f"--vault={one.host}:{one.port}={one.name}" for one in vaults]
+    options = [f"--vault={one.host}:{one.port}={one.name}" for one in vaults] + [f"--portal={origins[A]}/"]
     hospitals = [
         {
             "name": name,

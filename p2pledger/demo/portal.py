@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack, contextmanager
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.custodian.erasure import EraseLetter
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
+from p2pledger.custodian.service.erasure_letters import ErasureLetters
 from p2pledger.demo.cluster import ProcessFailed
 from p2pledger.demo.keys import generate_threshold_key
 from p2pledger.demo.participants import DAY_MS, A, B, DemoStage, all_clients, client_of, enter, now_ms
@@ -88,7 +89,10 @@ async def _visits(stage: DemoStage, manifest: Manifest) -> None:
             "in an emergency the doctor can read them (break the glass), and it is logged",
             bool((await read_records(ledger, vault, ticket)).records),
         )
-        await stage.submit(own, EraseLetter.of(patient.did, allergies.refs[:1]).request("patient"))
+        letter, custodian = EraseLetter.of(patient.did, allergies.refs[:1]), stage.organisations[A].custodian
+        await stage.submit(own, letter.request("patient"))
+        (erasure,) = await own.erasures(patient.did)
+        ErasureLetters(tables_of(stage, A), custodian).keep(erasure, letter.sealed(custodian.box.public))
 
 
 @contextmanager

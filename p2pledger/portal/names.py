@@ -5,35 +5,25 @@ The names never go on the chain. The employer signs them, and browsers verify th
 
 import re
 from collections.abc import Iterable, Iterator
-from typing import Annotated
 
-from msgspec import Meta
-
-from p2pledger.primitives.codec import Record, decode, encode
-from p2pledger.primitives.crypto import Domain, SigningKey, signed_bytes
+from p2pledger.custodian.service.staff_names import name_statement
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.primitives.ids import Bytes16, ChainId, Signature
+from p2pledger.primitives.ids import ChainId
 from p2pledger.primitives.table import read_rows
+from p2pledger.vault.privacy_wire import NAME_CHARACTERS_MAX, StaffName
 
-NAME_CHARACTERS_MAX = 100
+__all__ = ["FILE_BYTES_MAX", "NAME_CHARACTERS_MAX", "StaffName", "people_in", "read_names", "sign_names"]
+
 FILE_BYTES_MAX = 32 * 1024 * 1024
-
-
-class StaffName(Record, frozen=True):
-    """An organisation says what one of its people is called."""
-
-    organisation: Bytes16
-    did: Bytes16
-    name: Annotated[str, Meta(min_length=1, max_length=NAME_CHARACTERS_MAX)]
-    signature: Signature
 
 
 def sign_names(employer: SigningKey, organisation: bytes, chain: ChainId, people: Iterable[tuple[bytes, str]]) -> bytes:
     """The file that `read_names` reads."""
 
     def signed(did: bytes, name: str) -> StaffName:
-        said = signed_bytes(Domain.STAFF_NAME, chain, encode((organisation, did, name)))
-        return StaffName(organisation, did, name, employer.sign(said))
+        return StaffName(organisation, did, name, employer.sign(name_statement(chain, (organisation, did), name)))
 
     return encode(tuple(signed(did, name) for did, name in people))
 

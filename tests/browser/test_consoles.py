@@ -172,11 +172,11 @@ def test_a_doctor_reads_breaks_the_glass_is_reviewed_and_loses_the_device(houses
     review = officer.page.get_by_role("listitem").filter(has_text=WRITTEN)
     review.get_by_label("Justified", exact=True).check()
     review.get_by_label("Findings").fill("The ward confirms it.")
-    review.get_by_role("button").click()
+    review.get_by_role("button", name="sign").click()
     officer.misses(WRITTEN)
     officer.sees(REASON)
     officer.go("Deletions")
-    officer.can_use("p2pledger erase decide")
+    officer.can_use("Delete all")
     accounts(houses, officer)
     names = officer.folder / "names"
     houses.world.types("staff", "names", "--to", names, at=B)

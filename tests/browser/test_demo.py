@@ -5,12 +5,16 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, Locator, expect
 
+from p2pledger.demo.front_door import COMPLAINT, PASSWORD, PATIENT_NUMBERS
 from p2pledger.demo.participants import AGENCY, MEMBERS, A, B
-from p2pledger.demo.staff import NURSE, PEOPLE
+from p2pledger.demo.portal import DOCTOR
+from p2pledger.demo.staff import NURSE, OFFICER, PEOPLE, PRACTITIONER
 from tests.browser.demo import Demo, can_use_anywhere, running_demo
 from tests.browser.visitor import Visitor
 
 pytestmark = pytest.mark.pages
+
+WRITTEN = "Found without papers; <b>which</b> medicines?"
 
 
 @pytest.fixture(scope="module")
@@ -65,10 +69,133 @@ def test_a_newcomer_watches_the_network_and_searches_it(demo: Demo) -> None:
 
 
 def test_each_role_is_one_button_away(demo: Demo) -> None:
-    demo.patient().sees("Who has looked")
+    demo.patient().sees(f"{B}: Complete up to")
     demo.staff("Doctor", B).sees("Patient's number")
     demo.staff("Privacy officer").sees("Reason given")
     can_use_anywhere(demo.staff("Operator"), "Nothing is wrong.")
+
+
+def test_an_emergency_is_named_reported_reviewed_answered_and_exported(demo: Demo) -> None:
+    """The doctor works at the other hospital and has a new browser, so his name has to travel."""
+    doctor, name = demo.staff("Doctor", B), PEOPLE[PRACTITIONER]
+    doctor.sees("Patient's number")
+    doctor.go("In an emergency")
+    doctor.type("Written reason", WRITTEN)
+    doctor.type("Patient's number", PATIENT_NUMBERS[A])
+    doctor.press("Break the glass")
+    doctor.sees("Anaphylaxis")
+    doctor.sees("Potassium")
+    doctor.misses("Loading…")
+
+    patient = demo.patient()
+    patient.renews_until(f"{name}, {B}")
+    expect(item(patient, "lab results and letters").filter(has_text=DOCTOR)).to_contain_text("Opened up to 9 records")
+    entry = patient.page.get_by_role("listitem").filter(has_text=name).filter(has_text="allergies").first
+    expect(entry).to_contain_text("Physician")
+    entry.get_by_text("Why?").click()
+    patient.sees(WRITTEN)
+    entry.get_by_text("recognise this").click()
+    patient.type("What seems wrong?", "I was in <i>Łódź</i> that day.")
+    can_use_anywhere(patient, "Send to the privacy officer")
+    patient.press("Send to the privacy officer")
+    expect(entry).to_contain_text("You reported this on")
+
+    officer = demo.staff("Privacy officer")
+    reviews(officer, name)
+    answers(officer, name)
+    searches_the_log(officer, name)
+    officer.go("Disclosures")
+    officer.sees("Accounting to print")
+    officer.type("Patient's number", PATIENT_NUMBERS[A])
+    assert officer.saves("Save the file").read_bytes().startswith(b"%PDF")
+
+    patient.renews()
+    expect(entry).to_contain_text(f"{PEOPLE[OFFICER]} answered on")
+    expect(entry).to_contain_text("He mistyped the number.")
+    can_use_anywhere(patient, "complain to your data protection authority")
+
+
+def reviews(officer: Visitor, doctor: str) -> None:
+    review = item(officer, WRITTEN)
+    for fact in ("Fidel Bins (1001)", doctor, f"physician, {B}"):
+        expect(review).to_contain_text(fact)
+    item(officer, DOCTOR).get_by_text("List the records").click()
+    can_use_anywhere(officer, "MedicationRequest/")
+    review.get_by_label("Not justified").check()
+    review.get_by_label("Findings").fill("Another patient was meant.")
+    review.get_by_role("button", name="sign").click()
+    officer.sees("Your decision is on the ledger")
+
+
+def answers(officer: Visitor, doctor: str) -> None:
+    officer.go("Complaints")
+    complaint = item(officer, "I was in <i>Łódź</i> that day.")
+    expect(complaint).to_contain_text(doctor)
+    complaint.get_by_label("Not justified").check()
+    complaint.get_by_label("Answer to the patient").fill("He mistyped the number.")
+    can_use_anywhere(officer, "Accesses that patients do not recognise")
+    complaint.get_by_role("button", name="Send the answer").click()
+    officer.sees("can now read your answer")
+    officer.press("Open")
+    officer.sees(COMPLAINT)
+    officer.misses("Łódź")
+    officer.press("Answered")
+    officer.can_use("He mistyped the number.")
+
+
+def searches_the_log(officer: Visitor, doctor: str) -> None:
+    officer.go("Access log")
+    officer.page.get_by_role("row").filter(has_text="Not justified").get_by_role("button").click()
+    can_use_anywhere(officer, "Another patient was meant.")
+    officer.type("Employee", "keller")
+    officer.press("Search")
+    officer.sees("3 accesses")
+    officer.misses(doctor)
+    assert officer.saves("Export as CSV").read_text().count(DOCTOR) == 3
+    officer.type("Patient's number", PATIENT_NUMBERS[A])
+    officer.choose("Only emergencies")
+    officer.type("Last day", officer.page.evaluate("new Date().toLocaleDateString('sv')"))
+    officer.press("Search")
+    officer.sees("1 access")
+    officer.type("Last day", "2020-01-01")
+    officer.press("Search")
+    officer.sees("0 accesses")
+    officer.type("Employee", "nobody")
+    officer.press("Search")
+    officer.sees("No employee has this name")
+
+
+def test_a_deletion_is_requested_and_decided_without_a_file(demo: Demo) -> None:
+    patient = demo.patient()
+    patient.go("My records")
+    patient.type("Your password", PASSWORD)
+    patient.press("Open my records")
+    patient.sees("Discharge summary")
+    can_use_anywhere(patient, "Anaphylaxis")
+    for record in ("Lisinopril", "Essential hypertension"):
+        patient.press(record)
+        patient.choose("Mark for deletion")
+        patient.press("Close")
+    patient.press("Ask for deletion")
+    patient.sees("The hospital has received the list")
+
+    officer = demo.staff("Privacy officer")
+    officer.sees("Most urgent first")
+    officer.go("Deletions")
+    asked, earlier = item(officer, "2 records, requested"), item(officer, "1 record, requested")
+    asked.get_by_label("Delete, but keep some").check()
+    asked.get_by_label("Keep Condition").check()
+    asked.get_by_label("cannot be undone").check()
+    earlier.get_by_label("Refuse").check()
+    can_use_anywhere(officer, "Deleting 1 record")
+    for request in (earlier, asked):
+        request.get_by_label("Legal basis").select_option("retention-law")
+        request.get_by_role("button", name="Record the decision").click()
+    officer.can_use(f"Accepted in part by {PEOPLE[OFFICER]}")
+    expect(earlier).to_have_count(0)
+    patient.page.reload()
+    patient.sees("Being deleted. A part is kept.")
+    patient.sees("Refused.")
 
 
 def test_a_waiting_device_moves_on_when_the_operator_approves_it(demo: Demo) -> None:
@@ -82,6 +209,21 @@ def test_a_waiting_device_moves_on_when_the_operator_approves_it(demo: Demo) -> 
     operator.go("Devices")
     operator.press("Approve")
     nurse.sees("Patient's number")
+
+
+def test_records_open_while_the_hospitals_own_node_is_stopped(demo: Demo) -> None:
+    newcomer = demo.visit()
+    item(newcomer, A).get_by_role("button", name="Stop this node").click()
+    try:
+        expect(item(newcomer, A)).to_contain_text("No answer")
+        demo.staff("Operator").sees("p2pledger start")
+        doctor = demo.staff("Doctor")
+        doctor.type("Patient's number", PATIENT_NUMBERS[A])
+        doctor.page.keyboard.press("Enter")
+        doctor.sees("Anaphylaxis")
+    finally:
+        newcomer.press("Start this node")
+    newcomer.sees("1 node may fail.")
 
 
 def test_the_chain_survives_its_primary_and_stalls_without_a_quorum(demo: Demo) -> None:

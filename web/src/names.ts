@@ -13,6 +13,11 @@ export type Names = Record<string, string>
 export const staffId = ({ organisation, person }: Staff): string => `${hex(organisation)}-${person && hex(person)}`
 export const memberOf = (members: readonly Member[], organisation: Bytes) => members.find((one) => equal(one.organisation, organisation))
 
+export function isNameSigned(chain: Bytes, members: readonly Member[], { organisation, person }: Staff, { name, signature }: { name: string; signature: Bytes }): boolean {
+  const employer = memberOf(members, organisation)
+  return employer !== undefined && isSigned(employer.account, said('p2pl/staff-name/1', chain, pack([organisation, person, name])), signature)
+}
+
 export async function namesOf(chain: Bytes, members: readonly Member[], people: readonly Staff[], server = location.href): Promise<Names> {
   const names: Names = {}
   const distinct = new Map(people.map((one) => [staffId(one), one]))
@@ -21,7 +26,7 @@ export async function namesOf(chain: Bytes, members: readonly Member[], people: 
     if (!employer || !person) return
     const told = await served<{ name: unknown; signature: unknown }>(new URL(`./names/${id}`, server).href)
     if (typeof told?.name !== 'string' || typeof told.signature !== 'string' || !/^[0-9a-f]{128}$/.test(told.signature)) return
-    if (isSigned(employer.account, said('p2pl/staff-name/1', chain, pack([organisation, person, told.name])), unhex(told.signature))) names[id] = told.name
+    if (isNameSigned(chain, members, { organisation, person }, { name: told.name, signature: unhex(told.signature) })) names[id] = told.name
   }))
   return names
 }

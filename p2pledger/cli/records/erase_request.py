@@ -1,6 +1,7 @@
 """`p2pledger erase request` and `erase decide`: ask for records to be erased, and answer as their custodian."""
 
 import re
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args
@@ -17,7 +18,8 @@ from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailabl
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
     from p2pledger.custodian.erasure import EraseLetter
-    from p2pledger.custodian.erasure_versions import ErasurePlans
+    from p2pledger.custodian.erasure_decision import ErasureDecider
+    from p2pledger.custodian.service.erasure_letters import ErasureLetters
     from p2pledger.health.records.commitments import RecordRef
     from p2pledger.health.records.erasure import Erasure
     from p2pledger.primitives.codec import Record
@@ -66,7 +68,7 @@ def request(connection: Connection, texts: tuple[str, ...], pid: bytes | None, n
     asker: Asker
     if connection.wallet_file is None:
         home, asker = connection.home(), "custodian"
-        box, sizes = home.card.box, _batch_size(connection)
+        box, sizes = home.card.box, _decider(connection).batch_size
         if pid is None:
             raise InvalidInput("specify the patient with --pid HEX")
     else:
@@ -107,7 +109,9 @@ def box_of(connection: Connection, asking: "Persona", custodian: bytes) -> bytes
 
 @click.command("decide")
 @ERASURE
-@click.option("--letter", type=FILE, help="The patient's letter. Not needed with --refuse.")
+@click.option(
+    "--letter", type=FILE, help="The patient's letter. Not needed with --refuse, or if the portal has delivered it."
+)
 @click.option("--refuse", is_flag=True, help="Refuse the whole request.")
 @click.option(
     "--keep",
@@ -134,90 +138,58 @@ def decide(
     holders of copies, if they are not yet. If the command is interrupted, run it again with the same decision.
     """
     from p2pledger.cli.records.vault import register_replica_holders
-    from p2pledger.custodian.erasure import EraseLetter, letters_of, parts_of
-    from p2pledger.health.records.erasure import EraseDecision
-    from p2pledger.node.home.home import read_bounded
-    from p2pledger.primitives.ids import Bytes16, Bytes32
-    from p2pledger.records.version_history import Lineage
+    from p2pledger.custodian.service.database import Tables
+    from p2pledger.custodian.service.erasure_letters import ErasureLetters
 
     if (basis is None) == (refuse or bool(kept)):
         raise InvalidInput("--refuse and --keep need --basis, and --basis is allowed only with one of them")
-    why = None if reason is None else Bytes32(reason)
+    decider, custodian = _decider(connection), connection.organisation().custodian
+    letters = ErasureLetters(Tables(connection.home().layout.office_tables, custodian), custodian)
     if refuse:
-        submit(connection, EraseDecision(Bytes16(erase_id), "refuse", basis, (), None, why))
-        _plans(connection).finish(erase_id)  # Drop the plan of an earlier decision that never reached the chain.
+        decider.refuse(erase_id, basis, reason)
+        letters.forget(erase_id)
         return
-    if letter is None:
+    further = decider.resume(erase_id)
+    if not further:
+        opened = _open_letter(letters, _pending_request(connection, erase_id), letter)
+        staying = {ref for text in kept for ref in _refs(text, decider.batch_size)}
+        _warn_about_other_copies(decider.remaining_copies(opened, staying))
+        connection.ask(connection.organisation().account, partial(register_replica_holders, connection))
+        further = decider.accept(opened, staying, basis, reason)
+    letters.forget(erase_id)
+    _say_next_steps(erase_id, further)
+
+
+def _open_letter(letters: "ErasureLetters", asked: "Erasure", file: Path | None) -> "EraseLetter":
+    from p2pledger.custodian.erasure import EraseLetter
+    from p2pledger.node.home.home import read_bounded
+
+    if file is not None:
+        return EraseLetter.opened(read_bounded(file, 4 * 1024 * 1024), letters.custodian.box, asked.request)
+    if (stored := letters.of(asked)) is None:
         raise InvalidInput("--letter FILE is required, because only the letter lists the records")
-    if _resume_decision(connection, erase_id):
-        return
-    asked = _pending_request(connection, erase_id)
-    box = connection.organisation().custodian.box
-    opened = EraseLetter.opened(read_bounded(letter, 4 * 1024 * 1024), box, asked.request)
-    sizes = _batch_size(connection)
-    staying = {ref for text in kept for ref in _refs(text, sizes)}
-    unknown = staying - set(opened.refs)
-    if unknown:
-        raise InvalidInput(f"the request does not include record {min(map(str, unknown))}")
-    connection.ask(connection.organisation().account, partial(register_replica_holders, connection))
-    leaving = [ref for ref in opened.refs if ref not in staying]
-    versions = Lineage(vault_of(connection, connection.organisation()).chart(asked.request.pid)).others(leaving)
-    _warn_about_other_copies(connection, asked.request.pid, [*leaving, *versions])
-    parts = parts_of(leaving, sizes)
-    salt = None if staying else opened.salt
-    verdict = EraseDecision(Bytes16(erase_id), "partial" if staying else "accept", basis, parts, salt, why)
-    if not versions:
-        submit(connection, verdict)
-        _plans(connection).finish(erase_id)
-        say(f"next: p2pledger erase run {erase_id.hex()}")
-        return
-    # The records have other versions. The custodian erases those through requests of its own.
-    plans = _plans(connection)
-    # Keep a matching plan: its transactions may still arrive.
-    if {ref for one in plans.of(erase_id) for ref in one.refs} != set(versions):
-        plans.keep(erase_id, tuple(letters_of(asked.request.pid, versions)))
-    first, *_ = plans.of(erase_id)
-    submit(connection, verdict, *_request_and_accept(connection, first))
-    _resume_decision(connection, erase_id)
+    return stored
 
 
-def _request_and_accept(connection: Connection, letter: "EraseLetter") -> "list[Record]":
-    """Return the operations with which the custodian requests an erasure itself and accepts it."""
-    from p2pledger.custodian.erasure import parts_of
-    from p2pledger.health.records.erasure import EraseDecision
-
-    parts = parts_of(letter.refs, _batch_size(connection))
-    return [letter.request("custodian"), EraseDecision(letter.erase_id, "accept", None, parts, letter.salt)]
-
-
-def _resume_decision(connection: Connection, erase_id: bytes) -> bool:
-    """Submit the rest of a decision that is partly on the chain. Return False if none of it is."""
-    plans = _plans(connection)
-    letters = plans.of(erase_id)
-    sent = {one.request.erase_id for one in erasures_of(connection, letters[0].pid)} if letters else set[bytes]()
-    if not letters or letters[0].erase_id not in sent:
-        return False
-    for one in letters:
-        if one.erase_id not in sent:
-            submit(connection, *_request_and_accept(connection, one))
-    plans.finish(erase_id)
-    others = ", then ".join(one.erase_id.hex() for one in letters)
-    say(f"next: p2pledger erase run {erase_id.hex()}. Once that is certified, do the same for {others}")
-    versions = sum(len(one.refs) for one in letters)
-    say(f"the further erasures cover {counted(versions, 'other version')} of these records")
-    return True
-
-
-def _plans(connection: Connection) -> "ErasurePlans":
+def _decider(connection: Connection) -> "ErasureDecider":
+    from p2pledger.custodian.erasure_decision import ErasureDecider
     from p2pledger.custodian.erasure_versions import ErasurePlans
 
-    return ErasurePlans(connection.session.home / "erasures")
+    vault, plans = vault_of(connection, connection.organisation()), ErasurePlans(connection.session.home / "erasures")
+    return ErasureDecider(vault, plans, lambda sent: submit(connection, *sent), partial(erasures_of, connection))
 
 
-def _warn_about_other_copies(connection: Connection, pid: bytes, refs: "list[RecordRef]") -> None:
-    from p2pledger.custodian.erasure import further_copies
+def _say_next_steps(erase_id: bytes, further: "Sequence[EraseLetter]") -> None:
+    if not further:
+        say(f"next: p2pledger erase run {erase_id.hex()}")
+        return
+    others = ", then ".join(one.erase_id.hex() for one in further)
+    say(f"next: p2pledger erase run {erase_id.hex()}. Once that is certified, do the same for {others}")
+    versions = sum(len(one.refs) for one in further)
+    say(f"the further erasures cover {counted(versions, 'other version')} of these records")
 
-    found = further_copies(vault_of(connection, connection.organisation()), pid, set(refs))
+
+def _warn_about_other_copies(found: "Sequence[RecordRef]") -> None:
     if found:
         more = f" and {len(found) - 3} more" if len(found) > 3 else ""
         say(
@@ -271,15 +243,3 @@ def _refs(text: str, size: Any) -> "list[RecordRef]":
 
 def _no_size(batch: bytes) -> int:
     raise InvalidInput(f"only the custodian knows the size of batch {batch.hex()}; use {batch.hex()}/FIRST-LAST")
-
-
-def _batch_size(connection: Connection) -> Any:
-    """Return a function that gives the number of records in a batch of this home's vault."""
-
-    vault = vault_of(connection, connection.organisation())
-
-    def size(batch: bytes) -> int:
-        manifest = vault.manifest(batch)
-        return len(manifest.entries) + len(manifest.erased)
-
-    return size

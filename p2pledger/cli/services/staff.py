@@ -82,6 +82,11 @@ def staff() -> None:
     metavar="URL",
     help="The base URL of your FHIR gateway, to show the charts on its upstream server. It needs portal = true.",
 )
+@click.option(
+    "--font",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="A TrueType font for PDFs with letters outside Western European scripts.",
+)
 @CERTIFICATES
 @with_connection
 def serve(
@@ -100,6 +105,7 @@ def serve(
     gateway: str | None,
     certificates: tuple[str, ...],
     portal: str | None = None,
+    font: Path | None = None,
 ) -> None:
     """Serve the staff consoles until you press Ctrl-C.
 
@@ -120,6 +126,8 @@ def serve(
     from p2pledger.portal.app import pages_app, serve_pages
     from p2pledger.portal.gateway_client import PortalGateway
     from p2pledger.portal.names import FILE_BYTES_MAX, read_names
+    from p2pledger.portal.staff.directory import NamePublisher
+    from p2pledger.portal.staff.officer.calls import OfficerCalls
     from p2pledger.portal.staff.routes import staff_routes
     from p2pledger.portal.staff.sign_in import CodeFlow, RelyingParty, is_safe
 
@@ -138,14 +146,22 @@ def serve(
     async def main() -> None:
         async with node.reached(), client(_PROVIDER_S) as http, trio.open_nursery() as nursery:
             flow, doctor = CodeFlow(party, http), partial(operator_report, connection, [*custodians.values()], watched)
-            routes = staff_routes(employer, flow, operators, custodians, vault, doctor, portal, upstream)
+            routes = staff_routes(employer, flow, operators, custodians, vault, doctor, portal, upstream, font=font)
+            officers = OfficerCalls(employer, routes.devices, vault, home)
             visitor = forwarded_visitor_of if proxied else None
             app = pages_app(
-                connection.founding(), nodes, names, visitor=visitor, further=routes.all(), sender=home.card.name
+                connection.founding(),
+                nodes,
+                names,
+                visitor=visitor,
+                further=routes.all(officers.all()),
+                sender=home.card.name,
             )
             nursery.start_soon(routes.charts.prepare)
             await nursery.start(serve_pages, app, listen)
             say(f"staff: {party.base}/?staff")
+            nursery.start_soon(officers.follower.follow)
+            nursery.start_soon(NamePublisher(employer, custodians, names).publish_always, routes.devices)
             await routes.devices.check_always()
 
     trio.run(main)

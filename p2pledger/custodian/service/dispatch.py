@@ -21,6 +21,7 @@ from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.intake import RecordIntake
 from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.custodian.service.pending_consents import Proposals
+from p2pledger.custodian.service.privacy import PrivacyRequests
 from p2pledger.custodian.service.reader_notes import ReaderNotes
 from p2pledger.custodian.service.spare_keys import SpareKeys
 from p2pledger.custodian.service.staff import Staff
@@ -100,6 +101,7 @@ from p2pledger.vault.portal_wire import (
     ReaderNotesReply,
     SpareKeysReply,
 )
+from p2pledger.vault.privacy_wire import Complain, ExplainLines, KeepErasureLetter, KeepStaffNames, PrivacyRequest
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.service import Caller
 from p2pledger.vault.summary_wire import IdentifyPatient, ListPage, PatientKeyReply
@@ -144,13 +146,18 @@ class CustodianDispatcher:
         self._readers = ReaderDirectory(ledger)
         self._details, self._consents = AccessDetails(tables), ConsentLookup()
         self._notes, self._spare_keys = ReaderNotes(tables, ledger), SpareKeys(tables, ledger, custodian)
+        self._privacy = PrivacyRequests(tables, ledger, custodian)
         self.summaries = Summaries(emergency, ledger, self._wallet, self.staff, self._readers)
 
     async def answer(self, caller: Caller, question: CustodianRequest) -> Answer:
         """Check that the caller may make this request, and handle it. Raises Rejected, Unavailable or StoreError."""
-        is_for_readers = isinstance(question, ListAllowed | ListPage | ListVersions | CheckCard | KeepSlip)
+        is_for_readers = isinstance(
+            question, ListAllowed | ListPage | ListVersions | CheckCard | KeepSlip | KeepStaffNames
+        )
         if caller.gateway not in self._own and not (caller.gateway is not None and is_for_readers):
             await self._require_own(caller.key, question)
+        if isinstance(question, PrivacyRequest):
+            return await self._privacy.answer(question)
         if isinstance(question, PortalRequest):
             return await self._for_portal(question)
         if isinstance(question, EnrolmentRequest):
@@ -353,6 +360,8 @@ def _patient_in(question: CustodianRequest) -> Bytes16 | None:
         case ListCards() | ListSlips() | ListDetails():
             return question.pid
         case ListProposed() | ProposeConsent() | ProposeEnd():
+            return question.pid
+        case ExplainLines() | Complain() | KeepErasureLetter():
             return question.pid
         case KeepReaderNote() | ListReaderNotes() | ExchangeSpareKeys():
             return question.pid

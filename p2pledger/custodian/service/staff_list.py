@@ -16,7 +16,7 @@ list unusable. `staff_file.py` decides what happens then.
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from functools import lru_cache
 from typing import Any, get_args
@@ -31,7 +31,7 @@ GATEWAY = "gateway"
 """The subject under which an organisation's gateways register themselves. No person can sign in with it."""
 _DAY_MS = 24 * 3600 * 1000
 _ROLES: Mapping[str, Role] = {role: role for role in get_args(Role)}
-_EMERGENCY = "emergency"
+_EMERGENCY, _NAME = "emergency", "display name"
 # Personnel systems export these columns beside ours. Ignoring them would let in people who have left or not begun.
 _ENDS = (
     *("until", "end", "end date", "valid until", "valid to", "contract end", "contract end date"),
@@ -78,6 +78,8 @@ class ListedPerson:
     """The group in which the person may break the glass."""
     since_ms: int | None = None
     """The first instant of the employment, if the list gives one."""
+    name: str = field(default="", compare=False)
+    """The name that access logs show, if the list gives one."""
 
     def works_at(self, now_ms: int) -> bool:
         """Return whether the employment contract is in force at this time."""
@@ -170,7 +172,7 @@ def _keyword(text: str) -> str:
 
 
 def _csv_rows(text: str) -> Iterator[tuple[str, Any]]:
-    others = (*_ENDS, *_STARTS, *_ACTIVE, *_BLOCKED, *_STATUS)
+    others = (*_ENDS, *_STARTS, *_ACTIVE, *_BLOCKED, *_STATUS, _NAME)
     for line, row in read_headed(text, "staff list", ("subject", "role", "until"), _EMERGENCY, others):
         yield f"line {line}", row
 
@@ -186,7 +188,9 @@ def _of_csv(row: Mapping[str, str]) -> tuple[str, ListedPerson | None]:
         return row["subject"], None
     ends, starts = _instants(row, _ENDS, _DAY_MS), _instants(row, _STARTS, 0)
     group = None if _is_no(row[_EMERGENCY]) or _GONE.fullmatch(_keyword(row[_EMERGENCY])) else row[_EMERGENCY]
-    return row["subject"], ListedPerson(role, min(ends, default=None), group, max(starts, default=None))
+    return row["subject"], ListedPerson(
+        role, min(ends, default=None), group, max(starts, default=None), row.get(_NAME, "")
+    )
 
 
 def _is_active(row: Mapping[str, str]) -> bool:
@@ -268,7 +272,8 @@ def _of_scim(resource: object) -> tuple[str, ListedPerson | None]:
     names = [_keyword(str(one if isinstance(one, str) else _attributes(one).get("value"))) for one in listed]
     role = next((_ROLES[name] for name in names if name in _ROLES), None)
     group = _EMERGENCY if _EMERGENCY in names else None
-    return str(subject), None if role is None else ListedPerson(role, None, group)
+    name = str(user.get("displayname") or "")
+    return str(subject), None if role is None else ListedPerson(role, None, group, name=name)
 
 
 def _attributes(value: object) -> dict[str, Any]:

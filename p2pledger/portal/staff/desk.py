@@ -5,7 +5,7 @@ drafts and signs the transaction that issues a code, the browser cosigns it, and
 """
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
 
@@ -25,6 +25,7 @@ from p2pledger.portal.staff.organisation import Employer
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Signature
+from p2pledger.records.manifest import Manifest
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage
 from p2pledger.vault.custodian_wire import IDENTIFIER_MAX
@@ -69,7 +70,7 @@ class DeskConsole:
         has_codes = self._desk().registry.sender.has_enrolment
         if pid is None:
             return DeskPatient("unknown", has_codes)
-        resource = await trio.to_thread.run_sync(self._patient_resource, pid)
+        resource = await trio.to_thread.run_sync(lambda: patient_resource(self.vault, self.vault.chart(pid)))
         born = resource.get("birthDate")
         return DeskPatient(
             "unclaimed" if await self._is_unclaimed(pid) else "claimed",
@@ -158,12 +159,13 @@ class DeskConsole:
         merged = [await patient_status(ledger, merge.pid) for merge in status.merged]
         return any(one.is_unclaimed for one in (status, *merged))
 
-    def _patient_resource(self, pid: bytes) -> dict[str, Any]:
-        """Return the current Patient resource from the vault, or an empty one. This call blocks."""
-        manifests = list(self.vault.chart(pid))
-        lineage = Lineage(manifests)
-        for manifest in manifests:
-            for entry in manifest.entries:
-                if entry.resource_type == "Patient" and lineage.later(manifest.ref(entry.index)) is None:
-                    return dict(json.loads(self.vault.open_entry(manifest, entry)))
-        return {}
+
+def patient_resource(vault: Vault, chart: Iterable[Manifest]) -> dict[str, Any]:
+    """Return a chart's current Patient resource, or an empty one. This call blocks."""
+    manifests = list(chart)
+    lineage = Lineage(manifests)
+    for manifest in manifests:
+        for entry in manifest.entries:
+            if entry.resource_type == "Patient" and lineage.later(manifest.ref(entry.index)) is None:
+                return dict(json.loads(vault.open_entry(manifest, entry)))
+    return {}

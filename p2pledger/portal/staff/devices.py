@@ -78,6 +78,8 @@ class StaffDevices:
     def __init__(self, house: Employer) -> None:
         self._house = house
         self._changing = trio.Lock()
+        self.changed = trio.Event()
+        """Set, and replaced by a new event, when a device is approved or ended."""
 
     async def all(self) -> list[StaffDevice]:
         """As `all_devices`."""
@@ -105,6 +107,8 @@ class StaffDevices:
             is_known = await ledger.current(state_keys.key_owner(entry.key)) is not None
             if is_known or any(one.account == entry.key for one in decided):
                 raise Rejected(Code.E_DUP, "this key was used before; the device needs a new one")
+            if await self._house.identity(entry.did) is not None:  # The logs would name the wrong person.
+                raise Rejected(Code.E_DUP, "this id is somebody else's; the device needs a new key")
             new = StaffDevice(person.subject, person.name, role, entry.did, entry.key, ledger.time.now_ms(), slip)
             await self._keep(person.subject, (*decided, new))
 
@@ -208,6 +212,8 @@ class StaffDevices:
     async def _change(self, device: StaffDevice) -> None:
         own = await self.of(device.subject)
         await self._keep(device.subject, tuple(device if one.account == device.account else one for one in own))
+        self.changed.set()
+        self.changed = trio.Event()
 
     async def _keep(self, subject: str, devices: tuple[StaffDevice, ...]) -> None:
         await trio.to_thread.run_sync(self._house.tables.put, TABLE, {subject.encode(): encode(devices)})

@@ -4,21 +4,26 @@ The accounting is the same as that of `audit export`.
 """
 
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Literal
 
 import trio
 
+from p2pledger.audit.access_details import by_access
 from p2pledger.audit.accounting import ProvenLog, account
 from p2pledger.audit.csv_table import to_csv
-from p2pledger.audit.disclosures import AccessStatement, DescribedLine, LogContext, named
+from p2pledger.audit.disclosures import AccessStatement, LogContext, named
 from p2pledger.audit.readers import roles_of
 from p2pledger.audit.report import to_html, to_pdf
 from p2pledger.client.verify import VerifiedLog
+from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
+from p2pledger.custodian.service.log_explanations import staff_in
+from p2pledger.custodian.service.staff_names import StaffNames
 from p2pledger.portal.staff.devices import StaffDevices
 from p2pledger.portal.staff.organisation import Employer
-from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.records.vault import Vault
 
 PaperForm = Literal["html", "pdf", "csv", "json"]
@@ -31,6 +36,8 @@ class OfficerPapers:
     house: Employer
     devices: StaffDevices
     vault: Vault
+    font: Path | None = None
+    """A TrueType font for PDFs. The built-in font has only Western European letters."""
 
     async def slips(self, pid: bytes) -> list[AccessStatement]:
         """What opens the reasons of a patient's emergencies."""
@@ -46,19 +53,35 @@ class OfficerPapers:
         log = await ledger.log(patient.did)
         names = {identifier: name for identifier, (name, _) in (await ledger.organisations()).items()}
         consents = await ledger.consents(patient.did)
-        rows: list[DescribedLine] = named(
-            log.lines, names, patient.organisation, await self._openings(log), consents, log.released
+        openings = await self._openings(log)
+        rows = await trio.to_thread.run_sync(
+            named, log.lines, names, patient.organisation, openings, consents, log.released
         )
         if form == "csv":
-            return to_csv(rows)
+            return await trio.to_thread.run_sync(to_csv, rows)
         proven = ProvenLog(log.pid, names[patient.organisation], ledger.founding.chain, log.height, log.proven_ms, rows)
-        return await trio.to_thread.run_sync(
-            to_html if form == "html" else to_pdf, account(proven, ledger.time.now_ms())
-        )
+        accounting = await trio.to_thread.run_sync(account, proven, ledger.time.now_ms())
+        if form == "html":
+            return await trio.to_thread.run_sync(to_html, accounting)
+        try:
+            return await trio.to_thread.run_sync(to_pdf, accounting, self.font)
+        except InvalidInput as error:
+            raise InvalidInput(
+                "the PDF's font cannot write this text; save the web page and print that, "
+                "or ask your operator to give this server a TrueType font with --font"
+            ) from error
 
     async def _openings(self, log: VerifiedLog) -> LogContext:
-        cards = await Cards(self.house.tables, self.house.ledger).of(log.pid)
-        manifests = await trio.to_thread.run_sync(lambda: list(self.vault.chart(log.pid)))
-        openings = LogContext.of(cards, manifests, await self.slips(log.pid))
-        own = {bytes(one.did): one.name for one in await self.devices.all() if one.state != "waiting"}
-        return replace(openings, people={**await roles_of(self.house.ledger(), log.lines), **own, **openings.people})
+        tables = self.house.tables
+        cards, slips = await Cards(tables, self.house.ledger).of(log.pid), await self.slips(log.pid)
+        roles = await roles_of(self.house.ledger(), log.lines)
+
+        def collected() -> LogContext:
+            openings = LogContext.of(cards, self.vault.chart(log.pid), slips)
+            names = {
+                one.did: one.name for one in StaffNames(tables).of(filter(None, map(staff_in, log.lines))).values()
+            }
+            details = by_access(AccessDetails(tables).of(log.pid))
+            return replace(openings, people={**roles, **names, **openings.people}, details=details)
+
+        return await trio.to_thread.run_sync(collected)

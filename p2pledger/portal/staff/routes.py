@@ -3,10 +3,12 @@ Origin header.
 """
 
 import time
+import traceback
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 from typing import Annotated, TypeVar
 
 import msgspec
@@ -23,6 +25,7 @@ from p2pledger.portal.staff.bodies import BODY_BYTES_MAX, read_body
 from p2pledger.portal.staff.chart_lookup import ChartLookup, FindCall, GatewayCall
 from p2pledger.portal.staff.desk import DeskConsole
 from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
+from p2pledger.portal.staff.officer.calls import require_officer
 from p2pledger.portal.staff.officer_documents import OfficerPapers, PaperForm
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.patient_calls import PatientCalls
@@ -86,8 +89,10 @@ class StaffRoutes:
     """The URL of the patients' portal, to which the consoles' QR codes lead."""
     _one_examination: trio.CapacityLimiter = field(default_factory=lambda: trio.CapacityLimiter(1))
 
-    def all(self) -> list[BaseRoute]:
-        """For `pages_app`."""
+    def all(
+        self, further: Mapping[str, Callable[[SignedIn, Request], Awaitable[object]]] | None = None
+    ) -> list[BaseRoute]:
+        """Return the routes for `pages_app`, with `further` calls behind the same sign-in."""
         employer = self.door.house
         desk, visits = DeskConsole(employer, self.papers.vault), Visits(employer, self.asking.vaults)
         calls = {
@@ -105,6 +110,7 @@ class StaffRoutes:
             "devices": self._devices,
             "approve": self._approve,
             "end": self._end,
+            **(further or {}),
         }
         posts = [Route(f"/staff/{name}", partial(self._answer, one), methods=["POST"]) for name, one in calls.items()]
         return [*self.door.routes(), *posts, WebSocketRoute("/staff/ask", self._ask)]
@@ -116,6 +122,13 @@ class StaffRoutes:
         except (SignedOut, P2PLedgerError, trio.TooSlowError) as error:
             status, said = _told(error)
             return Response(said, status, _NOT_KEPT, "text/plain")
+        except Exception as error:  # The message could be personal, so only the type and the place are logged.
+            place = traceback.extract_tb(error.__traceback__)[-1]
+            where = f"{place.filename}:{place.lineno}"
+            log.error("staff_call_failed", call=request.url.path, error=type(error).__name__, where=where)
+            return Response(
+                "the server has failed; your operator finds the cause in its log", 500, _NOT_KEPT, "text/plain"
+            )
         if isinstance(found, bytes):
             return Response(found, headers=_NOT_KEPT, media_type="application/octet-stream")
         return JSONResponse(found, headers=_NOT_KEPT)
@@ -179,10 +192,7 @@ class StaffRoutes:
     # Privacy officers
 
     async def _require_officer(self, person: SignedIn, account: str) -> None:
-        employee = await self.door.house.employee(person.subject)
-        if employee is None or employee.role != "auditor":
-            raise Rejected(Code.E_ROLE, "this is for privacy officers: the role auditor on the staff list")
-        await self.devices.require_approved(person.subject, bytes.fromhex(account), "auditor")
+        await require_officer(self.door.house, self.devices, person, account)
 
     async def _names(self, person: SignedIn, request: Request) -> object:
         await self._require_officer(person, (await read_body(request, _Own)).account)
@@ -236,10 +246,11 @@ def staff_routes(
     examine: Callable[[], Mapping[str, object]],
     portal: str | None = None,
     gateway: PortalGateway | None = None,
+    font: Path | None = None,
 ) -> StaffRoutes:
     """`vaults`: the services of custodians, by organisation; `own`: the house's records."""
     devices = StaffDevices(house)
-    asking, papers = AskingDesk(house, devices, vaults), OfficerPapers(house, devices, own)
+    asking, papers = AskingDesk(house, devices, vaults), OfficerPapers(house, devices, own, font)
     charts = ChartLookup(asking, PatientNames(own), gateway)
     return StaffRoutes(StaffDoor(flow, house, operators), devices, asking, charts, papers, examine, portal)
 

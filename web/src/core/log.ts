@@ -1,6 +1,6 @@
 /** A patient's access log: lines that hash up to a proven head, so that none is missing (p2pledger/health/access/log.py). */
 
-import { type Bytes, demand, equal, hex } from './bytes'
+import { type Bytes, demand, equal, hex, utf8 } from './bytes'
 import { unpack } from './codec'
 import { tagged } from './crypto'
 import { Code } from './errors'
@@ -26,6 +26,8 @@ export interface Line {
   isReleased: boolean
   /** When a gateway showed the records, if that was before the ledger could decide. */
   outageMs: number | null
+  /** Whether the request names only a placeholder, because the reader's console found no records to ask for. */
+  isEmpty?: boolean
   /** Set for a gateway's lease. Once that is closed, `head` fixes the list of shown records, and `records` counts them. */
   lease?: { head: Bytes | null }
 }
@@ -38,6 +40,8 @@ const markOf = (access: Bytes) => hex(access.subarray(0, 4))
 /** What an access shares with its late report. */
 const stemOf = (line: Pick<Line, 'organisation' | 'access'>) => hex(line.organisation) + hex(line.access.subarray(8))
 
+/** As in p2pledger/portal/staff/record_requests.py. */
+const NO_RECORD = utf8('p2pl/no-record/1')
 const START = new Uint8Array(32)
 const EMPTY: Row = [0, START, 0, START]
 
@@ -77,6 +81,7 @@ export function checkLog(pid: Bytes, head: Row | null, log: LogParts): Line[] {
     pid, number: number(line[1]), timeMs: number(line[4]), access: bytes(line[6]), person: maybe(bytes, line[8]),
     organisation: bytes(line[9]), purpose: text(line[10]), decision: number(line[11]), basis: text(line[12]),
     consent: maybe(bytes, line[13]), records: number(line[16]), reason: maybe(bytes, line[18]),
+    isEmpty: row(line[14]).length === 1 && equal(bytes(row(line[14])[0]), NO_RECORD),
     isReleased: released.has(hex(bytes(line[6]))) || [GATEWAY, OUTAGE, LEASE].includes(markOf(bytes(line[6]))),
   }))
   // A stranger can name any organisation, so only a known reader's late report counts.

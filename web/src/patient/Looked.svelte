@@ -1,57 +1,49 @@
+<!-- One access log across all of the person's hospitals, newest first. -->
 <script lang="ts">
-  import { type Line } from '../core/log'
-  import { reasonAmong } from '../core/reasons'
-  import { fetchSlips } from '../core/vault'
-  import Reason from '../parts/Reason.svelte'
   import Title from '../parts/Title.svelte'
   import { shown, words } from '../words'
+  import { lineId } from './explanations.svelte'
   import History from './History.svelte'
-  import { type Patient } from './patient.svelte'
-  import { outcomeOf, purposeOf, recordOf, reviewOf, what, who } from './sentences'
+  import Hospitals from './Hospitals.svelte'
+  import LogEntry from './LogEntry.svelte'
+  import { type Person } from './person.svelte'
   import Shown from './Shown.svelte'
-  import ShownRecords from './ShownRecords.svelte'
 
-  const { patient }: { patient: Patient } = $props()
+  const { person }: { person: Person } = $props()
   const told = words.looked
-  const { view } = $derived(patient)
-  const months = $derived(Map.groupBy(view.lines.toReversed(), (line) => shown.month(line.timeMs)))
+  const PAGE = 50
+  let count = $state(PAGE)
+  const all = $derived(person.lines)
+  const visible = $derived(all.slice(0, count))
+  const months = $derived(Map.groupBy(visible, ({ line }) => shown.month(line.timeMs)))
+  const isWhole = $derived(!person.pending.length && !person.unreached.length)
 
-  async function reasonOf({ access, reason }: Line): Promise<string | null> {
-    const { ledger, persona } = patient
-    if (!ledger.hasVault(persona.organisation)) return null
-    return reasonAmong(await ledger.atVault(persona, (vault) => fetchSlips(vault, view.pid)), access, reason!)
-  }
+  $effect(() => {
+    for (const [patient, entries] of Map.groupBy(visible, (one) => one.patient)) void patient.explanations.load(entries.map((one) => one.line))
+  })
 </script>
 
-<Title text={told.title} lead={view.lines.length ? '' : told.nobody} />
+<Title text={told.title} lead={all.length || !isWhole ? '' : told.nobody} />
+{#each person.patients.filter((one) => one.explanations.hasFailed) as patient (patient.id)}
+  <p class="note warning" role="status">{words.entry.unexplained(patient.house.name)}</p>
+{/each}
 <div class="thread">
   <div class="end">
-    <svg viewBox="0 0 24 24" width="28" height="28" aria-hidden="true"><circle cx="12" cy="12" r="12" /><path d="M6.5 12.5l3.6 3.6 7.4-8" /></svg>
-    <div>
-      <p><strong>{told.complete(shown.moment(view.provenMs))}</strong><br />{told.checked}</p>
-      <p class="actions"><button onclick={patient.renew}>{told.renew}</button></p>
-    </div>
+    <svg viewBox="0 0 24 24" width="28" height="28" aria-hidden="true"><circle cx="12" cy="12" r="12" /><path d={isWhole ? 'M6.5 12.5l3.6 3.6 7.4-8' : 'M7 12h10'} /></svg>
+    <Hospitals {person} />
   </div>
-  {#each months as [month, lines] (month)}
+  {#each months as [month, entries] (month)}
     <h2>{month}</h2>
-    <ol>
-      {#each lines as line (`${line.pid} ${line.number}`)}
-        <li class={outcomeOf(line)}>
-          <h3>{who(view, line)}</h3>
-          <p class="what">{what(line)}</p>
-          {#if line.basis === 'paper'}<p>{words.history.basis}</p>{/if}
-          <p>{reviewOf(view, line)}</p>
-          <p class="soft">{shown.moment(line.timeMs)} · {purposeOf(line.purpose)}{recordOf(view, line.pid)}</p>
-          <ShownRecords {patient} {line} />
-          {#if line.reason}<Reason commitment={line.reason} ask={() => reasonOf(line)} />{/if}
-        </li>
-      {/each}
-    </ol>
+    <ol>{#each entries as { patient, line } (lineId(line))}<LogEntry {person} {patient} {line} />{/each}</ol>
   {/each}
 </div>
-<p class="limits">{told.limits}</p>
-<Shown {patient} />
-<History {patient} />
+{#if all.length > count}<p class="actions"><button onclick={() => (count *= 2)}>{words.entry.older(all.length - count)}</button></p>{/if}
+<p class="limits">{told.limits} {words.entry.source}</p>
+{#each person.patients as patient (patient.id)}
+  {#if person.hasSeveral && (patient.explanations.isAvailable || patient.view.history?.length)}<h2>{patient.house.name}</h2>{/if}
+  <Shown {patient} />
+  <History {patient} />
+{/each}
 
 <style>
   /* One line from the newest proof to the first day. */
@@ -60,14 +52,6 @@
   .end { position: relative; display: flex; gap: 1rem; }
   .end svg { position: relative; flex: none; fill: var(--proven); box-shadow: 0 0 0 5px var(--paper); border-radius: 50%; background: var(--paper); }
   .end path { fill: none; stroke: var(--on-solid); stroke-width: 2.6; stroke-linecap: round; stroke-linejoin: round; }
-  h2 { margin: 0; padding: 2.25rem 0 0 44px; font-size: 1.1rem; color: var(--soft); font-weight: 500; }
+  .thread h2 { margin: 0; padding: 2.25rem 0 0 44px; font-size: 1.1rem; color: var(--soft); font-weight: 500; }
   ol { list-style: none; }
-  li { position: relative; padding: 0.9rem 0 1.4rem 44px; }
-  li::before { content: ''; position: absolute; left: 6px; top: 1.3rem; width: 16px; height: 16px; border-radius: 50%; background: var(--proven); box-shadow: 0 0 0 5px var(--paper); }
-  li.refused::before, li.allowed::before { background: var(--paper); border: 3px solid var(--soft); }
-  li.emergency::before { background: var(--alarm); border-radius: 2px; rotate: 45deg; }
-  h3 { font-size: 1.35rem; line-height: 1.25; }
-  .what { margin-top: 0.35rem; font-weight: 600; }
-  .emergency .what { color: var(--alarm); }
-  .refused .what, .allowed .what { font-weight: 400; }
 </style>

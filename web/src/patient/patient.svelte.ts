@@ -7,6 +7,7 @@ import { type Persona } from '../core/keyring'
 import { keep } from '../keep'
 import { type Ledger } from '../ledger'
 import { memberOf } from '../names'
+import { Explanations } from './explanations.svelte'
 import { type View, fetchView } from './view'
 
 const LATE_MS = 10_000
@@ -21,6 +22,7 @@ export class Patient {
   readonly persona: Persona
   /** Under which the browser keeps what is this patient's. */
   readonly id: string
+  readonly explanations: Explanations = new Explanations(this)
   private signed = 0
   private renewing = Promise.resolve()
 

@@ -20,13 +20,13 @@ export const outcomeOf = (line: Line) => (line.decision !== 0 && line.outageMs =
 /** No visit: the custodian has given records new versions. */
 const isChange = (line: Line) => line.person !== null && equal(line.person, line.organisation)
 
-export function who(view: View, line: Line): string {
+export function who(view: View, line: Line, signedName?: string): string {
   if (line.person && equal(line.person, view.pid)) return told.you
   if (line.basis === 'proxy') return words.may.proxy
   const house = memberOf(view.members, line.organisation)
   if (!house || line.decision === Code.unknownActor) return told.stranger // anybody can name any organisation
   if (isChange(line)) return house.name
-  const name = view.names[staffId(line)]
+  const name = signedName ?? view.names[staffId(line)]
   return name ? `${name}, ${house.name}` : told.somebody(house.name)
 }
 
@@ -37,6 +37,7 @@ export function what(line: Line): string {
     return `${told.outage(words.count(line.records), shown.moment(line.outageMs))} ${line.decision === 0 ? '' : told.refusedLater}`
   }
   const outcome = outcomeOf(line)
+  if (line.isEmpty && !line.isReleased && outcome !== 'refused') return words.entry.nothing
   return outcome === 'refused' ? `${told.refused} ${REASONS[line.decision] ?? ''}` : told[outcome](words.count(line.records))
 }
 

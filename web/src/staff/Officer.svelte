@@ -11,14 +11,13 @@
   import Choice from '../parts/Choice.svelte'
   import Form from '../parts/Form.svelte'
   import Header from '../parts/Header.svelte'
-  import Reason from '../parts/Reason.svelte'
   import Slip from '../parts/Slip.svelte'
   import Title from '../parts/Title.svelte'
   import Trouble from '../parts/Trouble.svelte'
   import { shown, words } from '../words'
-  import Deletions from './Deletions.svelte'
-  import { type Duties, fetchDuties } from './duties'
-  import Reviews from './Reviews.svelte'
+  import Deletions from './officer/Deletions.svelte'
+  import { type Duties, fetchDuties } from './officer/duties'
+  import Reviews from './officer/Reviews.svelte'
 
   let found = $state.raw<{ ledger: Ledger; persona?: Persona; duties?: Duties | null; houses: readonly Member[] }>()
   let trouble = $state.raw<unknown>(null)
@@ -55,11 +54,16 @@
     <p class="lead">As of {shown.moment(provenMs)}. {isCut ? 'More may be waiting after these.' : ''}</p>
     <Form action={words.looked.renew} work={find} />
     <h2>To review</h2>
-    <Reviews duties={found.duties} {sign}>
-      {#snippet reason(review)}<Reason commitment={review.reason} />{/snippet}
-    </Reviews>
+    <Reviews duties={found.duties} {sign} />
     <h2>Deletions</h2>
-    <Deletions duties={found.duties} />
+    <Deletions duties={found.duties}>
+      {#snippet decision(one)}
+        <p>Patient <code>{hex(one.pid)}</code></p>
+        {#if one.status === 'requested'}
+          <p>A decision needs your organisation's keys, which this server does not use. Open the staff console, or run <code>p2pledger erase decide {hex(one.id)}</code></p>
+        {/if}
+      {/snippet}
+    </Deletions>
   {:else if found?.persona}
     {@const house = memberOf(found.houses, found.persona.organisation)}
     <p class="lead">This device is not approved. Your operator approves a new key with:</p>

@@ -9,11 +9,10 @@
   import Ask from './Ask.svelte'
   import Consortium from './Consortium.svelte'
   import Devices from './Devices.svelte'
-  import Disclosures from './Disclosures.svelte'
   import { type Enrolled, enrol, enrolled } from './enrol'
   import Job from './Job.svelte'
+  import OfficerConsole, { OFFICER_SCREENS } from './officer/Console.svelte'
   import { Declined, type Me, SIGNED_OUT, ask, codeOf, post } from './server'
-  import Waiting from './Waiting.svelte'
 
   const REFUSALS = new Map(Object.entries({
     role: 'The staff list gives you no role here. Ask your operator.',
@@ -51,10 +50,9 @@
   })
 
   function screensOf({ role, mayBreakGlass, isOperator }: Me): Record<string, string> {
-    const officer = { review: 'To review', disclosures: 'Disclosures', deletions: 'Deletions' }
     const practitioner = { ask: 'Ask', ...(mayBreakGlass && { emergency: 'In an emergency' }) }
     return {
-      ...(role && (role === 'auditor' ? officer : practitioner)),
+      ...(role && (role === 'auditor' ? OFFICER_SCREENS : practitioner)),
       ...(isOperator && { consortium: 'Consortium', devices: 'Devices' }),
     }
   }
@@ -96,10 +94,8 @@
         <Job action="Ask for approval" work={() => enrol(ledger, me).then(find)} />
       {:else if screen === 'ask' || screen === 'emergency'}
         <Ask {me} {ledger} persona={device.persona} isEmergency={screen === 'emergency'} />
-      {:else if screen === 'disclosures'}
-        <Disclosures account={hex(device.persona.account)} />
       {:else}
-        <Waiting {ledger} persona={device.persona} screen={screens[screen]!} />
+        <OfficerConsole {ledger} persona={device.persona} {screen} />
       {/if}
     {/key}
   </main>

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { shown } from '../words'
+  import { shown } from '../../words'
 
   const { ms, nowMs }: { ms: number; nowMs: number } = $props()
 </script>

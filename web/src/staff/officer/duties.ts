@@ -1,20 +1,20 @@
 /** What waits for a privacy officer. Each item is proven; that none is left out is the node's word. */
 
-import { type Deletion, readDeletion } from '../core/affairs'
-import { type Bytes, hex } from '../core/bytes'
-import { Code, unless } from '../core/errors'
-import { type Persona } from '../core/keyring'
-import { bytes, capped, number, row } from '../core/rows'
-import { type Ledger } from '../ledger'
-import { memberOf, namesOf, staffId } from '../names'
+import { type Deletion, readDeletion } from '../../core/affairs'
+import { type Bytes, hex } from '../../core/bytes'
+import { Code, unless } from '../../core/errors'
+import { type Persona } from '../../core/keyring'
+import { bytes, capped, number, row } from '../../core/rows'
+import { type Ledger } from '../../ledger'
+import { memberOf, namesOf, staffId } from '../../names'
 
 export interface Review { access: Bytes; pid: Bytes; reader: string; records: number; reason: Bytes; dueMs: number }
 export interface Duties { reviews: Review[]; deletions: Deletion[]; provenMs: number; isCut: boolean }
 
 const byDue = (a: { dueMs: number }, b: { dueMs: number }) => a.dueMs - b.dueMs
 
-/** From height `wanted` on; null for a key that is no auditor's. `own`: names of the house's people, by id. */
-export const fetchDuties = (ledger: Ledger, officer: Persona, wanted: number, own: Record<string, string> = {}): Promise<Duties | null> =>
+/** From height `wanted` on; null for a key that is no auditor's. */
+export const fetchDuties = (ledger: Ledger, officer: Persona, wanted: number): Promise<Duties | null> =>
   ledger.ask(officer, async (session) => {
     const values = await ledger.provenWhen((found) => found.height >= wanted, () => ledger.proven(session, 'duties'))
     const members = await ledger.members(session)
@@ -25,7 +25,7 @@ export const fetchDuties = (ledger: Ledger, officer: Persona, wanted: number, ow
       return { access: bytes(access), pid: bytes(pid), organisation: bytes(organisation), person, ...asked, dueMs: capped(dueMs) }
     })
     const names = await namesOf(ledger.chain, members, open)
-    const nameOf = (one: (typeof open)[number]) => names[staffId(one)] ?? own[hex(one.person)] ?? hex(one.person)
+    const nameOf = (one: (typeof open)[number]) => names[staffId(one)] ?? hex(one.person)
     const reviews = open.map((one) => ({ ...one, reader: `${nameOf(one)}, ${memberOf(members, one.organisation)?.name ?? hex(one.organisation)}` }))
     return { reviews: reviews.sort(byDue), deletions: values.all('erasure').map(readDeletion).sort(byDue), provenMs: values.provenMs, isCut: values.isCut }
   }).catch(unless(Code.role))

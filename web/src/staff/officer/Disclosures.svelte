@@ -1,9 +1,9 @@
 <script lang="ts">
-  import { saveAs } from '../files'
-  import Choice from '../parts/Choice.svelte'
-  import Title from '../parts/Title.svelte'
-  import Job from './Job.svelte'
-  import { post } from './server'
+  import { saveAs } from '../../files'
+  import Choice from '../../parts/Choice.svelte'
+  import Title from '../../parts/Title.svelte'
+  import Job from '../Job.svelte'
+  import { post } from '../server'
 
   const { account }: { account: string } = $props()
   const FORMS = {

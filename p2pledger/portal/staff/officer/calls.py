@@ -1,0 +1,174 @@
+"""The calls of the privacy officer's console. Each needs the role `auditor` and an approved device."""
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Annotated, TypeVar
+
+import msgspec
+import trio
+from msgspec import Meta
+from starlette.requests import Request
+
+from p2pledger.custodian.daemon import replica_holder_names
+from p2pledger.custodian.erasure_versions import ErasurePlans
+from p2pledger.custodian.service.complaints import Complaints
+from p2pledger.health.vocabulary import ErasureBasis, Verdict
+from p2pledger.network.api import LineNumber
+from p2pledger.node.home.home import Home
+from p2pledger.portal.staff.bodies import read_body
+from p2pledger.portal.staff.devices import StaffDevices
+from p2pledger.portal.staff.officer.access_log import AccessLog, Count, LogSearch
+from p2pledger.portal.staff.officer.cases import Cases, Findings
+from p2pledger.portal.staff.officer.deletions import Deletions
+from p2pledger.portal.staff.officer.log_follower import LogFollower
+from p2pledger.portal.staff.officer.log_index import LogIndex
+from p2pledger.portal.staff.organisation import Employer
+from p2pledger.portal.staff.sign_in import SignedIn
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.records.vault import Vault
+from p2pledger.vault.privacy_wire import Complaint, ComplaintAnswer, LineRef, Message
+
+B = TypeVar("B", bound="_Call")
+COMPLAINTS_PAGE = 10
+_Hex32 = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
+_Id = Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")]
+
+
+class _Call(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
+    account: _Hex32
+
+
+class _Search(_Call, frozen=True):
+    search: LogSearch
+    start: Count = 0
+
+
+class _Case(_Call, frozen=True):
+    pid: _Id
+    which: LineNumber | _Id
+
+
+class _Findings(_Call, frozen=True):
+    salt: _Hex32
+    text: str
+
+
+class _Queue(_Call, frozen=True):
+    is_answered: bool
+    start: Count = 0
+
+
+class _Answer(_Call, frozen=True):
+    pid: _Id
+    sequence: LineNumber
+    verdict: Verdict
+    text: Message
+
+
+class _Erasure(_Call, frozen=True):
+    erasure: _Id
+
+
+class _Letter(_Erasure, frozen=True):
+    letter: bytes
+
+
+class _Refusal(_Erasure, frozen=True):
+    basis: ErasureBasis
+
+
+class _Acceptance(_Erasure, frozen=True):
+    kept: frozenset[int] = frozenset()
+    basis: ErasureBasis | None = None
+
+
+async def require_officer(employer: Employer, devices: StaffDevices, person: SignedIn, account: str) -> None:
+    """Raise Rejected(E_ROLE) unless this is a privacy officer, and the key is that of their approved device."""
+    employee = await employer.employee(person.subject)
+    if employee is None or employee.role != "auditor":
+        raise Rejected(Code.E_ROLE, "this is for privacy officers: the role auditor on the staff list")
+    await devices.require_approved(person.subject, bytes.fromhex(account), "auditor")
+
+
+class OfficerCalls:
+    """The calls of one server. Run `follower.follow` beside them."""
+
+    def __init__(self, employer: Employer, devices: StaffDevices, vault: Vault, home: Home) -> None:
+        self._employer, self._devices, root = employer, devices, home.layout.root
+        self.follower = LogFollower(employer, LogIndex(root / f"access-index-{home.founding.chain[:4].hex()}.db"))
+        self._log = AccessLog(employer, self.follower)
+        self._cases, self._complaints = Cases(self._log, vault), Complaints(employer.tables)
+        self._deletions = Deletions(
+            employer, vault, ErasurePlans(root / "erasures"), partial(replica_holder_names, home)
+        )
+
+    def all(self) -> dict[str, Callable[[SignedIn, Request], Awaitable[object]]]:
+        """Return the calls by name, for `StaffRoutes.all`."""
+        log, cases, deletions, unhex = self._log, self._cases, self._deletions, bytes.fromhex
+        return {
+            "log": self._call(_Search, lambda body, _: log.search(body.search, body.start)),
+            "log-export": self._call(_Search, lambda body, _: log.export(body.search)),
+            "case": self._call(_Case, lambda body, _: self._case(body)),
+            "findings": self._call(
+                _Findings, lambda body, by: cases.keep_findings(Findings(unhex(body.salt), body.text, by))
+            ),
+            "complaints": self._call(_Queue, lambda body, _: self._queue(body)),
+            "complaint-answer": self._call(_Answer, self._answer),
+            "deletion": self._call(_Erasure, lambda body, _: deletions.describe(unhex(body.erasure))),
+            "deletion-letter": self._call(
+                _Letter, lambda body, _: deletions.keep_letter(unhex(body.erasure), body.letter)
+            ),
+            "deletion-refuse": self._call(
+                _Refusal, lambda body, by: deletions.refuse(unhex(body.erasure), body.basis, by)
+            ),
+            "deletion-accept": self._call(
+                _Acceptance, lambda body, by: deletions.accept(unhex(body.erasure), body.kept, body.basis, by)
+            ),
+            "deletion-resume": self._call(_Erasure, lambda body, _: deletions.resume(unhex(body.erasure))),
+        }
+
+    def _call(
+        self, kind: type[B], work: Callable[[B, str], Awaitable[object]]
+    ) -> Callable[[SignedIn, Request], Awaitable[object]]:
+        """Wrap `work`, which gets the request's body and the officer's name."""
+
+        async def call(person: SignedIn, request: Request) -> object:
+            body = await read_body(request, kind)
+            await require_officer(self._employer, self._devices, person, body.account)
+            return msgspec.to_builtins(await work(body, person.name), builtin_types=[bytes])
+
+        return call
+
+    async def _case(self, body: _Case) -> object:
+        which = body.which if isinstance(body.which, int) else bytes.fromhex(body.which)
+        return await self._cases.describe(await self._log.line(bytes.fromhex(body.pid), which))
+
+    async def _queue(self, body: _Queue) -> object:
+        """List the open complaints, oldest first, or the answered ones, newest first."""
+        everything = await trio.to_thread.run_sync(self._complaints.all)
+        found = [one for one in everything if (one.answer is not None) == body.is_answered]
+        page = (found[::-1] if body.is_answered else found)[body.start :][:COMPLAINTS_PAGE]
+        return {"complaints": [_shown(one) for one in page], "total": len(found)}
+
+    async def _answer(self, body: _Answer, officer: str) -> None:
+        if not body.text.strip():
+            raise InvalidInput("write an answer for the patient")
+        answer = ComplaintAnswer(body.verdict, body.text, officer, self._employer.ledger().time.now_ms())
+        await trio.to_thread.run_sync(self._complaints.answer, LineRef(bytes.fromhex(body.pid), body.sequence), answer)
+
+
+def _shown(complaint: Complaint) -> dict[str, object]:
+    line, answer = complaint.line, complaint.answer
+    answered = answer and {
+        "verdict": answer.verdict,
+        "text": answer.text,
+        "officer": answer.officer,
+        "timeMs": answer.time_ms,
+    }
+    return {
+        "pid": line.pid.hex(),
+        "sequence": line.sequence,
+        "text": complaint.text,
+        "timeMs": complaint.time_ms,
+        "answer": answered,
+    }

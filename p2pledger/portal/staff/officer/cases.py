@@ -1,0 +1,88 @@
+"""Collect everything that the organisation knows about one access, and keep the findings of its review."""
+
+from dataclasses import dataclass
+
+import trio
+from msgspec import Struct
+
+from p2pledger.audit.access_details import by_access, is_write
+from p2pledger.audit.disclosures import AccessStatement
+from p2pledger.client.access_marks import stem_of
+from p2pledger.custodian.service.access_details import AccessDetails
+from p2pledger.custodian.service.database import ROW_BYTES_MAX
+from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
+from p2pledger.health.access.log import LogLine
+from p2pledger.health.records.commitments import commit
+from p2pledger.portal.staff.officer.access_log import AccessLog, LogRow
+from p2pledger.portal.staff.officer.charts import patient_name, record_titles
+from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.ids import Bytes32
+from p2pledger.records.vault import Vault
+
+_FINDINGS = "review findings"
+
+
+class Findings(Record, frozen=True):
+    """What opens the commitment in the review of an emergency access, and who wrote it."""
+
+    salt: Bytes32
+    text: str
+    officer: str
+
+
+class Case(Struct, frozen=True, rename="camel"):
+    """One access in full."""
+
+    row: LogRow
+    patient_name: str | None
+    records: list[str]
+    """From an emergency's access statement, or from a gateway. Other readers do not say which records they chose."""
+    reason: str | None
+    verdict: str | None
+    findings: str | None
+    reviewer: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class Cases:
+    """Its calls raise like those of `AccessLog`."""
+
+    log: AccessLog
+    vault: Vault
+
+    async def describe(self, line: LogLine) -> Case:
+        """Describe an entry that `AccessLog.line` has returned."""
+        tables = self.log.employer.tables
+        (row,), review = await self.log.rows([line]), await self.log.review_of(line)
+        statements = map(
+            AccessStatement.load, await EmergencyReasons(tables).of(line.pid) if line.reason_commit else ()
+        )
+
+        def described() -> Case:
+            statement = next((one for one in statements if one.access_id == line.access_id), None)
+            if statement is not None:
+                statement.check(line)
+            manifests = list(self.vault.chart(line.pid))
+            requested = record_titles(manifests, statement.records) if statement and row.records else []
+            stored = None if review is None else tables.get(_FINDINGS, review.note_commit)
+            findings = None if stored is None else decode(Findings, stored, ROW_BYTES_MAX)
+            return Case(
+                row=row,
+                patient_name=patient_name(self.vault, manifests),
+                records=self._shown_by_gateway(line) or requested,
+                reason=statement.reason if statement else None,
+                verdict=review.verdict if review else None,
+                findings=findings.text if findings else None,
+                reviewer=findings.officer if findings else None,
+            )
+
+        return await trio.to_thread.run_sync(described)
+
+    def _shown_by_gateway(self, line: LogLine) -> list[str]:
+        details = by_access(AccessDetails(self.log.employer.tables).of(line.pid)).get(stem_of(line.access_id), [])
+        return list(dict.fromkeys(name for one in details if not is_write(one) for name in one.records))
+
+    async def keep_findings(self, findings: Findings) -> None:
+        """Store findings under their commitment, so that only those that the officer then signs are ever shown."""
+        row = {commit(findings.salt, "text/plain", findings.text.encode()): encode(findings)}
+        await trio.to_thread.run_sync(self.log.employer.tables.put, _FINDINGS, row)

@@ -1,0 +1,85 @@
+"""Fill the log index with the accesses that concern this organisation: to its patients, and by its staff."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+import structlog
+import trio
+
+from p2pledger.chain.receipt import Executed
+from p2pledger.custodian.service.log_explanations import line_at, staff_in
+from p2pledger.health.access.contracts import AccessDecided
+from p2pledger.health.access.log import LogLine
+from p2pledger.health.registry import decode_event
+from p2pledger.portal.staff.officer.log_index import LogIndex, Progress
+from p2pledger.portal.staff.organisation import Employer
+from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
+from p2pledger.vault.privacy_wire import LineRef
+
+POLL_S, RETRY_S = 5.0, 30.0
+_SAVE_EVERY = 500
+"""The index is written after this many blocks or entries."""
+
+log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class LogFollower:
+    """Reads from the organisation's own node. Its calls raise Unavailable, Rejected and StoreError."""
+
+    employer: Employer
+    index: LogIndex
+    _turn: trio.Lock = field(default_factory=trio.Lock)
+
+    async def follow(self) -> None:
+        """Keep the index up to date until cancelled."""
+        while True:
+            try:
+                await self.catch_up()
+                await trio.sleep(POLL_S)
+            except P2PLedgerError as error:
+                log.warning("accesses_not_indexed", reason=str(error))
+                await trio.sleep(RETRY_S)
+
+    async def catch_up(self) -> None:
+        """Index the blocks that the node has executed since the last call."""
+        async with self._turn:
+            progress, lines = await trio.to_thread.run_sync(self.index.progress), list[LogLine]()
+            tip = (await self.employer.ledger().status()).executed
+            while progress.height < tip:
+                progress, receipts = await self._next_block(progress)
+                lines += await self._lines_in(receipts)
+                if progress.height == tip or progress.height % _SAVE_EVERY == 0 or len(lines) >= _SAVE_EVERY:
+                    await trio.to_thread.run_sync(self.index.add, lines, progress)
+                    lines = []
+
+    async def add_patient(self, pid: bytes) -> int:
+        """Index one patient's whole log, even if its blocks are archived. Return the time up to which it is proven."""
+        proven = await self.employer.ledger().log(pid)
+        await trio.to_thread.run_sync(self.index.add, await self._ours([*proven.lines, *proven.newer]))
+        return proven.proven_ms
+
+    async def _next_block(self, before: Progress) -> tuple[Progress, Sequence[Executed]]:
+        height = before.height + 1
+        try:
+            block = await self.employer.ledger().block(height)
+        except Rejected as error:
+            if error.code is not Code.E_NOT_FOUND:
+                raise
+            return Progress(height, None, before.until_ms), ()
+        if len(block.receipts) != block.transactions:
+            raise Rejected(Code.E_ROLE, "the node does not accept this organisation's key, so it shows no accesses")
+        time_ms, is_pruned = block.header.time_ms, any(one.events is None for one in block.receipts)
+        from_ms = None if is_pruned else time_ms if before.from_ms is None else before.from_ms
+        return Progress(height, from_ms, time_ms), block.receipts
+
+    async def _lines_in(self, receipts: Sequence[Executed]) -> list[LogLine]:
+        events, ledger = (decode_event(data) for one in receipts for data in one.known), self.employer.ledger()
+        refs = [LineRef(one.pid, one.sequence) for one in events if isinstance(one, AccessDecided)]
+        return await self._ours([await line_at(ledger, ref) for ref in refs]) if refs else []
+
+    async def _ours(self, lines: Sequence[LogLine]) -> list[LogLine]:
+        own = self.employer.wallet().organisation
+        patients = [await self.employer.identity(pid) for pid in {line.pid for line in lines}]
+        ours = {one.did for one in patients if one is not None and one.organisation == own}
+        return [line for line in lines if line.pid in ours or staff_in(line) == (own, line.actor)]

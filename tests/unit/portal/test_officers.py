@@ -1,0 +1,253 @@
+"""A patient's requests to the custodian service, and the privacy officer's calls, over a chain in memory."""
+
+import csv
+import io
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import httpx2
+import pytest
+from msgspec.structs import replace
+from starlette.applications import Starlette
+
+from p2pledger.custodian.erasure import EraseLetter
+from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
+from p2pledger.custodian.service import complaints
+from p2pledger.custodian.service.log_explanations import classes_in
+from p2pledger.custodian.service.privacy import PrivacyRequests
+from p2pledger.demo.records import bundle_of
+from p2pledger.health.access import leases
+from p2pledger.portal.names import read_names, sign_names
+from p2pledger.portal.staff.directory import NamePublisher
+from p2pledger.portal.staff.officer import access_log
+from p2pledger.portal.staff.officer.calls import OfficerCalls
+from p2pledger.portal.staff.officer.log_index import LogFilter, LogIndex
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.records.chart_index import ChartIndex
+from p2pledger.vault.connection import open_vault
+from p2pledger.vault.privacy_wire import Complain, ExplainLines, KeepErasureLetter, KeepStaffNames, LineRef
+from p2pledger.wallet.consents import request_access
+from p2pledger.wallet.keyring import OrganisationWallet, Persona, Wallet
+from tests.unit.audit.test_accounting import line
+from tests.unit.gateway.place import Place
+from tests.unit.portal.test_staff_server import BASE, Consoles, consoles_in
+
+
+@dataclass
+class Hospital:
+    consoles: Consoles
+    place: Place
+    calls: OfficerCalls
+    officer: tuple[httpx2.AsyncClient, Persona]
+
+    async def post(self, call: str, status: int = 200, by: Any = None, **body: Any) -> httpx2.Response:
+        browser, device = by or self.officer
+        app = httpx2.ASGITransport(Starlette(routes=self.consoles.routes.all(self.calls.all())))
+        http = httpx2.AsyncClient(transport=app, base_url=BASE, headers=browser.headers, cookies=browser.cookies)
+        answer = await http.post(f"/staff/{call}", json={"account": device.account.hex(), **body})
+        assert answer.status_code == status, answer.text
+        return answer
+
+    async def readers(self, **search: Any) -> list[str]:
+        return [row["reader"] for row in (await self.post("log", search=search)).json()["rows"]]
+
+    async def at_vault(self, person: Persona, request: Any) -> Any:
+        async with open_vault(self.place.setup.office, person.signing, self.place.chain.chain) as vault:
+            return await vault.ask(request, object)
+
+    async def refusal(self, person: Persona, request: Any) -> Code:
+        with pytest.raises(Rejected) as refused:
+            await self.at_vault(person, request)
+        return refused.value.code
+
+    def asks(self, reader: Persona, patient: Persona) -> None:
+        chain, handle = (
+            self.place.chain,
+            self.place.organisation.custodian.handle(patient.did, "compartment", "allergy"),
+        )
+        self.place.submit(
+            reader,
+            request_access(
+                reader,
+                chain.chain,
+                pid=patient.did,
+                compartments=[handle],
+                purpose="TREAT",
+                not_after_ms=chain.now_ms + 60_000,
+            ),
+        )
+
+    async def publish_names(self) -> None:
+        await NamePublisher(self.consoles.routes.door.house, {}).publish()
+
+
+@asynccontextmanager
+async def hospital_in(folder: Path) -> AsyncIterator[Hospital]:
+    async with consoles_in(folder) as consoles:
+        routes, place = consoles.routes, consoles.place
+        calls = OfficerCalls(routes.door.house, routes.devices, routes.papers.vault, place.home)
+        yield Hospital(consoles, place, calls, await consoles.approved("audit", "auditor"))
+
+
+@pytest.mark.slow
+async def test_a_complaint_is_answered_once_and_only_its_patient_sees_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(complaints, "OPEN_MAX", 1)
+    async with hospital_in(tmp_path) as hospital:
+        anna, ben, doctor = (
+            hospital.place.enrol("anna"),
+            hospital.place.enrol("ben"),
+            await hospital.consoles.approved("dr-weber"),
+        )
+        first, second, missing = (LineRef(anna.did, number) for number in (1, 2, 3))
+        for _ in range(2):
+            hospital.asks(doctor[1], anna)
+            await hospital.at_vault(anna, Complain(anna.did, first, "Who?"))
+        await hospital.publish_names()
+        for ref, code in ((first, Code.E_DUP), (second, Code.E_QUOTA), (missing, Code.E_NOT_FOUND)):
+            assert await hospital.refusal(anna, Complain(anna.did, ref, "")) is code
+        for pid in (anna.did, ben.did):
+            assert await hospital.refusal(ben, Complain(pid, second, "")) is Code.E_ROLE
+            assert await hospital.refusal(ben, ExplainLines(pid, (first,))) is Code.E_ROLE
+
+        assert [one["text"] for one in (await hospital.post("complaints", isAnswered=False)).json()["complaints"]] == [
+            "Who?"
+        ]
+        answer = {"pid": anna.did.hex(), "sequence": 1, "verdict": "justified", "text": "Your surgeon."}
+        await hospital.post("complaint-answer", 403, doctor, **answer)
+        await hospital.post("complaint-answer", **answer)
+        await hospital.post("complaint-answer", 400, **answer)
+        (found,) = (await hospital.at_vault(anna, ExplainLines(anna.did, (first,)))).lines
+        assert (found.name.name, found.roles, found.classes) == ("Dr-Weber", ("physician",), ("allergy",))
+        assert (found.complaint.answer.text, found.complaint.answer.officer) == ("Your surgeon.", "Audit")
+        await hospital.at_vault(anna, Complain(anna.did, second, ""))
+
+
+@pytest.mark.slow
+async def test_the_log_has_the_own_patients_and_staff_and_nobody_else(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(access_log, "EXPORT_ROWS_MAX", 3)
+    async with hospital_in(tmp_path) as hospital:
+        place, other = hospital.place, hospital.place.homes[1]
+        lakeside = OrganisationWallet.load(other.card.organisation, other.layout.office)
+        anna, ben, theirs = place.enrol("anna"), *(Wallet(bytes([n]) * 32).at(lakeside.organisation) for n in (1, 2))
+        for person, kind in ((ben, "patient"), (theirs, "practitioner")):
+            place.chain.run(
+                place.chain.signed(person.signing, person.registration(kind, bytes(32)), cosigners=[lakeside.account])
+            )
+        (_, laptop), (_, tablet) = [await hospital.consoles.approved("dr-weber") for _ in range(2)]
+        (place.folder / "staff.csv").write_text(
+            "subject,role,until,Display name\ndr-weber,physician,,Jörg Weber\naudit,auditor,,\n"
+        )
+        await hospital.publish_names()
+        service = PrivacyRequests(
+            place.tables, hospital.consoles.routes.door.house.ledger, place.organisation.custodian
+        )
+        (name,) = read_names(
+            sign_names(lakeside.account, lakeside.organisation, place.chain.chain, [(theirs.did, "=Keller")])
+        )
+        await service.answer(KeepStaffNames((name,)))
+        with pytest.raises(Rejected, match="not signed"):
+            await service.answer(KeepStaffNames((replace(name, name="Somebody else"),)))
+
+        hospital.asks(laptop, anna)
+        middle_ms = place.log("anna")[0].time_ms + 1
+        for reader, patient in ((theirs, ben), (tablet, ben), (theirs, anna)):
+            hospital.asks(reader, patient)
+        assert await hospital.readers() == ["=Keller", "Jörg Weber", "Jörg Weber"]
+        assert (
+            await hospital.readers(employee="WEBER, jörg")
+            == await hospital.readers(employee="dr-weber")
+            == ["Jörg Weber"] * 2
+        )
+        assert (
+            await hospital.readers(patient=ben.did.hex())
+            == await hospital.readers(beforeMs=middle_ms)
+            == ["Jörg Weber"]
+        )
+        assert await hospital.readers(patient=anna.did.hex(), fromMs=middle_ms) == ["=Keller"]
+        assert await hospital.readers(onlyEmergencies=True) == []
+        await hospital.post("case", 400, pid=ben.did.hex(), which=1)
+        for search in ({"employee": "nobody"}, {"patient": "7"}, {"fromMs": 2, "beforeMs": 1}, {"ward": "3"}):
+            await hospital.post("log", 400, search=search)
+
+        rows = list(csv.DictReader(io.StringIO((await hospital.post("log-export", search={})).text)))
+        assert [(row["reader"], row["classes"]) for row in rows] == [
+            ("'=Keller", "allergy"),
+            ("Jörg Weber", ""),
+            ("Jörg Weber", "allergy"),
+        ]
+        hospital.asks(laptop, anna)
+        assert "shorter periods" in (await hospital.post("log-export", 400, search={})).text
+
+
+@pytest.mark.slow
+async def test_pruned_blocks_are_admitted_and_a_search_by_patient_is_still_whole(tmp_path: Path) -> None:
+    async with hospital_in(tmp_path) as hospital:
+        anna, receipts = hospital.place.enrol("anna"), hospital.place.chain.receipts
+        hospital.asks(anna, anna)
+        receipts.update({key: one.pruned() for key, one in receipts.items()})
+        page = (await hospital.post("log", search={})).json()
+        assert page["total"] == 0 and page["fromMs"] > hospital.place.log("anna")[0].time_ms
+        assert await hospital.readers(patient=anna.did.hex()) == ["The patient"]
+
+
+@pytest.mark.slow
+async def test_an_officer_deletes_exactly_the_records_that_are_not_kept(tmp_path: Path) -> None:
+    async with hospital_in(tmp_path) as hospital:
+        place, routes = hospital.place, hospital.consoles.routes
+        luigi, custodian, ledger = place.enrol("luigi"), place.organisation.custodian, routes.door.house.ledger()
+        batch = prepare_bundle(bundle_of("Luigi"), IngestContext(custodian), luigi.patient)
+        routes.papers.vault.put_batch(batch.operation.batch_id, batch.sealed_manifest, batch.objects)
+        await ledger.submit(batch.operation)
+        letter, other = (EraseLetter.of(luigi.did, [batch.manifest.ref(n) for n in some]) for some in ((4, 5, 6), (7,)))
+        place.submit(luigi, letter.request("patient"), other.request("patient"))
+        about = {"erasure": letter.erase_id.hex()}
+        assert "letter is missing" in (await hospital.post("deletion-accept", 400, **about)).text
+        wrong, right = (
+            KeepErasureLetter(luigi.did, letter.erase_id, one.sealed(custodian.box.public)) for one in (other, letter)
+        )
+        assert await hospital.refusal(luigi, wrong) is Code.E_COMMIT_MISMATCH
+        await hospital.at_vault(luigi, right)
+        found = (await hospital.post("deletion", **about)).json()
+        assert (found["patientName"], len(found["records"])) == ("Luigi Wiegand", 3)
+
+        for kept in ([], [-1], [3], [0, 1, 2]):
+            await hospital.post("deletion-accept", 400, **about, kept=kept, basis="legal-hold")
+        await hospital.post("deletion-accept", **about, kept=[1], basis="legal-hold")
+        await hospital.post("deletion-refuse", 400, **about, basis="legal-hold")
+        await hospital.post("deletion-refuse", erasure=other.erase_id.hex(), basis="retention-law")
+        decisions = {
+            one.decided.terms.verdict: [part.indices for part in one.decided.terms.parts]
+            for one in await ledger.erasures(luigi.did)
+        }
+        assert decisions == {"partial": [(4, 6)], "refuse": []}
+        found = (await hospital.post("deletion", **about)).json()
+        assert (found["records"], found["decidedBy"]) == (None, "Audit")
+
+
+@pytest.mark.slow
+def test_the_class_of_every_sample_record_is_found_from_its_handles() -> None:
+    custodian = OrganisationWallet.of_seeds(bytes(16), bytes(32), bytes(32)).custodian
+    patient = Wallet(bytes(32)).at(custodian.organisation)
+    manifest = prepare_bundle(bundle_of("Trenton"), IngestContext(custodian), patient.patient).manifest
+    entries = ChartIndex.of([manifest]).entries
+    labels = tuple({label for one in entries for label in one.labels})
+    assert labels, "some of the records are sensitive"
+    for one in entries:
+        asked = replace(line("asked"), pid=patient.did, compartments=one.compartments[:1], labels=labels)
+        assert classes_in(asked, custodian) == (one.resource_class,)
+
+
+def test_a_lease_is_one_row_even_if_its_close_was_indexed_first(tmp_path: Path) -> None:
+    opening = replace(line("lease"), sequence=1, access_id=leases.LEASE + bytes(12), scope_commit=leases.NO_SCOPE)
+    close = replace(opening, sequence=2, access_id=leases.close_id(opening.access_id), compartments=(), n_records=40)
+    index = LogIndex(tmp_path / "index")
+    for lines in ([close], [opening, close], [opening]):
+        index.add(lines)
+    assert list(index.lines(LogFilter())) == [replace(opening, n_records=40)]

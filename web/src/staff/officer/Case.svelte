@@ -1,0 +1,46 @@
+<!-- The facts of one access. `which` is its number in the patient's log, or an emergency's access id. -->
+<script lang="ts">
+  import { shown, words } from '../../words'
+  import { ask } from '../server'
+  import { type Case, OUTCOME_TONES, VERDICTS, VERDICT_TONES, employmentOf, patientOf, recordsOf } from './calls'
+  import Failure from './Failure.svelte'
+  import Pager from './Pager.svelte'
+
+  const { account, pid, which, omitsReason = false }: { account: string; pid: string; which: number | string; omitsReason?: boolean } = $props()
+  const PAGE = 50
+  let start = $state(0)
+</script>
+
+<div>
+  {#await ask<Case>('case', { account, pid, which })}
+    <p role="status">{words.working}</p>
+  {:then { row, patientName, records, reason, verdict, findings, reviewer }}
+    <dl class="facts">
+      <dt>Patient</dt><dd><strong>{patientOf(row.patient, patientName)}</strong></dd>
+      <dt>Reader</dt><dd><strong>{row.reader}</strong><br />{employmentOf(row)}</dd>
+      <dt>When</dt><dd>{shown.moment(row.timeMs)}</dd>
+      <dt>Purpose</dt><dd>{row.purpose}</dd>
+      <dt>Outcome</dt><dd><span class="badge {OUTCOME_TONES[row.outcome]}">{row.outcome}</span> {row.why}</dd>
+      <dt>Records</dt><dd>{recordsOf(row)}</dd>
+      {#if reason !== null && !omitsReason}<dt>Reason given</dt><dd><q>{reason}</q></dd>{/if}
+      {#if verdict}
+        <dt>Review</dt><dd><span class="badge {VERDICT_TONES[verdict]}">{VERDICTS[verdict]}</span> {#if findings}<q>{findings}</q> ({reviewer}){/if}</dd>
+      {/if}
+    </dl>
+    {#if records.length}
+      <details>
+        <summary>List the records</summary>
+        <ul class="small">{#each records.slice(start, start + PAGE) as title, at (at)}<li>{title}</li>{/each}</ul>
+        <Pager {start} size={PAGE} total={records.length} turn={(to) => (start = to)} />
+      </details>
+    {/if}
+  {:catch error}
+    <Failure {error} />
+  {/await}
+</div>
+
+<style>
+  ul { list-style: none; }
+  dd, li { overflow-wrap: anywhere; }
+  q { white-space: pre-wrap; }
+</style>

@@ -1,0 +1,34 @@
+<script lang="ts">
+  import Title from '../../parts/Title.svelte'
+  import { words } from '../../words'
+  import { ask } from '../server'
+  import { type Queued } from './calls'
+  import Complaint from './Complaint.svelte'
+  import Failure from './Failure.svelte'
+  import Pager from './Pager.svelte'
+
+  const { account }: { account: string } = $props()
+  const PAGE = 10
+  let wanted = $state.raw({ isAnswered: false, start: 0 })
+</script>
+
+<Title text="Complaints" lead="Accesses that patients do not recognise. The patient sees your answer in the portal." />
+<p class="actions">
+  {#each [false, true] as isAnswered (isAnswered)}
+    <button aria-pressed={wanted.isAnswered === isAnswered} onclick={() => (wanted = { isAnswered, start: 0 })}>{isAnswered ? 'Answered' : 'Open'}</button>
+  {/each}
+</p>
+{#await ask<{ complaints: Queued[]; total: number }>('complaints', { account, ...wanted })}
+  <p class="note" role="status">{words.working}</p>
+{:then { complaints, total }}
+  <ul class="cards">
+    {#each complaints as complaint (complaint)}
+      <Complaint {account} {complaint} />
+    {:else}
+      <li>{total ? 'There are no more on this page.' : wanted.isAnswered ? 'No complaint has been answered yet.' : 'No complaint waits for an answer.'}</li>
+    {/each}
+  </ul>
+  <Pager start={wanted.start} size={PAGE} {total} turn={(start) => (wanted = { ...wanted, start })} />
+{:catch error}
+  <Failure {error} />
+{/await}

@@ -1,0 +1,27 @@
+<!-- The screens of a privacy officer who is signed in. -->
+<script lang="ts" module>
+  export const OFFICER_SCREENS = { review: 'To review', complaints: 'Complaints', log: 'Access log', deletions: 'Deletions', disclosures: 'Disclosures' }
+</script>
+
+<script lang="ts">
+  import { hex } from '../../core/bytes'
+  import { type Persona } from '../../core/keyring'
+  import { type Ledger } from '../../ledger'
+  import Complaints from './Complaints.svelte'
+  import Disclosures from './Disclosures.svelte'
+  import Log from './Log.svelte'
+  import Waiting from './Waiting.svelte'
+
+  const { ledger, persona, screen }: { ledger: Ledger; persona: Persona; screen: string } = $props()
+  const account = $derived(hex(persona.account))
+</script>
+
+{#if screen === 'complaints'}
+  <Complaints {account} />
+{:else if screen === 'log'}
+  <Log {account} />
+{:else if screen === 'disclosures'}
+  <Disclosures {account} />
+{:else if screen === 'review' || screen === 'deletions'}
+  <Waiting {ledger} {persona} screen={OFFICER_SCREENS[screen]} />
+{/if}

@@ -1,0 +1,44 @@
+<!-- The emergency accesses that wait for a review. `account` is set if the organisation's own server can add details. -->
+<script lang="ts">
+  import { hex } from '../../core/bytes'
+  import { type Value } from '../../core/codec'
+  import Reason from '../../parts/Reason.svelte'
+  import { words } from '../../words'
+  import Case from './Case.svelte'
+  import Due from './Due.svelte'
+  import { type Duties } from './duties'
+  import KeptReason from './KeptReason.svelte'
+  import Review from './Review.svelte'
+
+  const { duties, sign, account }: { duties: Duties; sign: (operation: Value) => Promise<void>; account?: string } = $props()
+  const PAGE = 10
+  let count = $state(PAGE)
+</script>
+
+<ul class="cards">
+  {#each duties.reviews.slice(0, count) as one (hex(one.access))}
+    <li>
+      <h3>{account ? 'Emergency access' : one.reader}</h3>
+      <Due ms={one.dueMs} nowMs={duties.provenMs} />
+      <div class="grid">
+        <div>
+          {#if account}
+            <KeptReason {account} review={one} />
+            <Case {account} pid={hex(one.pid)} which={hex(one.access)} omitsReason />
+          {:else}
+            <p>Emergency access to {words.count(one.records)} of patient <code>{hex(one.pid)}</code>.</p>
+            <Reason commitment={one.reason} />
+          {/if}
+        </div>
+        <div class="verdict"><Review access={one.access} {sign} {account} /></div>
+      </div>
+    </li>
+  {:else}
+    <li>No emergency access waits for a review.</li>
+  {/each}
+</ul>
+{#if duties.reviews.length > count}<p class="actions"><button onclick={() => (count += PAGE)}>Show more ({duties.reviews.length - count})</button></p>{/if}
+
+<style>
+  .verdict :global(fieldset) { margin-top: 0; }
+</style>

@@ -1,0 +1,60 @@
+<!-- What waits for a privacy officer who is signed in. -->
+<script lang="ts">
+  import { hex } from '../../core/bytes'
+  import { type Value } from '../../core/codec'
+  import { Code, Refused } from '../../core/errors'
+  import { type Persona } from '../../core/keyring'
+  import { type Ledger } from '../../ledger'
+  import Form from '../../parts/Form.svelte'
+  import Title from '../../parts/Title.svelte'
+  import Trouble from '../../parts/Trouble.svelte'
+  import { shown, words } from '../../words'
+  import Deletion from './Deletion.svelte'
+  import Deletions from './Deletions.svelte'
+  import { type Duties, fetchDuties } from './duties'
+  import Reviews from './Reviews.svelte'
+
+  const { ledger, persona, screen }: { ledger: Ledger; persona: Persona; screen: string } = $props()
+  let duties = $state.raw<Duties | null>(null)
+  let trouble = $state.raw<unknown>(null)
+  let hasRecorded = $state(false)
+  let signed = 0
+  const account = $derived(hex(persona.account))
+
+  async function find() {
+    try {
+      duties = await fetchDuties(ledger, persona, signed)
+      trouble = duties ? null : new Refused(Code.suspended)
+    } catch (error) {
+      trouble = error
+    }
+  }
+  void find()
+
+  async function recorded(height: number) {
+    signed = Math.max(signed, height)
+    await find()
+    hasRecorded = true
+  }
+
+  const sign = async (operation: Value) => recorded(await ledger.submit(persona, operation))
+</script>
+
+<Title text={screen} />
+{#if trouble}<Trouble error={trouble} again={find} />{/if}
+{#if duties}
+  <p class="lead">As of {shown.moment(duties.provenMs)}. {duties.isCut ? 'More may be waiting after these.' : ''}</p>
+  <Form action={words.looked.renew} tone="plain" work={find} />
+  <p role="status" class={hasRecorded ? 'note success' : ''}>{hasRecorded ? 'Your decision is on the ledger, and the patient can see it.' : ''}</p>
+  <h2>Most urgent first</h2>
+  {#if screen === 'Deletions'}
+    <Deletions {duties}>
+      {#snippet decision(deletion)}<Deletion {account} {deletion} decided={recorded} />{/snippet}
+    </Deletions>
+  {:else}
+    <Reviews {duties} {sign} {account} />
+    <p class="limits">Earlier verdicts and their findings are in the <a href="#log">log</a>, under "Only emergencies".</p>
+  {/if}
+{:else if !trouble}
+  <p role="status">{words.working}</p>
+{/if}

@@ -1,0 +1,37 @@
+/** The officer's calls (p2pledger/portal/staff/officer). */
+
+import { type Verdict } from '../../core/operations'
+import { type Complaint } from '../../core/privacy'
+import { words } from '../../words'
+
+export interface LogRow {
+  pid: string
+  sequence: number
+  access: string
+  timeMs: number
+  patient: string
+  reader: string
+  role: string
+  organisation: string
+  purpose: string
+  outcome: keyof typeof OUTCOME_TONES
+  why: string
+  records: number
+  classes: (keyof typeof words.entry.classes)[]
+}
+export interface LogPage { rows: LogRow[]; verdicts: Record<string, Verdict>; total: number; fromMs: number | null; untilMs: number }
+export interface Case { row: LogRow; patientName: string | null; records: string[]; reason: string | null; verdict: Verdict | null; findings: string | null; reviewer: string | null }
+export interface Queued extends Complaint { pid: string; sequence: number }
+export interface DeletionCase { patient: string; patientName: string | null; isOurs: boolean; records: string[] | null; remainingCopies: number; decidedBy: string | null; isInterrupted: boolean }
+
+export const VERDICTS: Record<Verdict, string> = { justified: 'Justified', unjustified: 'Not justified', unclear: 'Unclear' }
+export const VERDICT_TONES: Record<Verdict, string> = { justified: 'success', unjustified: 'danger', unclear: 'warning' }
+export const OUTCOME_TONES = { allowed: 'success', emergency: 'danger', refused: '', 'shown in an outage': 'warning' }
+
+export const employmentOf = (row: LogRow): string => [row.role, row.organisation].filter(Boolean).join(', ')
+export const patientOf = (number: string, name: string | null): string => (name ? `${name} (${number})` : number)
+
+export function recordsOf({ records, classes }: LogRow): string {
+  const kinds = classes.map((one) => words.entry.classes[one]).join(', ')
+  return records ? `${words.count(records)}${kinds && ': '}${kinds}` : 'None'
+}
