@@ -2,6 +2,7 @@
 
 import csv
 import io
+import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -26,7 +27,7 @@ from p2pledger.portal.staff.officer import access_log
 from p2pledger.portal.staff.officer.calls import OfficerCalls
 from p2pledger.portal.staff.officer.log_index import LogFilter, LogIndex
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.records.chart_index import ChartIndex
+from p2pledger.records.manifest import label_handle
 from p2pledger.vault.connection import open_vault
 from p2pledger.vault.privacy_wire import Complain, ExplainLines, KeepErasureLetter, KeepStaffNames, LineRef
 from p2pledger.wallet.consents import request_access
@@ -63,22 +64,13 @@ class Hospital:
             await self.at_vault(person, request)
         return refused.value.code
 
-    def asks(self, reader: Persona, patient: Persona) -> None:
-        chain, handle = (
-            self.place.chain,
-            self.place.organisation.custodian.handle(patient.did, "compartment", "allergy"),
+    async def asks(self, reader: Persona, patient: Persona) -> None:
+        chain, until_ms = self.place.chain.chain, self.place.chain.now_ms + 60_000
+        handles = [self.place.organisation.custodian.handle(patient.did, "compartment", "allergy")]
+        request = request_access(
+            reader, chain, pid=patient.did, compartments=handles, purpose="TREAT", not_after_ms=until_ms
         )
-        self.place.submit(
-            reader,
-            request_access(
-                reader,
-                chain.chain,
-                pid=patient.did,
-                compartments=[handle],
-                purpose="TREAT",
-                not_after_ms=chain.now_ms + 60_000,
-            ),
-        )
+        await self.place.running.ledger.as_account(reader.signing).submit(request)
 
     async def publish_names(self) -> None:
         await NamePublisher(self.consoles.routes.door.house, {}).publish()
@@ -105,7 +97,7 @@ async def test_a_complaint_is_answered_once_and_only_its_patient_sees_it(
         )
         first, second, missing = (LineRef(anna.did, number) for number in (1, 2, 3))
         for _ in range(2):
-            hospital.asks(doctor[1], anna)
+            await hospital.asks(doctor[1], anna)
             await hospital.at_vault(anna, Complain(anna.did, first, "Who?"))
         await hospital.publish_names()
         for ref, code in ((first, Code.E_DUP), (second, Code.E_QUOTA), (missing, Code.E_NOT_FOUND)):
@@ -155,10 +147,10 @@ async def test_the_log_has_the_own_patients_and_staff_and_nobody_else(
         with pytest.raises(Rejected, match="not signed"):
             await service.answer(KeepStaffNames((replace(name, name="Somebody else"),)))
 
-        hospital.asks(laptop, anna)
+        await hospital.asks(laptop, anna)
         middle_ms = place.log("anna")[0].time_ms + 1
         for reader, patient in ((theirs, ben), (tablet, ben), (theirs, anna)):
-            hospital.asks(reader, patient)
+            await hospital.asks(reader, patient)
         assert await hospital.readers() == ["=Keller", "Jörg Weber", "Jörg Weber"]
         assert (
             await hospital.readers(employee="WEBER, jörg")
@@ -179,10 +171,10 @@ async def test_the_log_has_the_own_patients_and_staff_and_nobody_else(
         rows = list(csv.DictReader(io.StringIO((await hospital.post("log-export", search={})).text)))
         assert [(row["reader"], row["classes"]) for row in rows] == [
             ("'=Keller", "allergy"),
-            ("Jörg Weber", ""),
+            ("Jörg Weber", "allergy"),
             ("Jörg Weber", "allergy"),
         ]
-        hospital.asks(laptop, anna)
+        await hospital.asks(laptop, anna)
         assert "shorter periods" in (await hospital.post("log-export", 400, search={})).text
 
 
@@ -190,7 +182,7 @@ async def test_the_log_has_the_own_patients_and_staff_and_nobody_else(
 async def test_pruned_blocks_are_admitted_and_a_search_by_patient_is_still_whole(tmp_path: Path) -> None:
     async with hospital_in(tmp_path) as hospital:
         anna, receipts = hospital.place.enrol("anna"), hospital.place.chain.receipts
-        hospital.asks(anna, anna)
+        await hospital.asks(anna, anna)
         receipts.update({key: one.pruned() for key, one in receipts.items()})
         page = (await hospital.post("log", search={})).json()
         assert page["total"] == 0 and page["fromMs"] > hospital.place.log("anna")[0].time_ms
@@ -232,15 +224,25 @@ async def test_an_officer_deletes_exactly_the_records_that_are_not_kept(tmp_path
 
 
 @pytest.mark.slow
-def test_the_class_of_every_sample_record_is_found_from_its_handles() -> None:
+@pytest.mark.parametrize("tells_reasons", [False, True])
+def test_the_class_of_every_sample_record_is_found_from_its_handles(tells_reasons: bool) -> None:
     custodian = OrganisationWallet.of_seeds(bytes(16), bytes(32), bytes(32)).custodian
     patient = Wallet(bytes(32)).at(custodian.organisation)
-    manifest = prepare_bundle(bundle_of("Trenton"), IngestContext(custodian), patient.patient).manifest
-    entries = ChartIndex.of([manifest]).entries
-    labels = tuple({label for one in entries for label in one.labels})
+    bundle = json.loads(bundle_of("Luigi"))
+    for entry, code in zip(bundle["entry"][-9::3], ("HIV", "PSYTHPN", "ETHUD"), strict=True):
+        entry["resource"]["meta"] = {
+            "security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": code}]
+        }
+    manifest = prepare_bundle(
+        json.dumps(bundle).encode(), IngestContext(custodian, tells_reasons=tells_reasons), patient.patient
+    ).manifest
+    entries = manifest.entries
+    labels = tuple(
+        {label_handle(custodian, patient.did, label) for one in entries for label in one.labels if label != "N"}
+    )
     assert labels, "some of the records are sensitive"
     for one in entries:
-        asked = replace(line("asked"), pid=patient.did, compartments=one.compartments[:1], labels=labels)
+        asked = replace(line("asked"), pid=patient.did, compartments=(one.compartment,), labels=labels)
         assert classes_in(asked, custodian) == (one.resource_class,)
 
 

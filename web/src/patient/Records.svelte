@@ -4,11 +4,11 @@
   import { Unavailable } from '../core/errors'
   import { type Wallet } from '../core/keyring'
   import { type CopiedBatch, type OwnRecord, askErasure } from '../core/records'
-  import { saveAs } from '../files'
   import { keep, kept } from '../keep'
   import Title from '../parts/Title.svelte'
   import { shown, words } from '../words'
   import At from './At.svelte'
+  import DeletionLetter from './DeletionLetter.svelte'
   import Fetch from './Fetch.svelte'
   import type OwnSummary from './OwnSummary.svelte'
   import { type Patient } from './patient.svelte'
@@ -50,8 +50,7 @@
         <p>{one.status === 'requested' ? told.due(shown.day(one.dueMs)) : told.statuses[one.status]} {one.isPartial ? told.partial : ''}</p>
         {#await kept(`letter/${hex(one.id)}`) then letter}
           {#if letter && one.status === 'requested'}
-            <p>{told.letter}</p>
-            <p class="actions"><button onclick={() => saveAs(`${hex(one.id)}.letter`, letter)}>{words.start.save}</button></p>
+            <DeletionLetter {patient} erasure={one.id} {letter} />
           {/if}
         {/await}
       </li>

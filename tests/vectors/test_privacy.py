@@ -1,0 +1,29 @@
+"""Complaints, staff names and findings keep their encodings, in which they are both sent and stored."""
+
+import json
+from pathlib import Path
+
+from p2pledger.portal.staff.officer.cases import Findings
+from p2pledger.primitives.codec import encode
+from p2pledger.vault import privacy_wire as wire
+
+PATH = Path(__file__).with_name("privacy.json")
+
+
+def vectors() -> dict[str, str]:
+    pid = b"p" * 16
+    line, name = wire.LineRef(pid, 7), wire.StaffName(b"o" * 16, b"d" * 16, "Jörg Weber", b"s" * 64)
+    complaint = wire.Complaint(line, "Who?", 1_000, wire.ComplaintAnswer("justified", "Your surgeon.", "Rossi", 2_000))
+    messages = [
+        wire.KeepStaffNames((name,)),
+        wire.ExplainLines(pid, (line,)),
+        wire.ExplainedReply((wire.Explanation(name, ("physician",), ("allergy",), complaint),)),
+        wire.Complain(pid, line, "Who?"),
+        wire.KeepErasureLetter(pid, b"e" * 16, b"sealed"),
+        Findings(b"s" * 32, "The ward confirms it.", "Rossi"),
+    ]
+    return {type(one).__name__: encode(one).hex() for one in messages}
+
+
+def test_the_vectors_are_unchanged() -> None:
+    assert json.loads(PATH.read_text()) == vectors()
