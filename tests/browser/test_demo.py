@@ -120,7 +120,7 @@ def reviews(officer: Visitor, doctor: str) -> None:
     for fact in ("Fidel Bins (1001)", doctor, f"physician, {B}"):
         expect(review).to_contain_text(fact)
     item(officer, DOCTOR).get_by_text("List the records").click()
-    can_use_anywhere(officer, "MedicationRequest/")
+    can_use_anywhere(officer, "Medication request, 1977-11-01")
     review.get_by_label("Not justified").check()
     review.get_by_label("Findings").fill("Another patient was meant.")
     review.get_by_role("button", name="sign").click()

@@ -2,8 +2,10 @@
 
 import pytest
 
-from p2pledger.demo.participants import INSURER, A
+from p2pledger.demo.participants import DAY_MS, INSURER, A, now_ms
 from p2pledger.demo.portal import DOCTOR, REASON
+from p2pledger.portal.staff.record_requests import NO_RECORD
+from p2pledger.wallet.consents import Scope, grant_consent, request_access
 from tests.browser.conftest import Visit
 from tests.browser.visitor import Visitor
 from tests.browser.world import World, run
@@ -38,6 +40,25 @@ def test_an_officer_reviews_broken_glass_and_the_patient_sees_it(world: World, v
     world.types("identity", "suspend", "--subject", did)
     officer.press("Check again")
     officer.sees("This device is not approved")
+
+
+def test_a_request_that_finds_nothing_is_not_shown_as_one_record(world: World, visit: Visit) -> None:
+    wallet, doctor, chain = world.new_patient(), world.stage.doctor, world.stage.cluster.founding.chain
+    own = world.persona(wallet)
+    grant, card = grant_consent(
+        own, doctor.did, (), ("TREAT",), now_ms() - DAY_MS, now_ms() + DAY_MS, scope=Scope(labels=())
+    )
+    world.acts(own, lambda ledger: ledger.submit(grant))
+    request = request_access(
+        doctor, chain, pid=own.did, compartments=[NO_RECORD], purpose="TREAT", not_after_ms=now_ms() + DAY_MS, card=card
+    )
+    world.acts(doctor, lambda ledger: ledger.submit(request))
+    patient = visit(world.address)
+    patient.restores(wallet.phrase)
+    patient.renews_until("no such records were found")
+    patient.misses("1 record")
+    patient.page.get_by_text("recognise this").click()
+    patient.can_use(f"{own.did.hex()}/1")  # This portal reaches no vault, so it gives a reference to quote.
 
 
 def test_the_operator_sees_a_fault_and_its_remedy(world: World, visit: Visit) -> None:

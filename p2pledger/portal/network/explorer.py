@@ -63,7 +63,7 @@ class Explorer:
 
     async def _update(self) -> None:
         newest = await self._fetch(0)
-        self._tip = max(self._tip, newest.block.height)
+        self._tip = max(self._indexed.stop - 1, newest.block.height)
         if not self._indexed:
             self._indexed = range(self._tip, self._tip)
         for height in range(self._indexed.stop, self._tip + 1):

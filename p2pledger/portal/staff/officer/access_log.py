@@ -99,6 +99,8 @@ class AccessLog:
 
     async def export(self, search: LogSearch) -> bytes:
         """Return all matching accesses as CSV."""
+        if not search.patient.strip():  # A file cannot say that the index is behind, so wait for it.
+            await self.follower.catch_up()
         (wanted, _), index = await self._prepare(search), self.follower.index
         if (total := await trio.to_thread.run_sync(index.count, wanted)) > EXPORT_ROWS_MAX:
             raise InvalidInput(

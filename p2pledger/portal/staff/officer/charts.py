@@ -1,5 +1,6 @@
 """Tell a privacy officer whose chart this is and which records it lists, without showing what the records say."""
 
+import re
 from collections.abc import Iterable, Sequence
 
 from p2pledger.custodian.claim_letter import addressee_of
@@ -7,7 +8,7 @@ from p2pledger.custodian.service.database import Rows
 from p2pledger.custodian.service.patient_index import IndexRows
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.portal.staff.desk import patient_resource
-from p2pledger.records.manifest import Manifest
+from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.vault import Vault
 
 
@@ -24,11 +25,10 @@ def patient_name(vault: Vault, manifests: Sequence[Manifest]) -> str | None:
 
 def record_titles(manifests: Iterable[Manifest], refs: Iterable[RecordRef]) -> list[str]:
     """Describe records by type, id and clinical date. A record that the vault does not have keeps its reference."""
-    titles = {
-        manifest.ref(
-            entry.index
-        ): f"{entry.resource_type}/{entry.fhir_id or entry.index} ({(entry.clinical_date or 'undated')[:10]})"
-        for manifest in manifests
-        for entry in manifest.entries
-    }
-    return [titles.get(ref) or f"Not in this vault: {ref}" for ref in refs]
+    entries = {manifest.ref(entry.index): entry for manifest in manifests for entry in manifest.entries}
+    return [_title(entries[ref]) if ref in entries else f"Not in this vault: {ref}" for ref in refs]
+
+
+def _title(entry: ManifestEntry) -> str:
+    kind = re.sub("(?<=[a-z])(?=[A-Z])", " ", entry.resource_type).capitalize()
+    return f"{kind}, {(entry.clinical_date or 'undated')[:10]}" + (f" (id {entry.fhir_id})" if entry.fhir_id else "")

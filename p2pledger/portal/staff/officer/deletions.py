@@ -106,10 +106,11 @@ class Deletions:
         """Finish a decision that was interrupted."""
         async with self._turn:
             await trio.to_thread.run_sync(self._decider().resume, erase_id)
+            await trio.to_thread.run_sync(self._letters().forget, erase_id)
 
     async def _decide(self, erase_id: bytes, officer: str, send: Callable[[], object]) -> int:
-        await trio.to_thread.run_sync(self.employer.tables.put, _DECIDERS, {erase_id: officer.encode()})
         await trio.to_thread.run_sync(send)
+        await trio.to_thread.run_sync(self.employer.tables.put, _DECIDERS, {erase_id: officer.encode()})
         await trio.to_thread.run_sync(self._letters().forget, erase_id)
         decided = (await erasure_of(self.employer.ledger(), erase_id)).decided
         return 0 if decided is None else decided.height
