@@ -85,6 +85,7 @@ def init_replacement(session: CommandContext, member_card: Path, card_path: Path
         write_new(card_path, text.encode())
     click.echo(text, nl=False)
     say("next: run 'node join' and 'start' in this home, and then 'member replace' with the card above")
+    say("if you run a vault service, start it in this home too, and run 'member publish' once the change is made")
 
 
 @click.command("new-consensus-key")

@@ -125,7 +125,7 @@ def restore(session: CommandContext, folder: Path, keys: Path | None, name: str 
         "Run 'p2pledger start --accept-resign-risk' once. Never do this at more than f members at a time.",
         "When the node has caught up, run 'p2pledger erase recheck', and only then 'p2pledger vault serve'.",
         "Run 'p2pledger vault repair --restore' to fetch newer records from your replicas, if you have any.",
-        "Run 'p2pledger chain threshold-key refresh', so that the node gets a new key share.",
+        "Run 'p2pledger chain threshold-key refresh', so that the node gets a new key share within minutes.",
     ]
     session.show({"backup": source.chosen(name).name, "home": root})
     say("\n".join(["Restored. Next:", *(f"{number}. {step}" for number, step in enumerate(steps, start=1))]))

@@ -2,6 +2,7 @@
 
 import shutil
 import tarfile
+from pathlib import Path
 
 import pytest
 
@@ -81,3 +82,14 @@ def test_a_vault_that_has_lost_records_is_not_handed_over(closing, successor, tm
     with pytest.raises(ProofError, match="vault repair"):
         write_handover(Home.load(emptied, {}), successor.card.box, tmp_path / "file", quiet)
     assert not list(tmp_path.glob("file*"))
+
+
+def test_a_recorded_handover_of_format_1_opens(tmp_path):
+    """The archive has the file of the fixture `file`, and its successor's home."""
+    with tarfile.open(Path(__file__).with_name("handover-1.tar.xz")) as archive:
+        for member in filter(tarfile.TarInfo.isfile, archive):
+            path = tmp_path / member.name
+            path.parent.mkdir(0o700, parents=True, exist_ok=True)
+            path.touch(0o600)
+            path.write_bytes(archive.extractfile(member).read())
+    assert take(tmp_path / "file", Home.load(tmp_path / "successor", {}), {}) == 61
