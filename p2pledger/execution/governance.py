@@ -37,7 +37,7 @@ class Propose(Record, frozen=True, tag=101):
     change: Change
 
 
-class ProposeParameters(Record, frozen=True, tag=200):
+class ProposeParameters(Record, frozen=True, tag=105):
     """Propose new chain parameters, including those of protocol version 3. Otherwise this is the same as `Propose`."""
 
     parameters: ExtendedParameters

@@ -36,7 +36,7 @@ OPEN_PER_MEMBER_MAX = 16
 _ACTIONS: Contracts = {**directory.CONTRACTS, **membership.CONTRACTS}
 
 
-class OrganisationPropose(Record, frozen=True, tag=201):
+class OrganisationPropose(Record, frozen=True, tag=106):
     """Propose to register, suspend, resume or rekey an organisation, or vote for an identical open proposal.
 
     Sent by an active organisation other than the one concerned. The action takes effect with the vote that completes
@@ -49,7 +49,7 @@ class OrganisationPropose(Record, frozen=True, tag=201):
     action: Action
 
 
-class OrganisationProposalAdopted(Record, frozen=True, tag=201):
+class OrganisationProposalAdopted(Record, frozen=True, tag=106):
     """A proposal about an organisation has reached its majority and has taken effect."""
 
     number: U64

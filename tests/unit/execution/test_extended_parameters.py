@@ -57,6 +57,6 @@ def test_a_shorter_notice_period_needs_the_old_notice_and_survives_other_changes
 
 def test_version_2_refuses_the_new_parameters_in_every_form() -> None:
     members = Members("Berg")
-    assert members.submit(key("Berg"), ProposeParameters(QUICK)) == Code.E_FORMAT
+    assert members.submit(key("Berg"), ProposeParameters(QUICK)) == Code.E_UNKNOWN_KIND
     assert members.propose("Berg", ParametersChange(QUICK)) == Code.E_FORMAT
     assert members.propose("Berg", ExtendedParametersChange(QUICK)) == Code.E_FORMAT

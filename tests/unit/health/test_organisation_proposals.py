@@ -14,6 +14,7 @@ from p2pledger.health.identity.organisation_proposals import (
     open_proposals,
 )
 from p2pledger.primitives import limits
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey
 from tests.unit.execution.ledger import hash32, id16, key
@@ -102,3 +103,7 @@ def test_open_registrations_are_limited_and_do_not_delay_a_suspension(five: Memb
     assert propose(five, clinic("One more"), "Berg") == {Code.E_QUOTA}
     assert propose(five, SUSPEND, "Berg") == propose(five, clinic("Clinic 0"), "Tal", "See") == {Code.OK}
     assert may_act(five, "Clinic 0") and not may_act(five, "Clinic 1")
+
+
+def test_the_encoding_is_fixed() -> None:
+    assert encode(OrganisationPropose(SUSPEND)) == bytes.fromhex("926a920cc410") + id16("Wald")
