@@ -27,6 +27,8 @@ class ReaderNote(Record, frozen=True):
     consent_id: Bytes16
     actor: ActorOpening
     name: SignedName | None
+    device: Bytes16 | None = None
+    """For a personal group without a signed name: an identity in the patient's access log that belongs to it."""
 
 
 class KeepReaderNote(Record, frozen=True, tag=180):

@@ -75,7 +75,7 @@ def test_the_first_view_needs_only_the_scripts_that_the_page_names(world: World,
     visitor.page.unroute_all()
     visitor.press("Noch einmal")
     visitor.press("Ich bin neu hier")
-    visitor.sees("Schreiben Sie diese 24 Wörter auf")
+    visitor.sees("Mindestens 10 Zeichen")
 
 
 def test_a_slow_phone_shows_the_first_view(world: World, visit: Visit) -> None:

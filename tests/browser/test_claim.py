@@ -55,7 +55,6 @@ def test_a_patient_claims_her_record_with_a_code(visit: Visit, tmp_path: Path) -
             replaced, code = admits_twice(world)
             patient = visit(world.address)
             patient.press("I have a code from my hospital")
-            patient.writes_words()
             for typed, answer in ((code[1:], "has a typing mistake"), (replaced, "replaced this code")):
                 patient.type("Your code", typed)
                 patient.press("Continue")

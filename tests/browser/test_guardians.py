@@ -1,20 +1,24 @@
-"""F-23, F-24: a lost phone. Ada helps with her browser, Ben with the library of the command line."""
+"""F-23, F-24: a lost phone, with files. Ada helps with her browser, Ben with the library of the command line."""
 
 import secrets
 
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.demo.participants import DAY_MS, A, B, block_time_passes, enter, now_ms
+from p2pledger.demo.participants import A, block_time_passes, now_ms
 from p2pledger.wallet import guardians
 from p2pledger.wallet.guardians import GuardianApproval, GuardianCard, Invitation, RecoveryRequest
 from p2pledger.wallet.keyring import Wallet
 from p2pledger.wallet.recoveries import open_place
 from tests.browser.conftest import Visit
 from tests.browser.visitor import PASSWORD, Visitor
-from tests.browser.world import World, run
+from tests.browser.world import World
 
 pytestmark = [pytest.mark.pages, pytest.mark.timeout(600)]
+LEAVE_WHILE_WAITING = """void Object.defineProperty(document, 'hidden', {
+    get: () => document.body.textContent.includes('Come back to this page')
+})"""
+"""The wait takes only a second here, and a page that stayed in view would finish the recovery by itself."""
 
 
 def stops_everything_and_ends_that(old: Visitor, ada: Visitor, card: GuardianCard, ben: Wallet) -> None:
@@ -26,11 +30,15 @@ def stops_everything_and_ends_that(old: Visitor, ada: Visitor, card: GuardianCar
     first = guardians.load(GuardianApproval, ada.saves("Save the file").read_text(), card.chain)
     second = guardians.approve_freeze(card, ben, first.until_ms)
     ada.opens(replace(second, until_ms=first.until_ms + 1).dump())
+    ada.unlocks("I agree")
     ada.sees("This is not the right file")
     ada.opens(second.dump())
+    ada.misses("This is not the right file")
     ada.can_use("Somebody wants to stop everything for Pat")
     ada.unlocks("I agree")
     ada.sees("Everything is stopped for Pat.")
+    ada.page.reload()
+    ada.unfolds("use files")
     old.go("Who looked")
     old.renews_until("have blocked new permissions")
 
@@ -45,7 +53,7 @@ def stops_everything_and_ends_that(old: Visitor, ada: Visitor, card: GuardianCar
     old.go("Who may look")
     old.go("Allow somebody")
     old.choose(f"Staff of {A}")
-    old.press("I allow this")
+    old.unlocks("I allow this")
     old.sees("It is written down.")
 
 
@@ -55,16 +63,22 @@ def test_guardians_move_a_patient_to_a_new_phone_unless_the_old_one_objects(worl
     old, ada = visit(world.address), visit(world.address)
     old.restores(lost.phrase)
     ada.press("I am new here")
-    ada.writes_words()
+    ada.unlocks()
     ada.go("Help somebody")
     old.go("People I trust")
-    ada.opens(old.saves("Save an invitation"))
+    old.type("Your name", "Pat")
+    old.unlocks()
+    for name in ("Ada", "Ben"):
+        old.type("Name of a person", name)
+        old.press("Add this person")
+        old.sees(f"Send the link to {name}")
+    for visitor in (old, ada):
+        visitor.unfolds("use files")
+    ada.opens(old.saves("Save an invitation: Ada"))
     ada.unlocks("I will help")
-    invitation = guardians.load(Invitation, old.saves("Save an invitation").read_text(), chain)
-    for name, answer in (("Ada", ada.saves("Save the file")), ("Ben", guardians.accept(invitation, ben).dump())):
-        old.opens(answer)
-        old.type("Who sent it?", name)
-        old.press("Continue")
+    old.opens(ada.saves("Save the file"))
+    invitation = guardians.load(Invitation, old.saves("Save an invitation: Ben").read_text(), chain)
+    old.opens(guardians.accept(invitation, ben).dump())
     old.choose("1 minute")
     old.can_use("Ada and Ben: 2 of 2")
     old.unlocks("I trust these people")
@@ -76,8 +90,10 @@ def test_guardians_move_a_patient_to_a_new_phone_unless_the_old_one_objects(worl
     def begins() -> Visitor:
         new = visit(world.address)
         new.press("I lost my phone")
+        new.press("Ask the people I trust")
+        new.unlocks()
+        new.unfolds("use files")
         new.opens(ada.saves("Save the card: Pat"))
-        new.writes_words()
         file = new.saves("Save the file")
         request = guardians.load(RecoveryRequest, file.read_text(), chain)
         new.sees(request.word)
@@ -87,12 +103,9 @@ def test_guardians_move_a_patient_to_a_new_phone_unless_the_old_one_objects(worl
         ada.unlocks("The code is right")
         new.opens(ada.saves("Save the file"))
         new.can_use("Answers: 1 of 2")
+        new.page.evaluate(LEAVE_WHILE_WAITING)
         new.opens(guardians.approve_request(request, card, ben).dump())
-        new.can_use("If you hand them in now")
-        new.press("Continue")
-        new.sees("Come back after")
-        new.page.reload()
-        new.can_use("Come back after")
+        new.can_use("Come back to this page after")
         return new
 
     stops_everything_and_ends_that(old, ada, card, ben)
@@ -102,52 +115,18 @@ def test_guardians_move_a_patient_to_a_new_phone_unless_the_old_one_objects(worl
     old.renews_until("That is not me")
     old.can_use("That is not me")
     old.press("That is not me")
+    old.unlocks("That is not me")
     old.misses("That is not me")
-    impostor.press("Continue")
+    impostor.page.reload()
     impostor.sees("This request was stopped")
 
     new = begins()
     world.acts(world.stage.doctor, lambda ledger: block_time_passes(ledger, now_ms() + card.delay_ms))
     new.page.reload()
-    new.press("Continue")
+    new.unlocks()
     new.sees("Complete up to")
     old.renews_until("This device is no longer recognised.")
-    new.can_use("Fetch my earlier keys")
-    new.unlocks("Fetch my earlier keys")
-    new.sees("Done.")
     new.go("This device")
     wallet, (place,) = Wallet.load(new.saves("Save the key file"), lambda _: PASSWORD), card.places
     opened = world.acts(world.persona(wallet), lambda ledger: open_place(ledger, place, wallet))
     assert opened.boxes == wallet.recovered[place.organisation] == lost.box_secrets(place.organisation)
-
-
-def test_the_same_people_guard_at_two_hospitals(world: World, visit: Visit) -> None:
-    """One card is about both, and the chain takes the guardians' word at each."""
-    chain, wallet = world.stage.cluster.founding.chain, world.new_patient()
-    second = wallet.at(world.stage.organisations[B].organisation)
-    run(enter, world.stage, second, "patient", B)
-    helpers = {name: Wallet(secrets.token_bytes(32)) for name in ("Ada", "Ben")}
-    patient = visit(world.address)
-    patient.restores(wallet.phrase)
-    patient.go("This device")
-    patient.press("Another hospital")
-    patient.enters(B)
-    patient.unlocks()
-    patient.go("People I trust")
-    patient.choose(f"Also at {A}")
-    for name, helper in helpers.items():
-        invitation = guardians.load(Invitation, patient.saves("Save an invitation").read_text(), chain)
-        patient.opens(guardians.accept(invitation, helper).dump())
-        patient.type("Who sent it?", name)
-        patient.press("Continue")
-    patient.can_use("Ada and Ben: 2 of 2")
-    patient.unlocks("I trust these people")
-    approvals, until_ms = [], now_ms() + DAY_MS
-    for name, helper in helpers.items():
-        card = guardians.load(GuardianCard, patient.saves(f"Save the card: {name}").read_text(), chain)
-        approvals.append(guardians.approve_freeze(card, helper, until_ms))
-    assert [place.pid for place in card.places] == [second.did, world.persona(wallet).did]
-    freezes = [guardians.freezing(place.pid, approvals) for place in card.places]
-    world.acts(world.stage.doctor, lambda ledger: ledger.submit(*freezes))
-    patient.go("Who looked")
-    patient.renews_until("have blocked new permissions")

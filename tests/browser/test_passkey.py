@@ -9,8 +9,6 @@ from tests.browser.visitor import PASSWORD, Visitor
 from tests.browser.world import World
 
 pytestmark = pytest.mark.pages
-PHONE = {"protocol": "ctap2", "ctap2Version": "ctap2_1", "transport": "internal", "hasResidentKey": True}
-VERIFYING = {"hasUserVerification": True, "isUserVerified": True}
 
 
 class Authenticator:
@@ -19,17 +17,10 @@ class Authenticator:
     def __init__(self, world: World, visit: Visit, *, has_prf: bool) -> None:
         self.wallet = Wallet.load(world.stage.folder / "wallets" / "patient")
         self.patient: Visitor = visit(world.address.replace("127.0.0.1", "localhost"))
-        page = self.patient.page
-        self._debugger = page.context.new_cdp_session(page)
-        self._debugger.send("WebAuthn.enable")
-        options = {**PHONE, **VERIFYING, "hasPrf": has_prf}
-        self._which = self._debugger.send("WebAuthn.addVirtualAuthenticator", {"options": options})
+        self.forgets = self.patient.gets_passkeys(has_prf=has_prf)
         self.patient.press("I have my 24 words")
         self.patient.type("Your 24 words", self.wallet.phrase)
         self.patient.press("Continue")
-
-    def forgets(self) -> None:
-        self._debugger.send("WebAuthn.clearCredentials", self._which)
 
 
 def test_a_passkey_opens_records_and_the_key_file_gets_a_password(world: World, visit: Visit) -> None:
@@ -37,7 +28,7 @@ def test_a_passkey_opens_records_and_the_key_file_gets_a_password(world: World, 
     phone = Authenticator(world, visit, has_prf=True)
     patient = phone.patient
     patient.can_use("Protect your records")
-    patient.press("Use a passkey")
+    patient.press("Continue")
     patient.enters(A)
     patient.go("This device")
     patient.type("A password for the file", PASSWORD)
@@ -59,7 +50,8 @@ def test_a_passkey_opens_records_and_the_key_file_gets_a_password(world: World, 
 
 def test_without_prf_a_password_seals_it(world: World, visit: Visit) -> None:
     patient = Authenticator(world, visit, has_prf=False).patient
-    patient.press("Use a passkey")
+    patient.sees("This is called a passkey")
+    patient.press("Continue")
     patient.sees("The passkey did not work.")
     patient.unlocks()
     patient.enters(A)

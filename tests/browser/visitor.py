@@ -2,7 +2,9 @@
 
 import os
 import re
-from dataclasses import dataclass
+from base64 import b64encode
+from collections.abc import Callable
+from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import mkdtemp
 
@@ -11,30 +13,55 @@ from playwright.sync_api import Page, expect
 from p2pledger.demo.participants import A
 
 AXE = Path(__file__).parents[2] / "web" / "node_modules" / "axe-core" / "axe.min.js"
+JSQR = AXE.parents[1] / "jsqr" / "dist" / "jsQR.js"
+READ_QR_CODE = """async (png) => {
+    const picture = await createImageBitmap(new Blob([Uint8Array.from(atob(png), (one) => one.charCodeAt(0))]))
+    const canvas = new OffscreenCanvas(1000, 1000).getContext('2d')
+    canvas.drawImage(picture, 0, 0, 1000, 1000)
+    return jsQR(canvas.getImageData(0, 0, 1000, 1000).data, 1000, 1000).data
+}"""
+AUTHENTICATOR = {
+    "protocol": "ctap2",
+    "ctap2Version": "ctap2_1",
+    "transport": "internal",
+    "hasResidentKey": True,
+    "hasUserVerification": True,
+    "isUserVerified": True,
+}
 PASSWORD = "seven green geese"
 SCREENSHOTS = os.environ.get("PAGES_SCREENSHOTS")
-"""A folder for a picture of each screen that is checked."""
+"""A folder for pictures of each screen that is checked, at phone and at desktop size."""
 
 
 @dataclass
 class Visitor:
     page: Page
     folder: Path
+    steps: int = field(default=0, kw_only=True)
+    """Taps, filled fields and opened links so far."""
+    has_passkey: bool = field(default=False, kw_only=True)
 
     def press(self, name: str) -> None:
+        self.steps += 1
         self.page.get_by_role("button", name=name).first.click()
 
     def go(self, name: str) -> None:
+        self.steps += 1
         self.page.get_by_role("link", name=name).first.click()
 
     def choose(self, label: str) -> None:
+        self.steps += 1
         self.page.get_by_label(label, exact=True).check()
 
     def type(self, label: str, text: str) -> None:
+        self.steps += 1
         self.page.get_by_label(label).fill(text)
 
     def sees(self, text: str) -> None:
         expect(self.page.get_by_text(text).first).to_be_visible()
+
+    def sees_heading(self, text: str) -> None:
+        expect(self.page.get_by_role("heading", level=1)).to_have_text(text)
 
     def misses(self, text: str) -> None:
         expect(self.page.get_by_text(text)).to_have_count(0)
@@ -53,21 +80,47 @@ class Visitor:
             content.write_text(text)
         self.page.locator("input[type=file]").set_input_files(content)
 
-    def unlocks(self, button: str = "Continue") -> None:
-        self.type("Your password", PASSWORD)
-        self.press(button)
+    def unfolds(self, summary: str) -> None:
+        self.steps += 1
+        self.page.locator("summary", has_text=summary).first.click()
 
-    def writes_words(self) -> str:
-        expect(self.page.locator("ol.words li")).to_have_count(24)
-        words = " ".join(self.page.locator("ol.words li").all_inner_texts())
-        self.press("I have written them down")
-        self.unlocks()
-        return words
+    def follows(self, link: str) -> None:
+        """Open a link as a messenger or the camera does: the page loads anew."""
+        self.steps += 1
+        self.page.goto("about:blank")
+        self.page.goto(link)
+
+    def shares(self, button: str) -> str:
+        self.press(button)
+        return self.page.get_by_label("Link to send").input_value()
+
+    def shown_qr_code(self) -> str:
+        """Decode the QR code on the screen from its pixels, with another library than the one that drew it."""
+        picture = b64encode(self.page.locator("svg.qr").screenshot()).decode()
+        self.page.evaluate(JSQR.read_text() + "; null")
+        return self.page.evaluate(READ_QR_CODE, picture)
+
+    def scans(self, other: "Visitor") -> None:
+        self.follows(other.shown_qr_code())
+
+    def gets_passkeys(self, *, has_prf: bool = True) -> Callable[[], object]:
+        """Add Chromium's virtual fingerprint reader. Return a function that makes it forget its passkeys."""
+        debugger = self.page.context.new_cdp_session(self.page)
+        debugger.send("WebAuthn.enable")
+        added = debugger.send("WebAuthn.addVirtualAuthenticator", {"options": {**AUTHENTICATOR, "hasPrf": has_prf}})
+        self.has_passkey = has_prf
+        return lambda: debugger.send("WebAuthn.clearCredentials", added)
+
+    def unlocks(self, button: str = "Continue") -> None:
+        if not self.has_passkey:
+            self.type("Your password", PASSWORD)
+        self.press(button)
 
     def restores(self, words: str) -> None:
         self.press("I have my 24 words")
         self.type("Your 24 words", words)
         self.press("Continue")
+        self.sees_heading("Protect your records")
         self.unlocks()
         self.enters(A)
         self.sees("Complete up to")
@@ -107,5 +160,10 @@ class Visitor:
             found = page.evaluate("async runOnly => (await axe.run({runOnly, preload: false})).violations", rules)
             assert [(one["id"], one["nodes"][0]["html"]) for one in found] == []
         if SCREENSHOTS:
-            page.screenshot(path=Path(SCREENSHOTS, re.sub(r"\W+", "-", text) + ".png"), full_page=True)
+            name, size = re.sub(r"\W+", "-", text), page.viewport_size
+            page.screenshot(path=Path(SCREENSHOTS, f"{name}.png"), full_page=True)
+            other, width = ("desktop", 1280) if size["width"] < 600 else ("phone", 390)
+            page.set_viewport_size({"width": width, "height": 800})
+            page.screenshot(path=Path(SCREENSHOTS, f"{name}.{other}.png"), full_page=True)
+            page.set_viewport_size(size)
         assert page.evaluate("document.documentElement.scrollWidth <= innerWidth"), "nothing is beside the screen"

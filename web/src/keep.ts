@@ -1,11 +1,15 @@
 /** What stays in this browser. Ids in keys are hexadecimal. */
 
-import type { Charter } from './core/founding'
-import type { Accepted, Card } from './core/guardians'
+import type { Charter, Member } from './core/founding'
+import type { Card } from './core/guardians'
+import type { NewKeys } from './core/links'
 import type { Escrow } from './core/papers'
 import type { DeviceKey } from './device'
 import type { Passkey } from './passkey'
 import type { Shelves } from './patient/chart'
+import type { UsableRecovery } from './patient/claiming'
+import type { Undelivered } from './patient/granting'
+import type { Invitations } from './patient/naming'
 import type { Given, View } from './patient/view'
 import type { Recovering } from './patient/recovering'
 
@@ -17,7 +21,17 @@ export interface Kept {
   wallet: string
   passkey: Passkey
   house: string
+  /** Set until the patient has shown that she has the wallet's words on paper. */
+  backupDue: true
+  invitations: Invitations
+  /** A recovery through guardians: this phone's keys, and the answers so far. */
+  offered: NewKeys
   recovering: Recovering
+  recoveryCode: UsableRecovery
+  /** The members at which the wallet's previous key may still work. */
+  replacing: readonly Member[]
+  /** The names of the hospitals at which a lost key was replaced, until the patient has read that. */
+  replaced: string[]
   /** Cards of people whom the owner helps. */
   guarded: { name: string; card: Card }[]
   officer: DeviceKey
@@ -30,7 +44,9 @@ export interface Kept {
   [account: `escrow/${string}`]: Escrow
   [account: `shelves/${string}`]: Shelves
   [account: `given/${string}`]: Record<string, Given>
-  [account: `accepted/${string}`]: { name: string; place: Accepted; elsewhere?: Accepted[] }[]
+  [pid: `undelivered/${string}`]: Record<string, Undelivered>
+  /** Box secrets that are encrypted to a hospital, until its vault has them. */
+  [hospital: `spare/${string}`]: Uint8Array
   [account: `cards/${string}`]: { name: string; card: Card; terms: Uint8Array }[]
 }
 
@@ -55,5 +71,11 @@ async function ask<T>(mode: IDBTransactionMode, what: (store: IDBObjectStore) =>
 
 export const kept = <K extends keyof Kept>(key: K): Promise<Kept[K] | undefined> => ask('readonly', (store) => store.get(key))
 export const keep = <K extends keyof Kept>(key: K, value: Kept[K]): Promise<Kept[K]> => ask('readwrite', (store) => store.put(value, key)).then(() => value)
+/** Change several entries, all or none. An entry that is undefined is removed. */
+export const keepAll = (entries: Partial<Kept>): Promise<unknown> =>
+  ask('readwrite', (store) => {
+    for (const [key, value] of Object.entries(entries)) void (value === undefined ? store.delete(key) : store.put(value, key))
+    return store.count()
+  })
 export const forget = (key: keyof Kept): Promise<undefined> => ask('readwrite', (store) => store.delete(key))
 export const forgetAll = (): Promise<undefined> => ask('readwrite', (store) => store.clear())

@@ -203,7 +203,7 @@ export class Ledger {
     const listed = row((await session.call('organisations'))[0]).map((one) => bytes(row(one)[0]))
     const found = await this.rows(session, 'organisation', [...listed, ...named])
     return found
-      .map(([id, name, , account, box]) => ({ organisation: bytes(id), name: text(name), account: bytes(account), box: bytes(box) }))
+      .map(([id, name, kind, account, box]) => ({ organisation: bytes(id), name: text(name), kind: text(kind), account: bytes(account), box: bytes(box) }))
       .sort((a, b) => a.name.localeCompare(b.name))
   }
 

@@ -14,6 +14,9 @@ export async function mayHavePasskey(): Promise<boolean> {
   return able?.['extension:prf'] !== false
 }
 
+/** Whether the device itself can check a fingerprint, face or PIN. Otherwise a password is offered first. */
+export const hasBuiltInPasskey = (): Promise<boolean> => PublicKeyCredential.isUserVerifyingPlatformAuthenticatorAvailable().catch(() => false)
+
 /** A new passkey, and the passphrase that it gives. Throws NoPasskey. */
 export async function makePasskey(name: string): Promise<[Passkey, string]> {
   const salt = random(32)

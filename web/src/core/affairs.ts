@@ -1,9 +1,11 @@
 /** What stands about a patient, read from proven values (p2pledger/health/watched_keys.py). */
 
 import { type Bytes, demand, equal, u64 } from './bytes'
+import { readRecoveryCode } from './claim'
 import { pack } from './codec'
 import { sha256 } from './crypto'
-import { type Status, readStatus } from './enrolment'
+import { ENROLMENT_VERSION, type Status, readStatus } from './enrolment'
+import { BLOCK_MARK } from './readers'
 import { type Row, bytes, capped, maybe, number, row, text } from './rows'
 import { type Values } from './values'
 
@@ -16,6 +18,9 @@ export interface Permission {
   /** It forbids, or permits only in exceptions: ending it may let more people in. */
   isDenial: boolean
   isForAnybody: boolean
+  /** Like `actors`, the commitments to its readers, it is missing in a view that an earlier release has kept. */
+  isBlock?: boolean
+  actors?: readonly Bytes[]
   extent: 'all' | 'plain' | 'part'
   /** Where nothing else makes it a part. */
   compartments?: readonly Bytes[]
@@ -39,6 +44,8 @@ export interface Deletion {
 export interface Guardianship {
   needed: number
   count: number
+  commitments: readonly Bytes[]
+  delayMs: number
   /** SHA-256 of the terms that were named last, which hold from `changesMs` on. */
   newest: Bytes
   changesMs: number | null
@@ -61,16 +68,21 @@ export interface Affairs {
   guardianship: Guardianship | null
   recovery: Recovery | null
   status: Status | null
+  /** The protocol version. It is missing in a view that an earlier release has kept. */
+  version?: number
+  /** Missing before protocol version 3. `dueMs` is set while a code from the desk can replace this key. */
+  deskRecovery?: { isAllowed: boolean; dueMs: number | null }
 }
 
 function readPermission([granted, , uses, revoked]: Row, paper: readonly Bytes[]): Permission {
-  const [, consent, pid, , base, actors, purposes, compartments, months, fromMs, toMs, most, exceptions, btg, , , labels, classes, ...named] = row(granted)
+  const [, consent, pid, , base, actors, purposes, compartments, months, fromMs, toMs, most, exceptions, btg, document, , labels, classes, ...named] = row(granted)
   const isNarrower = [months, classes].some((limit) => limit !== null) || [exceptions, labels ?? [], ...named.slice(0, 3)].some((list) => row(list).length > 0)
   const isPart = isNarrower || compartments !== null
   return {
     compartments: isNarrower || compartments === null ? undefined : row(compartments).map(bytes),
     pid: bytes(pid), isPaper: paper.some((id) => equal(id, bytes(consent))), hasExceptions: row(exceptions).length > 0,
     consent: bytes(consent), isDenial: base === 'deny', isForAnybody: row(actors).length === 0,
+    isBlock: base === 'deny' && equal(bytes(document), BLOCK_MARK), actors: row(actors).map(bytes),
     extent: isPart ? 'part' : labels === null ? 'all' : 'plain', purposes: row(purposes).map(text),
     fromMs: capped(fromMs), toMs: capped(toMs), isRevoked: revoked !== null, isUsedUp: most !== 0 && number(uses) >= number(most),
     emergency: text(btg) as Permission['emergency'],
@@ -90,16 +102,26 @@ export function readDeletion([request, , , askedMs, dueMs, decided, holders, cer
 }
 
 /** A change of guardians takes effect by block time, unless the patient is frozen. */
-function readGuardianship([terms, , proposed, , , untilMs, isFrozen]: Row, timeMs: number): Guardianship {
+export function readGuardianship([terms, , proposed, , , untilMs, isFrozen]: Row, timeMs: number): Guardianship {
   const frozenMs = isFrozen && timeMs < capped(untilMs) ? capped(untilMs) : null
   const changesMs = proposed === null ? null : Math.max(capped(row(proposed)[1]), frozenMs ?? 0)
   const hasChanged = changesMs !== null && changesMs <= timeMs
-  const [, , needed, commitments] = row(hasChanged ? row(proposed)[0] : terms)
+  const [, , needed, commitments, delayMs] = row(hasChanged ? row(proposed)[0] : terms)
   const newest = sha256(pack(row(proposed === null ? terms : row(proposed)[0])))
-  return { needed: number(needed), count: row(commitments).length, newest, changesMs: hasChanged ? null : changesMs, frozenMs }
+  return {
+    needed: number(needed), count: row(commitments).length, commitments: row(commitments).map(bytes), delayMs: capped(delayMs),
+    newest, changesMs: hasChanged ? null : changesMs, frozenMs,
+  }
 }
 
 export const readRecovery = (id: Bytes, fields: Row): Recovery => ({ id, dueMs: capped(fields[4]), isBeyondVeto: fields[5] === true })
+
+function readDeskRecovery(values: Values, pid: Bytes, account: Bytes): Affairs['deskRecovery'] {
+  if (values.version < ENROLMENT_VERSION) return undefined
+  const allowed = maybe(row, values.get('deskRecovery', pid))
+  const code = allowed?.[0] ? readRecoveryCode(row(allowed[0])) : null
+  return { isAllowed: allowed !== null, dueMs: code && equal(code.lostKey, account) && values.provenMs < code.expiresMs ? code.dueMs : null }
+}
 
 function readJointKey(values: Values): JointKey | null {
   const epoch = maybe(number, values.get('newestKey'))
@@ -120,6 +142,7 @@ export function readAffairs(values: Values, pid: Bytes, account: Bytes = new Uin
   const pending = guarded && maybe(bytes, guarded[3])
   return {
     pid, status, height, provenMs, delayMinMs: capped(rules[8]), jointKey: readJointKey(values),
+    version: values.version, deskRecovery: readDeskRecovery(values, pid, account),
     policy: rules[0] === 'all-normal' ? 'open' : rules[0] === 'basic-normal' ? 'treatment' : 'closed',
     permissions: permissions.sort((a, b) => b.fromMs - a.fromMs),
     proxies: values.all('proxy', pid).filter(([, , , ended]) => ended === null).map(readProxy).filter((one) => one.toMs > provenMs),

@@ -43,4 +43,13 @@ export const readIssuedCode = ([pid, custodian, expiresMs, wrappedBox, replacedM
 export const claim = (code: ClaimCode, { pid, wrappedBox }: IssuedCode, boxSecret: Bytes): Value =>
   [66, pid, x25519.getPublicKey(boxSecret), wrap(wrap(wrappedBox, code.wrappingKey, pid), boxSecret, pid)]
 
+/** A code with which the desk replaces a lost key (p2pledger/health/enrolment/desk_recovery.py). */
+export const readRecoveryCode = ([pid, custodian, , lostKey, dueMs, expiresMs]: Row) => ({
+  pid: bytes(pid), custodian: bytes(custodian), lostKey: bytes(lostKey), dueMs: capped(dueMs), expiresMs: capped(expiresMs),
+})
+
+/** Either answer also cancels a pending code. */
+export const allowDeskRecovery = (pid: Bytes, isAllowed: boolean): Value => [181, pid, isAllowed]
+export const reclaim = (pid: Bytes, box: Bytes): Value => [183, pid, box]
+
 export const separate = (pid: Bytes, other: Bytes): Value => [68, pid, other]

@@ -5,7 +5,7 @@ import { type FirstBox } from './claim'
 import { type Row, bytes, maybe, number, row, text } from './rows'
 import { type Values } from './values'
 
-export type HistoryKind = 'enrolled' | 'paper-consent' | 'objection' | 'paper-withdrawn' | 'code-issued' | 'claimed' | 'merged' | 'separated'
+export type HistoryKind = 'enrolled' | 'paper-consent' | 'objection' | 'paper-withdrawn' | 'code-issued' | 'claimed' | 'merged' | 'separated' | 'recovery-code' | 'recovered'
 
 export interface HistoryEntry {
   pid: Bytes

@@ -9,6 +9,12 @@ export class Unavailable extends Error {}
 /** The person chose a file that does not belong here. */
 export class WrongFile extends Error {}
 
+/** A link is damaged, or is not meant for this device. */
+export class WrongLink extends Error {}
+
+/** The message is a sentence for the visitor, in their language. */
+export class Explained extends Error {}
+
 /** More than a stated limit. */
 export class TooMuch extends Error {}
 
@@ -18,7 +24,7 @@ export class NoPasskey extends Error {}
 /** The codes of p2pledger/primitives/errors.py that the pages tell apart. */
 export const Code = {
   nonce: 5, late: 6, duplicate: 20, notFound: 22, role: 21, notOwner: 24, unknownActor: 25, suspended: 27,
-  noConsent: 40, revoked: 41, expired: 42, scope: 46, label: 47, objection: 56, frozen: 63, timelock: 97, state: 23,
+  noConsent: 40, revoked: 41, expired: 42, scope: 46, label: 47, objection: 56, frozen: 63, timelock: 97, state: 23, cosigners: 9,
 } as const
 
 /** A rule of the ledger says no. */

@@ -8,7 +8,9 @@ import { type Row, bytes, number, row, text } from './rows'
 
 const HEADERS_MAX = 8_192
 
-export interface Member { organisation: Bytes; name: string; account: Bytes; box: Bytes }
+/** `kind` is missing in what an earlier release has stored. */
+export interface Member { organisation: Bytes; name: string; kind?: string; account: Bytes; box: Bytes }
+export const isHospital = ({ kind = 'hospital' }: Member): boolean => kind === 'hospital'
 type Seat = readonly [validator: Bytes, node: Bytes, organisation: Bytes]
 
 /** Of one epoch; `after` is the last block of the epoch before. */
@@ -56,7 +58,7 @@ export class Founding {
     const [founded, signatures] = row(unpack(genesis)).map(row)
     demand(equal(tagged('p2pl/genesis/1', pack(row(founded))), chain), 'the genesis is of another chain')
     const cards = row(row(founded)[4]).map(row)
-    this.founders = cards.map((card) => ({ organisation: bytes(card[0]), name: text(card[1]), account: bytes(card[3]), box: bytes(card[4]) }))
+    this.founders = cards.map((card) => ({ organisation: bytes(card[0]), name: text(card[1]), kind: text(card[2]), account: bytes(card[3]), box: bytes(card[4]) }))
     if (!known) demand(this.founders.every((one, at) => isSigned(one.account, chain, bytes(row(signatures)[at]))), 'a founder has not signed the genesis')
     this.charters = known ? [...known] : [charterOf(cards.map((card) => [card[5]!, card[6]!, card[0]!]), null)]
   }

@@ -37,7 +37,7 @@ export const accept = (chain: Bytes, invitation: Papers['guardian-invitation'], 
 })
 
 /** Throws WrongFile unless the acceptance is for this patient, and its key is proven. */
-export function acceptedFor(chain: Bytes, patient: Persona, acceptance: Papers['guardian-acceptance']): Accepted {
+export function acceptedFor(chain: Bytes, patient: Pick<Persona, 'organisation' | 'did'>, acceptance: Papers['guardian-acceptance']): Accepted {
   const place = acceptance.places.find((one) => equal(one.pid, patient.did) && equal(one.organisation, patient.organisation))
   if (!place || !isSigned(place.guardian, approving(chain, 'guard', place.pid, place.salt), place.proof)) throw new WrongFile('no acceptance for this patient')
   return place

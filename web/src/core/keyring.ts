@@ -1,6 +1,6 @@
 /** Who the owner of a secret is at each organisation (p2pledger/wallet/keyring.py). */
 
-import { type Bytes, equal } from './bytes'
+import { type Bytes, compare, equal } from './bytes'
 import { pack } from './codec'
 import { derived, publicOf, sign, x25519 } from './crypto'
 
@@ -18,6 +18,10 @@ export interface Wallet {
 }
 
 export const walletOf = (secret: Bytes): Wallet => ({ secret, former: [], ids: [], recovered: [] })
+
+/** Set one organisation's entry in `ids` or `recovered`, which a wallet file keeps sorted. */
+export const withEntry = <T>(pairs: readonly (readonly [Bytes, T])[], organisation: Bytes, value: T) =>
+  [...pairs.filter(([at]) => !equal(at, organisation)), [organisation, value] as const].sort((a, b) => compare(a[0], b[0]))
 
 export const seedOf = (secret: Bytes, place: Bytes, purpose: 'sign' | 'box' | 'id' | 'guardian'): Bytes => derived(secret, pack([place, purpose]), 'p2pl/wallet/1')
 

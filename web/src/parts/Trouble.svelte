@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { Code, NoPasskey, ProofError, Refused, TooMuch, Unavailable, WrongFile } from '../core/errors'
+  import { Code, Explained, NoPasskey, ProofError, Refused, TooMuch, Unavailable, WrongFile, WrongLink } from '../core/errors'
   import { words } from '../words'
 
   const { error, again, about = '' }: { error: unknown; about?: string; again?: () => void } = $props()
@@ -9,6 +9,8 @@
   function sentence(): string {
     if (error instanceof ProofError) return told.unproven
     if (error instanceof Refused) return refusals[error.code] ?? told.refused(error.code)
+    if (error instanceof Explained) return error.message
+    if (error instanceof WrongLink) return words.links.wrong
     if (error instanceof WrongFile) return told.file
     if (error instanceof TooMuch) return told.tooMuch
     if (error instanceof NoPasskey) return told.passkey

@@ -1,16 +1,17 @@
 <!-- What a patient must know about one hospital, whichever screen is open. -->
 <script lang="ts">
+  import { allowDeskRecovery } from '../core/claim'
   import { veto } from '../core/operations'
-  import Form from '../parts/Form.svelte'
   import Trouble from '../parts/Trouble.svelte'
   import { shown, words } from '../words'
   import Earlier from './Earlier.svelte'
   import { type Patient } from './patient.svelte'
   import Servers from './Servers.svelte'
+  import Unlock from './Unlock.svelte'
 
   const { patient, isNamed }: { patient: Patient; isNamed: boolean } = $props()
   const [OLD_MS, AHEAD_MS] = [600_000, 300_000]
-  const { pid, provenMs, recovery, guardianship } = $derived(patient.view)
+  const { pid, provenMs, recovery, guardianship, deskRecovery } = $derived(patient.view)
   const ageMs = $derived(patient.checkedMs - provenMs)
   const isDoubtful = $derived(patient.isLate || ageMs > OLD_MS || patient.trouble !== null)
   const about = $derived(isNamed ? `${patient.house.name}: ` : '')
@@ -25,9 +26,15 @@
 {#if isDoubtful}<Servers ledger={patient.ledger} members={patient.view.members} own={patient.persona.organisation} again={patient.renew} />{/if}
 {#if guardianship?.frozenMs}<p class="note alarm">{about}{words.errors.frozen} {words.may.until(shown.day(guardianship.frozenMs))}</p>{/if}
 <Earlier {patient} />
+{#if deskRecovery?.dueMs}
+  <div class="note alarm" role="alert">
+    <p>{about}{words.device.deskMoving(shown.moment(deskRecovery.dueMs))}</p>
+    <Unlock action={words.trust.veto} tone="danger" isFolded use={() => patient.sign(allowDeskRecovery(pid, true))} />
+  </div>
+{/if}
 {#if recovery}
   <div class="note alarm" role="alert">
     <p>{about}{words.trust.moving(shown.moment(recovery.dueMs))}</p>
-    {#if !recovery.isBeyondVeto}<Form action={words.trust.veto} tone="danger" work={() => patient.sign(veto(pid, recovery.id))} />{/if}
+    {#if !recovery.isBeyondVeto}<Unlock action={words.trust.veto} tone="danger" isFolded use={() => patient.sign(veto(pid, recovery.id))} />{/if}
   </div>
 {/if}

@@ -8,33 +8,43 @@
   import { Ledger } from '../ledger'
   import { memberOf } from '../names'
   import Header from '../parts/Header.svelte'
-  import Slip from '../parts/Slip.svelte'
   import Title from '../parts/Title.svelte'
   import Trouble from '../parts/Trouble.svelte'
   import { type Way, words } from '../words'
+  import Admission from './Admission.svelte'
+  import Backup from './Backup.svelte'
   import Claim from './Claim.svelte'
   import Device from './Device.svelte'
   import Help from './Help.svelte'
   import Home from './Home.svelte'
   import Houses from './Houses.svelte'
   import Lost from './Lost.svelte'
+  import OtherPortals from './OtherPortals.svelte'
   import { Patient } from './patient.svelte'
+  import Recovery from './Recovery.svelte'
+  import Replacing from './Replacing.svelte'
   import Servers from './Servers.svelte'
   import Start from './Start.svelte'
   import { fetchView } from './view'
 
   const { way }: { way: Way | undefined } = $props()
-  let place = $state(location.hash.slice(1))
+  let fragment = $state(location.hash.slice(1))
+  const [place = '', link = ''] = $derived(fragment.split('='))
   let finding = $state.raw(find())
 
   /** `wallet` is open only from the first visit's password to its choice of a hospital. */
   async function find(wallet?: Wallet) {
     const ledger = await Ledger.open()
     if (!(await kept('wallet'))) return { step: 'start', ledger } as const
-    const [recovering, chosen] = [await kept('recovering'), await kept('house')]
-    if (recovering) return { step: 'lost', ledger, recovering } as const
+    const [offered, chosen] = [await kept('offered'), await kept('house')]
+    if (offered || (await kept('recovering'))) return { step: 'recovery', ledger, offered } as const
     const persona = chosen && (await keptPersona(unhex(chosen)))
-    if (!persona) return { step: 'houses', ledger, wallet, houses: await ledger.houses() } as const
+    if (!persona) {
+      const [members, code] = [await kept('replacing'), await kept('recoveryCode')]
+      if (members) return { step: 'replacing', ledger, members } as const
+      if (code) return { step: 'code', ledger, typed: code.typed } as const
+      return { step: 'houses', ledger, wallet, houses: await ledger.houses() } as const
+    }
     const last = await kept(`view/${hex(persona.account)}`)
     const view = last ?? (await fetchView(ledger, persona, 0, 0))
     if (!view) {
@@ -49,12 +59,13 @@
   }
 
   function next(wallet?: Wallet) {
-    location.hash = place = wallet && way === 'code' ? 'claim' : ''
+    history.replaceState(null, '', location.pathname + location.search) // A used code leaves the tab's history.
+    fragment = ''
     finding = find(wallet)
   }
 </script>
 
-<svelte:window onhashchange={() => (place = location.hash.slice(1))} />
+<svelte:window onhashchange={() => (fragment = location.hash.slice(1))} />
 
 {#await finding}
   <Header />
@@ -62,33 +73,45 @@
 {:then found}
   {@const { ledger } = found}
   {#if found.step === 'home'}
-    <Home patient={found.patient} {place} {next} />
-  {:else if found.step === 'start'}
-    <Header />
-    <main><Start {ledger} way={way ?? 'fresh'} {next} /></main>
+    <Home patient={found.patient} {place} {link} {next} />
   {:else}
+    {@const isAside = ['claim', 'help', 'device', 'backup'].includes(place)}
     <Header />
     <main>
-      {#if place === 'help'}
-        <Help {ledger} />
-      {:else if place === 'device'}
-        <Device {next} />
-      {:else if found.step === 'lost'}
-        <Lost {ledger} begun={found.recovering} {next} />
-      {:else if place === 'claim'}
-        <Claim {ledger} {next} />
-      {:else if found.step === 'houses'}
-        <Houses {ledger} houses={found.houses} wallet={found.wallet} {next} />
-      {:else}
-        <Title text={words.start.slip} lead={words.start.slipWhy(found.house.name)} />
-        <Slip {ledger} persona={found.persona} house={found.house} kind="patient" />
-        <p class="actions"><button class="solid" onclick={() => next()}>{words.start.next}</button></p>
-      {/if}
+      {#key link}
+        {#if place === 'claim' || (found.step === 'start' && way === 'code' && !place)}
+          <Claim {ledger} {link} {next} />
+        {:else if place === 'help'}
+          <Help {ledger} {link} />
+        {:else if link && !(place === 'lost' && found.step === 'recovery')}
+          <Title text={words.links.stranger} lead={words.links.strangerWhy} />
+          <OtherPortals {ledger} />
+        {:else if found.step === 'start'}
+          {#if place === 'lost' || way === 'lost'}<Lost {ledger} {next} />{:else}<Start way={way === 'words' || way === 'file' ? way : 'fresh'} {next} />{/if}
+        {:else if place === 'device'}
+          <Device {next} />
+        {:else if place === 'backup'}
+          <Backup />
+        {:else if found.step === 'recovery'}
+          <Recovery {ledger} offered={found.offered} {link} {next} />
+        {:else if found.step === 'replacing'}
+          <Title text={words.start.ways.lost} />
+          <Replacing {ledger} members={found.members} {next} />
+        {:else if found.step === 'code'}
+          <Claim {ledger} link={found.typed} {next} />
+        {:else if found.step === 'houses'}
+          <Houses {ledger} houses={found.houses} wallet={found.wallet} {next} />
+        {:else}
+          <Admission {ledger} persona={found.persona} house={found.house} {next} />
+        {/if}
+      {/key}
       <nav class="limits">
-        {#if place === 'help' || place === 'device' || place === 'claim'}
+        {#if found.step === 'start'}
+          <a href="./{location.search}">{words.back}</a>
+        {:else if isAside}
           <a href="#start">{words.back}</a>
         {:else}
-          {#if found.step !== 'lost'}<a href="#claim">{words.start.ways.code}</a>{/if}
+          {#if found.step !== 'recovery'}<a href="#claim">{words.start.ways.code}</a>{/if}
           <a href="#help">{words.help.title}</a> <a href="#device">{words.nav.device}</a>
         {/if}
       </nav>

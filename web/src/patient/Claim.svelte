@@ -1,45 +1,80 @@
-<!-- A patient types the hospital's code, unlocks the wallet, and so takes over the record. -->
+<!-- A patient scans or types the hospital's code, protects this device, and so takes over her record. -->
 <script lang="ts">
+  import { onMount } from 'svelte'
+  import { Explained } from '../core/errors'
   import { type Wallet } from '../core/keyring'
+  import { keep, kept } from '../keep'
   import { type Ledger } from '../ledger'
   import Form from '../parts/Form.svelte'
+  import Progress from '../parts/Progress.svelte'
+  import { repeat } from '../parts/repeat'
+  import { Task } from '../parts/task.svelte'
   import Title from '../parts/Title.svelte'
-  import { words } from '../words'
-  import { type UsableCode, claimRecord, lookUp } from './claiming'
-  import Unlock from './Unlock.svelte'
+  import { shown, words } from '../words'
+  import { type UsableClaim, type UsableRecovery, claimRecord, lookUp, reclaimRecord } from './claiming'
+  import OtherPortals from './OtherPortals.svelte'
+  import Protect from './Protect.svelte'
 
-  const { ledger, next }: { ledger: Ledger; next: () => void } = $props()
+  const { ledger, link = '', next }: { ledger: Ledger; link?: string; next: () => void } = $props()
   const told = words.claim
-  let typed = $state('')
-  let wrong = $state('')
-  let usable = $state.raw<UsableCode>()
+  const scanning = new Task()
+  let typed = $derived(link)
+  let usable = $state.raw<UsableClaim | UsableRecovery>()
+  let allowsDesk = $state(true)
+  let hasWallet = $state(false)
+  let nowMs = $state(0)
 
   async function check() {
-    wrong = ''
+    scanning.trouble = null
+    hasWallet = Boolean(await kept('wallet'))
+    if ((await kept('offered')) || (await kept('recovering'))) throw new Explained(told.usedKeys) // Guardians are approving these keys.
     const found = await lookUp(ledger, typed)
-    if (typeof found === 'string') wrong = found
-    else usable = found
+    if ('dueMs' in found && hasWallet) await keep('recoveryCode', found)
+    usable = found
   }
 
-  async function claim(wallet: Wallet, passphrase: string) {
-    const refusal = await claimRecord(ledger, usable!, wallet, passphrase)
-    if (refusal === null) return next()
-    wrong = refusal
-    usable = undefined
+  async function recover(recovery: UsableRecovery, wallet: Wallet, passphrase: string) {
+    await keep('recoveryCode', recovery)
+    if (ledger.nowMs() >= recovery.dueMs) await reclaimRecord(ledger, recovery, wallet, passphrase)
+    next()
   }
+
+  onMount(() => {
+    if (link) void scanning.run(check)
+    return repeat(1000, async () => (nowMs = ledger.nowMs()))
+  })
 </script>
 
-<Title text={told.title} lead={told.lead} />
-{#if usable}
-  <Unlock action={told.action} use={claim} />
+{#if !usable}
+  <Title text={told.title} lead={scanning.isBusy ? '' : told.lead} />
+  <Progress task={scanning} />
+  {#if !scanning.isBusy}
+    <Form action={words.start.go} work={check}>
+      <label class="field">
+        {told.code}
+        <input class="code" bind:value={typed} required placeholder="XXXX-XXXX-XXXX-XXXX-XXXX-XXXX" autocomplete="off" autocapitalize="characters" spellcheck="false" translate="no" />
+      </label>
+    </Form>
+  {/if}
+{:else if 'issued' in usable}
+  {@const found = usable}
+  <Title text={told.at(found.hospital.name)} lead={told.why} />
+  {#if hasWallet}<p class="note info">{told.own}</p>{:else if link}<OtherPortals {ledger} />{/if}
+  <label class="option"><input type="checkbox" bind:checked={allowsDesk} /> {words.device.deskAllowed}</label>
+  <Protect action={told.action} use={(wallet, passphrase) => claimRecord(ledger, { ...found, allowsDesk }, wallet, passphrase).then(() => next())} />
 {:else}
-  <Form action={words.start.go} work={check}>
-    <label class="field">{told.code} <input bind:value={typed} required placeholder="XXXX-XXXX-XXXX-XXXX-XXXX-XXXX" autocomplete="off" autocapitalize="characters" spellcheck="false" translate="no" /></label>
-    {#if wrong}<p class="wrong" role="alert">{wrong}</p>{/if}
-  </Form>
+  {@const found = usable}
+  {@const isDue = nowMs >= found.dueMs}
+  <Title text={told.at(found.hospital.name)} lead={words.lost.effect} />
+  {#if hasWallet && !isDue}
+    <p class="sentence" role="status">{words.lost.wait(shown.moment(found.dueMs))}</p>
+  {:else}
+    <Protect action={isDue ? words.lost.lockOut : words.start.go} use={(wallet, passphrase) => recover(found, wallet, passphrase)} />
+  {/if}
 {/if}
 
 <style>
   /* The whole code must be visible on a narrow phone. */
-  input { font-size: min(1em, 4.2vw); }
+  .field > .code { font-size: min(1em, 4.2vw); }
+  .option { margin-top: 1rem; }
 </style>

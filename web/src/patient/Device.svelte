@@ -1,27 +1,71 @@
+<!-- Backups, the desk's permission to replace a lost key, and locking other devices out. -->
 <script lang="ts">
-  import { forget, forgetAll, kept } from '../keep'
+  import { allowDeskRecovery } from '../core/claim'
+  import { type Wallet } from '../core/keyring'
+  import { sealWallet } from '../core/wallet-file'
+  import { forget, forgetAll, keepAll, kept } from '../keep'
   import Form from '../parts/Form.svelte'
   import Title from '../parts/Title.svelte'
   import { words } from '../words'
   import KeyFile from './KeyFile.svelte'
   import Notices from './Notices.svelte'
   import { type Patient } from './patient.svelte'
+  import { replaceKeys, requireInUse, successorOf } from './replacing'
+  import Unlock from './Unlock.svelte'
 
   const { patient, next }: { patient?: Patient; next: () => void } = $props()
   const told = words.device
+
+  async function lockOutOthers(wallet: Wallet, passphrase: string) {
+    const { ledger, view } = patient!
+    if (!(await kept('replacing'))) {
+      await requireInUse(ledger, view.members, wallet)
+      wallet = successorOf(wallet)
+      await keepAll({ wallet: await sealWallet(wallet, passphrase), replacing: view.members, backupDue: true })
+    }
+    await replaceKeys(ledger, wallet, passphrase)
+    next()
+  }
+
+  const setDesk = (isAllowed: boolean) => patient!.sign(allowDeskRecovery(patient!.view.pid, isAllowed))
 </script>
 
 <Title text={words.nav.device} lead={told.lead} />
-{#await kept('wallet') then wallet}
+{#await Promise.all([kept('wallet'), kept('backupDue')]) then [wallet, isBackupDue]}
   {#if wallet}
-    <KeyFile />
-    <p class="actions">
-      <button onclick={() => forget('house').then(next)}>{told.other}</button>
-    </p>
+    <section class="card">
+      <h2>{told.backup}</h2>
+      <p>{isBackupDue ? words.backup.due : words.backup.lead}</p>
+      <p class="actions"><a class="button" class:solid={isBackupDue} href="#backup">{words.backup.title}</a></p>
+      <KeyFile />
+    </section>
+    {#if patient?.view.deskRecovery}
+      {@const { isAllowed } = patient.view.deskRecovery}
+      <section class="card">
+        <h2>{told.desk(patient.house.name)}</h2>
+        <p role="status">{isAllowed ? told.deskAllowed : told.deskForbidden}</p>
+        <Unlock action={isAllowed ? told.deskOff : told.deskOn} tone="plain" isFolded use={() => setDesk(!isAllowed)} />
+      </section>
+    {/if}
+    {#if patient}
+      <section class="card">
+        <h2>{told.lost}</h2>
+        <p>{words.lost.effect}</p>
+        <Unlock action={told.lockOut} tone="plain" isFolded use={lockOutOthers} />
+      </section>
+    {/if}
+    <section class="card">
+      <h2>{told.add}</h2>
+      <p class="actions">
+        <a class="button" href="#claim">{words.start.ways.code}</a>
+        <button onclick={() => forget('house').then(next)}>{told.other}</button>
+      </p>
+    </section>
   {/if}
+  {#if patient}<Notices {patient} />{/if}
+  <h2>{told.remove}</h2>
+  {#if isBackupDue}<p class="note warning">{told.unsaved}</p>{/if}
+  <Form action={told.remove} tone="danger" work={() => forgetAll().then(() => location.assign('./'))}>
+    <label><input type="checkbox" required /> {told.sure}</label>
+  </Form>
 {/await}
-{#if patient}<Notices {patient} />{/if}
-<h2>{told.remove}</h2>
-<Form action={told.remove} work={() => forgetAll().then(() => location.assign('./'))}>
-  <label><input type="checkbox" required /> {told.sure}</label>
-</Form>

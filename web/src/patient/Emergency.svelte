@@ -1,5 +1,6 @@
 <script lang="ts">
   import { hex, unhex, utf8 } from '../core/bytes'
+  import { isHospital } from '../core/founding'
   import { sealSummary } from '../core/summary'
   import { saveAs } from '../files'
   import { memberOf } from '../names'
@@ -35,5 +36,5 @@
 <p>{told.noteWhy}</p>
 <Form action={words.start.save} {work}>
   <label class="field">{told.content} <textarea bind:value={summary} rows="4" required maxlength="20000" spellcheck="false"></textarea></label>
-  <Choice question={words.hospital} answers={Object.fromEntries(view.members.map((one) => [hex(one.organisation), one.name]))} bind:chosen />
+  <Choice question={words.hospital} answers={Object.fromEntries(view.members.filter((one) => isHospital(one) || one === patient.house).map((one) => [hex(one.organisation), one.name]))} bind:chosen />
 </Form>

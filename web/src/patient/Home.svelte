@@ -5,6 +5,8 @@
   import { words } from '../words'
   import Alerts from './Alerts.svelte'
   import Allow from './Allow.svelte'
+  import Backup from './Backup.svelte'
+  import Block from './Block.svelte'
   import Claim from './Claim.svelte'
   import Device from './Device.svelte'
   import Emergency from './Emergency.svelte'
@@ -15,13 +17,15 @@
   import { Person } from './person.svelte'
   import Proxy from './Proxy.svelte'
   import Records from './Records.svelte'
+  import Reminders from './Reminders.svelte'
   import Trust from './Trust.svelte'
+  import Visit from './Visit.svelte'
 
-  type Screen = Component<{ person: Person; patient: Patient; next: () => void }>
+  type Screen = Component<{ person: Person; patient: Patient; link: string; next: () => void }>
 
-  const { patient: first, place, next }: { patient: Patient; place: string; next: () => void } = $props()
-  const acrossHospitals = new Map<string, Screen>(Object.entries({ looked: Looked, may: May, records: Records }))
-  const atOneHospital = new Map<string, Screen>(Object.entries({ allow: Allow, proxy: Proxy, emergency: Emergency, trust: Trust, device: Device }))
+  const { patient: first, place, link, next }: { patient: Patient; place: string; link: string; next: () => void } = $props()
+  const acrossHospitals = new Map<string, Screen>(Object.entries({ looked: Looked, may: May, allow: Allow, visit: Visit, block: Block, trust: Trust, records: Records }))
+  const atOneHospital = new Map<string, Screen>(Object.entries({ proxy: Proxy, emergency: Emergency, device: Device }))
   const Current: Screen = $derived(acrossHospitals.get(place) ?? atOneHospital.get(place) ?? Looked)
   const person = $derived(new Person(first))
   let patient = $derived(first)
@@ -45,11 +49,14 @@
     {/if}
   </div>
   {#if place === 'help'}
-    <Help ledger={patient.ledger} />
+    {#key link}<Help ledger={patient.ledger} {link} />{/key}
+  {:else if place === 'backup'}
+    <Backup />
   {:else if place === 'claim'}
-    <Claim ledger={patient.ledger} {next} />
+    {#key link}<Claim ledger={patient.ledger} {link} {next} />{/key}
   {:else}
-    {#key patient}<Current {person} {patient} {next} />{/key}
+    {#if Current === Looked}<Reminders ledger={patient.ledger} {person} {next} />{/if}
+    {#key `${patient.id} ${link}`}<Current {person} {patient} {link} {next} />{/key}
   {/if}
 </main>
 

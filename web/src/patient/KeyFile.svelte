@@ -21,7 +21,7 @@
 </script>
 
 {#await kept('passkey') then passkey}
-  <Form action={words.device.save} work={() => save(passkey)}>
+  <Form action={words.device.save} tone="plain" work={() => save(passkey)}>
     {#if passkey}
       <label class="field">{words.start.filePassword} <input type="password" autocomplete="new-password" required minlength="10" bind:value={password} /></label>
     {/if}

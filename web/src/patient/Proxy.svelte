@@ -4,10 +4,10 @@
   import { Code, unless } from '../core/errors'
   import { nameProxy } from '../core/operations'
   import Choice from '../parts/Choice.svelte'
-  import Form from '../parts/Form.svelte'
   import Title from '../parts/Title.svelte'
   import { DAY_MS, words } from '../words'
   import { type Patient } from './patient.svelte'
+  import Unlock from './Unlock.svelte'
 
   const { patient }: { patient: Patient } = $props()
   const told = words.proxy
@@ -29,7 +29,7 @@
 </script>
 
 <Title text={told.title} lead={told.lead} />
-<Form action={words.allow.agree} {work}>
+<Unlock action={words.allow.agree} use={work}>
   <label class="field">{told.number} <input required pattern={'\\s*([0-9a-fA-F]\\s*){32}'} autocomplete="off" spellcheck="false" bind:value={number} /></label>
   {#if isUnknown}<p class="wrong" role="alert">{told.unknown}</p>{/if}
   <fieldset>
@@ -39,4 +39,4 @@
     <label><input type="checkbox" bind:checked={may.erase} /> {words.may.powers.erase}</label>
   </fieldset>
   <Choice question={words.allow.long} answers={words.allow.spans} bind:chosen={long} />
-</Form>
+</Unlock>

@@ -1,38 +1,49 @@
-/** The same guardians at several hospitals, with one card each for all of them. */
+/** Inviting guardians, and naming them at each of a patient's hospitals. */
 
-import { equal, hex } from '../core/bytes'
-import { keepBoxes, nameGuardians } from '../core/guardians'
+import { type Bytes, equal, random } from '../core/bytes'
+import { WrongLink } from '../core/errors'
+import { type Accepted, type Card, acceptedFor, keepBoxes, nameGuardians } from '../core/guardians'
 import { type Wallet } from '../core/keyring'
-import { keptPersona } from '../device'
-import { type Kept, keep, kept } from '../keep'
-import { Patient } from './patient.svelte'
+import { type InvitedPlace } from '../core/links'
+import { type Patient } from './patient.svelte'
 
-/** The same person at the other hospitals that this device has been at. Nobody is asked. */
-export async function otherSelves({ ledger, view, persona }: Patient): Promise<Patient[]> {
-  const found: Patient[] = []
-  for (const { organisation } of view.members.filter((one) => !equal(one.organisation, persona.organisation))) {
-    const other = await keptPersona(organisation)
-    const last = other && (await kept(`view/${hex(other.account)}`))
-    if (last) found.push(new Patient(ledger, other, last))
-  }
-  return found
+export interface Invitee { name: string; places: InvitedPlace[]; accepted?: Accepted[] }
+
+/**
+ * The people whom a patient has invited. Each invitation carries all that the guardian must keep, so two messages are
+ * enough: the invitation and its answer. The list outlasts the naming, so that one person can be added or removed.
+ */
+export interface Invitations { sender: string; delayMs: number; places: Omit<InvitedPlace, 'salt'>[]; people: Invitee[] }
+
+export const placesOf = (patients: readonly Patient[], wallet: Wallet): Invitations['places'] =>
+  patients.map(({ ledger, persona, view }) => ({
+    organisation: persona.organisation,
+    pid: persona.did,
+    escrow: view.jointKey && keepBoxes(ledger.chain, persona, wallet, view.jointKey),
+  }))
+
+export const withInvitee = (list: Invitations, name: string): Invitations => ({
+  ...list,
+  people: [...list.people, { name, places: list.places.map((place) => ({ ...place, salt: random(32) })) }],
+})
+
+export const saltOf = ({ places }: { places: readonly { salt: Bytes }[] }): Bytes => places[0]!.salt
+
+/** Throws unless the answer is to one of these invitations. A later answer never replaces the first one unnoticed. */
+export function withAnswer(chain: Bytes, list: Invitations, answer: { places: Accepted[] }): Invitations {
+  const invitee = list.people.find((one) => equal(saltOf(one), saltOf(answer)))
+  if (!invitee) throw new WrongLink('the answer to another invitation')
+  const accepted = invitee.places.map(({ organisation, pid }) => acceptedFor(chain, { organisation, did: pid }, answer))
+  if (invitee.accepted?.some((one, at) => !equal(one.guardian, accepted[at]!.guardian))) throw new WrongLink('a second answer')
+  return { ...list, people: list.people.map((one) => (one === invitee ? { ...one, accepted } : one)) }
 }
 
-/** The cards are kept before the ledger names them, and shown only while it does. The first self has the newest view. */
-export async function nameEverywhere(selves: readonly Patient[], people: Kept['accepted/'], delayMs: number, wallet: Wallet): Promise<void> {
-  const { ledger, view } = selves[0]!
-  const namings = selves.map(({ persona }) => {
-    const places = people.map(({ place, elsewhere = [] }) => [place, ...elsewhere].find((one) => equal(one.pid, persona.did))!)
-    return nameGuardians(places, delayMs, view.jointKey && keepBoxes(ledger.chain, persona, wallet, view.jointKey))
-  })
-  const cards = people.map(({ name }, at) => ({
-    name,
-    card: { ...namings[0]!.cards[at]!, places: namings.flatMap((one) => one.cards[at]!.places) },
-  }))
-  for (const [at, self] of selves.entries()) {
-    const { terms, operation } = namings[at]!
-    const before = (await kept(`cards/${self.id}`)) ?? []
-    await keep(`cards/${self.id}`, [...before, ...cards.map((one) => ({ ...one, terms }))])
-    await self.sign(operation)
-  }
+/** For each hospital, the operation that names everybody who has accepted. */
+export const namingsOf = ({ places, people, delayMs }: Invitations) =>
+  places.map(({ pid, escrow }, at) => ({ pid, ...nameGuardians(people.flatMap((one) => one.accepted?.[at] ?? []), delayMs, escrow) }))
+
+/** The card that guardian number `at` needs if they use the command line. */
+export function cardOf(list: Invitations, at: number): Card {
+  const cards = namingsOf(list).map((one) => one.cards[at]!)
+  return { ...cards[0]!, places: cards.flatMap((one) => one.places) }
 }

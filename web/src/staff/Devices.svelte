@@ -31,9 +31,10 @@
     {@const waits = one.state === 'waiting'}
     <li>
       <h2>{one.name}</h2>
-      <p>{one.subject}, {one.role}. Asked {shown.moment(one.askedMs)}; {waits ? 'waits for you' : 'approved'}.</p>
+      <p>{one.subject}, {one.role}. Asked {shown.moment(one.askedMs)}; {waits ? 'waits for you' : one.state === 'shift' ? 'works for 12 hours' : 'approved'}.</p>
+      {#if one.state === 'shift'}<p class="note warning">Admitted in an emergency, by second factor only. Ask its owner, then approve or end it.</p>{/if}
       <p>Code <strong>{codeOf(one.account)}</strong></p>
-      {#if waits}<Job action="Approve" work={() => decide('approve', one)} />{/if}
+      {#if one.state !== 'approved'}<Job action="Approve" work={() => decide('approve', one)} />{/if}
       <details>
         <summary>{waits ? 'Unknown device?' : 'Lost or replaced?'}</summary>
         <Job action="End this device" work={() => decide('end', one)} />

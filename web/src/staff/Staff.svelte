@@ -8,11 +8,14 @@
   import { words } from '../words'
   import Ask from './Ask.svelte'
   import Consortium from './Consortium.svelte'
+  import Desk from './Desk.svelte'
   import Devices from './Devices.svelte'
   import { type Enrolled, enrol, enrolled } from './enrol'
   import Job from './Job.svelte'
   import OfficerConsole, { OFFICER_SCREENS } from './officer/Console.svelte'
+  import Room from './Room.svelte'
   import { Declined, type Me, SIGNED_OUT, ask, codeOf, post } from './server'
+  import Shift from './Shift.svelte'
 
   const REFUSALS = new Map(Object.entries({
     role: 'The staff list gives you no role here. Ask your operator.',
@@ -20,6 +23,7 @@
     provider: 'The identity provider does not answer.',
     list: 'The staff list cannot be read. Tell your operator.',
   }))
+  const CLINICIANS = ['physician', 'nurse', 'pharmacist', 'paramedic', 'therapist']
   const refusal = REFUSALS.get(new URLSearchParams(location.search).get('refused') ?? '')
 
   let found = $state.raw<{ me: Me; ledger: Ledger; device: Enrolled | null } | null>()
@@ -50,8 +54,9 @@
   })
 
   function screensOf({ role, mayBreakGlass, isOperator }: Me): Record<string, string> {
-    const practitioner = { ask: 'Ask', ...(mayBreakGlass && { emergency: 'In an emergency' }) }
+    const practitioner = { ask: 'Ask', ...(CLINICIANS.includes(role ?? '') && { room: 'With the patient' }), ...(mayBreakGlass && { emergency: 'In an emergency' }) }
     return {
+      ...(role === 'clerk' && { desk: 'Desk' }),
       ...(role && (role === 'auditor' ? OFFICER_SCREENS : practitioner)),
       ...(isOperator && { consortium: 'Consortium', devices: 'Devices' }),
     }
@@ -82,16 +87,22 @@
         <Consortium examine={() => ask('doctor')} />
       {:else if screen === 'devices'}
         <Devices />
+      {:else if screen === 'emergency' && device?.state !== 'approved' && device?.state !== 'shift'}
+        <Shift {me} {ledger} {device} done={find} />
       {:else if device?.state === 'waiting'}
         <Title text="This device waits for approval" lead="Tell your operator this code." />
         <p class="sentence">{codeOf(hex(device.persona.account))}</p>
         <Job action={words.looked.renew} work={find} />
-      {:else if device?.state !== 'approved'}
+      {:else if device?.state !== 'approved' && device?.state !== 'shift'}
         <Title
           text={device?.state === 'ended' ? 'This device was ended' : 'This device is new'}
           lead="It can make a new key that never leaves it, and your operator approves that."
         />
         <Job action="Ask for approval" work={() => enrol(ledger, me).then(find)} />
+      {:else if screen === 'desk'}
+        <Desk {me} {ledger} persona={device.persona} />
+      {:else if screen === 'room'}
+        <Room {me} {ledger} persona={device.persona} />
       {:else if screen === 'ask' || screen === 'emergency'}
         <Ask {me} {ledger} persona={device.persona} isEmergency={screen === 'emergency'} />
       {:else}

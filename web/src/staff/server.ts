@@ -6,7 +6,7 @@ export interface Device {
   subject: string
   name: string
   role: string
-  state: 'waiting' | 'approved' | 'ended'
+  state: 'waiting' | 'approved' | 'ended' | 'shift'
   account: string
   id: string
   askedMs: number
@@ -18,6 +18,8 @@ export interface Me {
   organisation: string
   cosigner: string
   role: string | null
+  /** The URL of the patients' portal. */
+  portal: string | null
   isOperator: boolean
   mayBreakGlass: boolean
   hasFreshFactor: boolean

@@ -1,0 +1,332 @@
+"""Joining, permission in the consulting room, blocks and lost phones: without files or a terminal.
+
+A step is a tap, a filled field, or an opened link or QR code. The device's own fingerprint prompt is not counted.
+"""
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, expect
+
+from p2pledger.demo.participants import INSURER, A, B, enter
+from p2pledger.demo.staff import PEOPLE, PRACTITIONER
+from tests.browser.browsers import PATIENCE_MS
+from tests.browser.conftest import Visit
+from tests.browser.hospital import Hospital, hospital_in
+from tests.browser.visitor import Visitor
+from tests.browser.world import run
+
+pytestmark = [pytest.mark.pages, pytest.mark.timeout(600)]
+
+WEBER = f"{PEOPLE[PRACTITIONER]}, {A}"
+LOCKED_OUT = "This device is no longer recognised."
+
+
+@pytest.fixture(scope="module")
+def hospital(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hospital]:
+    with hospital_in(tmp_path_factory.mktemp("joining")) as running:
+        yield running
+
+
+@pytest.fixture
+def phone(hospital: Hospital, visit: Visit) -> Visit:
+    """Open the portal on a new phone that has passkeys."""
+
+    def opened(**options: object) -> Visitor:
+        visitor = visit(hospital.portal, **options)
+        visitor.gets_passkeys()
+        return visitor
+
+    return opened
+
+
+@pytest.fixture
+def staff(hospital: Hospital, browser: Browser, visit: Visit, tmp_path: Path) -> Visit:
+    """Sign in with a new browser, which `visit` closes afterwards."""
+
+    def signed_in(role: str, screen: str = "new-device") -> Visitor:
+        page = browser.new_context(locale="en-GB", viewport={"width": 1280, "height": 800}).new_page()
+        page.set_default_timeout(PATIENCE_MS)
+        page.goto(hospital.sign_ins[role].replace("new-device", screen))
+        return Visitor(page, tmp_path)
+
+    return signed_in
+
+
+def finds(clerk: Visitor, number: str) -> None:
+    clerk.type("Patient's number", number)
+    clerk.press("Find")
+    clerk.page.get_by_label("I have checked").check()
+
+
+def joins(patient: Visitor, clerk: Visitor, number: str) -> None:
+    finds(clerk, number)
+    if clerk.page.get_by_label("type the number again").count():
+        clerk.type("type the number again", number)
+    clerk.press("Show the code")
+    patient.scans(clerk)
+    patient.press("Claim my record")
+    patient.sees("Complete up to")
+    clerk.press("Next patient")
+
+
+def reads_allergies(patient: Visitor) -> None:
+    patient.go("My records")
+    patient.press("Open my records")
+    patient.sees("Allergies (7)")
+
+
+def allows(patient: Visitor, whom: str) -> None:
+    patient.go("Who may look")
+    patient.go("Allow somebody")
+    patient.choose(whom)
+    patient.press("I allow this")
+
+
+def test_a_patient_joins_at_the_desk_and_gets_her_record_back_there(
+    hospital: Hospital, phone: Visit, staff: Visit
+) -> None:
+    number, clerk, old = hospital.admits("Fidel_Bins"), staff("desk"), phone()
+    clerk.can_use("Help a patient to join")
+    finds(clerk, number)
+    expect(clerk.page.get_by_role("heading", level=1)).to_contain_text("Bins")
+    clerk.can_use("Has not joined yet")
+    clerk.press("Show the code")
+    clerk.page.get_by_label("Patient's language").select_option("de")
+    old.scans(clerk)
+    clerk.can_use("Richten Sie die Kamera")
+    old.can_use("This is called a passkey")
+    old.press("Claim my record")
+    old.can_use("When you have five minutes")
+    assert old.steps == 2
+    clerk.can_use("The patient has joined")
+
+    def recovery_code() -> Visitor:
+        clerk.press("Next patient")
+        finds(clerk, number)
+        clerk.can_use("Whoever gets this code")
+        clerk.press("Issue a recovery code")
+        new = phone()
+        new.scans(clerk)
+        new.sees("Lock out the old phone")
+        return new
+
+    impostor = recovery_code()
+    old.renews_until("That is not me")
+    old.can_use("The desk has issued a code")
+    old.press("That is not me")
+    old.misses("That is not me")
+    impostor.press("Lock out the old phone")
+    impostor.can_use("This code was cancelled")
+    impostor.page.close()
+
+    new = recovery_code()
+    new.press("Lock out the old phone")
+    new.can_use(f"Your old phone is locked out at {A}.")
+    old.renews_until(LOCKED_OUT)
+    reads_allergies(new)
+    new.go("This device")
+    new.press("Do not let the desk help")
+    new.can_use("The desk cannot move my access")
+
+
+def test_a_letter_is_typed_in_another_language_and_a_new_phone_is_scanned(phone: Visit, staff: Visit) -> None:
+    clerk, patient = staff("desk"), phone(locale="de-CH")
+    finds(clerk, "new 1")
+    clerk.type("type the number again", "new 7")
+    clerk.press("Enrol and show the code")
+    clerk.can_use("The two numbers differ")
+    clerk.type("type the number again", "new 1")
+    clerk.press("Enrol and show the code")
+    patient.press("Code")
+    patient.type("Ihr Code", clerk.page.locator(".letter .sentence").inner_text().lower())
+    patient.press("Weiter")
+    patient.can_use("Das nennt sich Passkey")
+    patient.press("Akte")
+    patient.sees("Vollständig bis")
+    assert patient.steps == 4
+
+    other = phone()
+    other.press("I am new here")
+    other.press("Continue")
+    other.sees("Where are you a patient?")
+    other.misses(INSURER)
+    other.enters(A)
+    clerk.press("Next patient")
+    finds(clerk, "new 2")
+    clerk.unfolds("The patient's phone shows a QR code")
+    clerk.type("barcode scanner", other.shown_qr_code())
+    other.can_use("Waiting for the desk")
+    clerk.press("Register this phone")
+    other.sees("Complete up to")
+
+
+def test_a_doctors_code_opens_the_chart_in_all_his_browsers_until_he_is_blocked(
+    hospital: Hospital, phone: Visit, staff: Visit
+) -> None:
+    number, patient, doctor = hospital.admits("Fidel_Bins"), phone(), staff("doctor")
+    doctor.sees("Open a chart")
+    doctor.go("With the patient")
+    patient.scans(doctor)
+    doctor.can_use("Ask the patient to scan this")
+    patient.can_use("ask at the desk for your code")
+    joins(patient, staff("desk"), number)
+    link = doctor.shown_qr_code()
+    patient.follows(link[:-10] + link[-10:].swapcase())
+    patient.sees("This link is incomplete")
+    patient.steps = 0
+    patient.scans(doctor)
+    patient.can_use(f"{WEBER} may read my records that are not sensitive")
+    patient.press("I allow this")
+    patient.can_use(f"{A} knows of it")
+    doctor.sees("Epinephrine")
+    doctor.can_use("Permission given")
+    assert patient.steps == 2
+    doctor.page.close()
+
+    second = staff("doctor")
+    second.type("Patient's number", number)
+    second.page.keyboard.press("Enter")
+    second.sees("Epinephrine")
+    second.page.close()
+
+    patient.go("Who may look")
+    patient.renews_until("Used by")
+    patient.go("Block somebody")
+    patient.page.get_by_role("radio").first.check()
+    patient.can_use("may not read my records, except in an emergency")
+    patient.press("Block them")
+    patient.can_use("Lift the block")
+    third = staff("doctor")
+    third.type("Patient's number", number)
+    third.page.keyboard.press("Enter")
+    patient.go("Who looked")
+    patient.renews_until("There is an objection")
+    third.misses("Epinephrine")
+    third.go("With the patient")
+    patient.scans(third)
+    patient.press("I allow this")
+    patient.sees("Lift the block first")
+    patient.go("Who may look")
+    patient.press("Lift the block")
+    patient.sees("This block has ended")
+
+
+def test_the_words_lock_out_the_old_phone_and_names_and_records_follow(
+    hospital: Hospital, phone: Visit, staff: Visit
+) -> None:
+    old, doctor = phone(), staff("doctor")
+    joins(old, staff("desk"), hospital.admits("Fidel_Bins"))
+    doctor.go("With the patient")
+    old.scans(doctor)
+    doctor.page.close()
+    old.press("I allow this")
+    old.sees("knows of it")
+    allows(old, f"Staff of {B}")
+    old.sees("knows of it")
+    words = backs_up(old)
+
+    def types_words(typed: str) -> Visitor:
+        new = phone()
+        new.press("I lost my phone")
+        new.can_use("Choose a way back in")
+        new.press("I have my 24 words")
+        new.type("Your 24 words", typed)
+        new.press("Continue")
+        return new
+
+    new = types_words(words)
+    new.press("Lock out the old phone")
+    new.sees(f"Your old phone is locked out at {A}.")
+    assert new.steps == 5
+    allows(old, f"Staff of {INSURER}")
+    old.sees(LOCKED_OUT)
+    new.go("Who may look")
+    new.renews()
+    expect(new.page.locator(".cards h2")).to_have_text([f"Staff of {B}", WEBER])
+    reads_allergies(new)
+    types_words(words).can_use("No hospital uses these keys")
+
+
+def backs_up(patient: Visitor) -> str:
+    patient.go("Who looked")
+    patient.go("Make a paper backup")
+    patient.press("Show my words")
+    patient.can_use("Write down these 24 words")
+    words = patient.page.locator("ol.words li").all_inner_texts()
+    patient.press("I have written them down")
+    for mistake, answer in (("x", "is not right"), ("", "Your backup is ready")):
+        for label in patient.page.locator("label").all():
+            label.fill(words[int(re.findall(r"\d+", label.inner_text())[0]) - 1] + mistake)
+        patient.press("Continue")
+        patient.can_use(answer)
+    return " ".join(words)
+
+
+def test_guardians_are_invited_and_recover_two_hospitals_by_links(hospital: Hospital, phone: Visit) -> None:
+    world, old = hospital.world, phone()
+    wallet = world.new_patient()
+    run(enter, world.stage, wallet.at(world.stage.organisations[B].organisation), "patient", B)
+    old.restores(wallet.phrase)
+    old.go("This device")
+    old.press("Another hospital")
+    old.enters(B)
+    old.sees_heading(B)
+    old.unlocks()
+    old.sees(f"{A}:")
+    allows(old, f"Staff of {INSURER}")
+    old.sees("It is written down")
+    old.go("Who may look")
+    old.can_use(f"Staff of {INSURER}")
+    old.press("Stop access")
+    old.misses("Stop access")
+
+    guardians, old.steps = {"Ada": phone(), "Ben": phone()}, 0
+    old.go("People I trust")
+    old.type("Your name", "Pat <b>")
+    old.can_use("for the invitation")
+    old.press("Continue")
+    for name, guardian in guardians.items():
+        old.type("Name of a person", name)
+        old.press("Add this person")
+        guardian.follows(old.shares(f"Send the link to {name}"))
+        old.can_use("No answer yet")
+        guardian.can_use("Pat <b> asks")
+        guardian.press("I will help")
+        old.follows(guardian.shares("Send my answer"))
+        old.misses("No answer yet")
+    old.choose("1 minute")
+    old.can_use("Ada and Ben: 2 of 2")
+    old.press("I trust these people")
+    old.misses("You have not confirmed anybody")
+    ada, ben = guardians.values()
+    assert old.steps + ada.steps + ben.steps == 19
+
+    ada.press("Stop everything")
+    ada.press("I agree")
+    ben.follows(ada.shares("Send the link"))
+    ben.press("I agree")
+    ben.sees("Everything is stopped")
+
+    new, ada.steps, ben.steps = phone(), 0, 0
+    new.press("I lost my phone")
+    new.press("Ask the people I trust")
+    new.press("Continue")
+    new.can_use("read them this code")
+    for guardian, progress in ((ada, "Answers: 1 of 2"), (ben, "Answers: 2 of 2")):
+        guardian.follows(new.shares("Send the link"))
+        guardian.sees(new.page.locator(".sentence strong").inner_text())
+        guardian.can_use("Continue only if they read you")
+        guardian.press("The code is right")
+        new.follows(guardian.shares("Send my answer"))
+        new.sees(progress)
+    new.can_use("Wait (done)")
+    new.follows(hospital.portal)  # With a real waiting time, she comes back days later.
+    new.press("Continue")
+    for name in (A, B):
+        expect(new.page.get_by_text("Your old phone is locked out")).to_contain_text(name)
+    assert new.steps + ada.steps + ben.steps == 15
+    old.page.reload()
+    expect(old.page.get_by_text(LOCKED_OUT)).to_have_count(2)

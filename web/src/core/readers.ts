@@ -1,0 +1,33 @@
+/** How consents and blocks name a reader (p2pledger/health/consent/blocks.py, health/identity/personal_groups.py). */
+
+import { type Bytes, equal, random, utf8 } from './bytes'
+import { type Value, pack } from './codec'
+import { isSigned, said, tagged } from './crypto'
+import { type Member } from './founding'
+import { type ActorKind } from './operations'
+import { NEVER_MS, type Row, bytes, text } from './rows'
+
+export interface Actor { kind: ActorKind; handle: Bytes }
+
+/** A block's public salt, which is also in the place of its document. */
+export const BLOCK_MARK = utf8('p2pl/block-reader/1'.padEnd(32, '\0'))
+
+export const roleHandle = (role: string): Bytes => utf8(role.padEnd(16, '\0'))
+
+/** Whether one of a consent's commitments is to this actor. */
+export function namesActor(commits: readonly Bytes[] | undefined, salt: Bytes, { kind, handle }: Actor): boolean {
+  const commit = tagged('p2pl/actor/1', pack([salt, kind, handle]))
+  return (commits ?? []).some((one) => equal(one, commit))
+}
+
+export const block = (pid: Bytes, { kind, handle }: Actor): Value => [180, random(16), pid, 'patient', kind, handle, NEVER_MS]
+
+export const isPersonalGroup = (handle: Bytes, employer: Bytes): boolean => equal(handle.subarray(0, 8), tagged('p2pl/personal-group/1', employer).subarray(0, 8))
+
+/** Return the person in a SignedName, or null unless it is for a personal group and their employer has signed it. */
+export function checkName(chain: Bytes, members: readonly Member[], [organisation, handle, name, signature]: Row) {
+  const employer = members.find((one) => equal(one.organisation, bytes(organisation)))
+  if (!employer || !isPersonalGroup(bytes(handle), employer.organisation)) return null
+  const message = said('p2pl/staff-name/1', chain, pack([employer.organisation, bytes(handle), text(name)]))
+  return isSigned(employer.account, message, bytes(signature)) ? { employer, handle: bytes(handle), name: `${text(name)}, ${employer.name}` } : null
+}

@@ -1,0 +1,121 @@
+<!-- The terms of a permission, the sentence that sums them up, and the unlock that gives it. -->
+<script lang="ts">
+  import { type Snippet } from 'svelte'
+  import { type Bytes, hex, unhex } from '../core/bytes'
+  import { Explained } from '../core/errors'
+  import { chance } from '../core/operations'
+  import { chanceOfVisit } from '../core/visit'
+  import { saveAs } from '../files'
+  import Choice from '../parts/Choice.svelte'
+  import Form from '../parts/Form.svelte'
+  import Title from '../parts/Title.svelte'
+  import Trouble from '../parts/Trouble.svelte'
+  import { DAY_MS, shown, words } from '../words'
+  import { type Shelves, partOf } from './chart'
+  import { type Terms, deliver, give, undeliveredOf } from './granting'
+  import Kinds from './Kinds.svelte'
+  import { type Patient } from './patient.svelte'
+  import { type Person } from './person.svelte'
+  import { type Reader, hasBlocked, onAllDevices } from './readers'
+  import Unlock from './Unlock.svelte'
+  import Where from './Where.svelte'
+
+  /** `visit` is the secret in a clinician's QR code. `children` is shown until the permission is given. */
+  const { person, reader, visit, children }: { person: Person; reader?: Reader; visit?: Bytes; children: Snippet } = $props()
+  const told = words.allow
+  const DAYS = { day: 1, month: 30, year: 365 }
+  const { TREAT, HRESCH, HPAYMT } = words.purposes
+  const { plain, all } = words.extents
+
+  interface Outcome { patient: Patient; id: string; error?: unknown; undeliveredCard?: string | null }
+
+  let unticked = $state.raw<readonly Patient[]>([])
+  let what = $state<'plain' | 'all' | 'kinds'>('plain')
+  let picked = $state.raw<Shelves>({})
+  let why = $state<'TREAT' | 'HRESCH' | 'HPAYMT'>('TREAT')
+  let long = $state<keyof typeof DAYS>('day')
+  let outcomes = $state.raw<Outcome[]>([])
+
+  const patients = $derived(person.patients.filter((one) => !unticked.includes(one)))
+  /** Each hospital has its own handles for the kinds of records. */
+  const only = $derived(patients.length === 1 ? patients[0] : undefined)
+  const shelves = $derived(only ? Object.values(picked) : [])
+  /** Empty while no kind is picked: to the ledger, no compartments mean all records. */
+  const extent = $derived(what !== 'kinds' ? words.extents[what] : shelves.length ? partOf(shelves) : '')
+  const toMs = $derived(person.patients[0]!.ledger.nowMs() + DAYS[long] * DAY_MS)
+
+  function scope(): Pick<Terms, 'compartments' | 'isPlain'> {
+    if (what !== 'kinds') return { compartments: [], isPlain: what === 'plain' }
+    const compartments = Object.keys(picked).map((handle) => ({ handle: unhex(handle), name: null }))
+    return { compartments, isPlain: !shelves.some((one) => one.isSensitive) }
+  }
+
+  async function delivered({ patient, id }: Outcome): Promise<Outcome> {
+    await deliver(patient)
+    return { patient, id, undeliveredCard: (await undeliveredOf(patient))[id]?.card }
+  }
+
+  async function giveAt(patient: Patient, chosen: Reader, terms: Terms): Promise<Outcome> {
+    const drawn = visit ? chanceOfVisit(visit, patient.persona.organisation) : chance()
+    const outcome = { patient, id: hex(drawn.consentId) }
+    try {
+      const whole = await onAllDevices(patient, chosen)
+      if (hasBlocked(patient, whole) || hasBlocked(patient, { kind: 'organisation', handle: whole.employer })) throw new Explained(told.blocked)
+      await give(patient, whole, terms, drawn)
+      return await delivered(outcome)
+    } catch (error) {
+      return { ...outcome, error }
+    }
+  }
+
+  async function agree() {
+    const terms = { ...scope(), purposes: [why], toMs }
+    const results = await Promise.all(patients.map((one) => giveAt(one, reader!, terms)))
+    if (results.every((one) => one.error)) throw results[0]!.error
+    outcomes = results
+  }
+
+  async function deliverAgain(outcome: Outcome) {
+    await outcome.patient.renew()
+    outcomes = outcomes.with(outcomes.indexOf(outcome), await delivered(outcome))
+  }
+</script>
+
+{#snippet questions()}
+  <Where {person} bind:unticked />
+  <Choice question={told.what} answers={{ plain, all, kinds: told.kinds }} bind:chosen={what} />
+  {#if what === 'kinds'}
+    {#key only}{#if only}<Kinds patient={only} pick={(some) => (picked = some)} />{:else}<p class="note info">{told.oneHospital}</p>{/if}{/key}
+  {/if}
+  {#if !visit}<Choice question={told.why} answers={{ TREAT, HRESCH, HPAYMT }} bind:chosen={why} />{/if}
+  <Choice question={told.long} answers={told.spans} bind:chosen={long} />
+{/snippet}
+
+{#if outcomes.length}
+  <Title text={told.done} />
+  {#each outcomes as outcome (outcome.id)}
+    {@const { patient: { house, ledger }, error, undeliveredCard } = outcome}
+    {#if error}
+      <Trouble {error} about="{told.failed(house.name)} " />
+    {:else if !undeliveredCard}
+      <p class="note success">{told.handed(house.name)}</p>
+    {:else if ledger.hasVault(house.organisation)}
+      <div class="note warning"><p>{told.undelivered(house.name)}</p><Form action={words.errors.again} work={() => deliverAgain(outcome)} /></div>
+    {:else}
+      <div class="note warning">
+        <p>{told.card(house.name)}</p>
+        <p class="actions"><button onclick={() => saveAs('permission.json', undeliveredCard)}>{told.save}</button></p>
+      </div>
+    {/if}
+  {/each}
+  <p class="actions"><a class="button solid" href="#may">{words.start.go}</a></p>
+{:else}
+  {@render children()}
+  {#if !visit}{@render questions()}{/if}
+  {@const isComplete = reader && extent && patients.length > 0}
+  <p class="sentence">{isComplete ? told.sentence(reader.name, extent, words.purposes[why], shown.moment(toMs)) : told.answerAll}</p>
+  {#if isComplete && person.hasSeveral}<p class="note">{told.keptBy(shown.list(patients.map((one) => one.house.name)))}</p>{/if}
+  {#if visit}<details><summary>{told.change}</summary>{@render questions()}</details>{/if}
+  {#if isComplete}<Unlock action={told.agree} use={agree} />{/if}
+  <p class="actions"><a class="button" href="#may">{told.decline}</a></p>
+{/if}

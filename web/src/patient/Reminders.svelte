@@ -1,0 +1,50 @@
+<!-- What a patient still has to do about her keys. It also delivers what a vault could not take at an earlier visit. -->
+<script lang="ts">
+  import { forget, kept } from '../keep'
+  import { type Ledger } from '../ledger'
+  import { shown, words } from '../words'
+  import { deliver } from './granting'
+  import { type Patient } from './patient.svelte'
+  import { type Person } from './person.svelte'
+  import Replacing from './Replacing.svelte'
+  import { depositSpareKeys } from './spare-keys'
+
+  const { ledger, person, next }: { ledger: Ledger; person: Person; next: () => void } = $props()
+  const told = words.lost
+  const load = () => Promise.all([kept('replacing'), kept('replaced'), kept('recoveryCode'), kept('backupDue')])
+  let loading = $state.raw(load())
+  const dismiss = (key: 'replacing' | 'replaced') => (loading = forget(key).then(load))
+
+  const served = new Set<Patient>()
+  $effect(() => {
+    for (const patient of person.patients.filter((one) => !served.has(one))) {
+      served.add(patient)
+      depositSpareKeys(patient).then(() => deliver(patient)).catch(console.warn)
+    }
+  })
+</script>
+
+{#await loading then [replacing, replaced, waiting, isBackupDue]}
+  {#if replacing || replaced || waiting || isBackupDue}
+    <div class="reminders">
+      {#if replacing}
+        <Replacing {ledger} members={replacing} {next} />
+        <p class="actions"><button onclick={() => dismiss('replacing')}>{told.notThere}</button></p>
+      {/if}
+      {#if replaced}
+        <div class="note success" role="status">
+          <p><strong>{told.replaced(shown.list(replaced))}</strong> {told.afterwards}</p>
+          <p class="actions"><button onclick={() => dismiss('replaced')}>{told.understood}</button></p>
+        </div>
+      {/if}
+      {#if waiting}<p class="note info"><a href="#claim={waiting.typed}">{told.finishAt(waiting.hospital.name)}</a></p>{/if}
+      {#if isBackupDue}
+        <p class="note {replaced ? 'warning' : 'info'}">{replaced ? words.backup.outdated : words.backup.due} <a href="#backup">{words.backup.title}</a></p>
+      {/if}
+    </div>
+  {/if}
+{/await}
+
+<style>
+  .reminders { margin-bottom: 1.5rem; }
+</style>

@@ -1,0 +1,89 @@
+/** Whom a patient can allow or block, and whom her existing permissions name. */
+
+import { type Permission } from '../core/affairs'
+import { type Bytes, concat, equal, hex } from '../core/bytes'
+import { Code } from '../core/errors'
+import { type ActorKind } from '../core/operations'
+import { type Actor, BLOCK_MARK, checkName, isPersonalGroup, namesActor, roleHandle } from '../core/readers'
+import { type Row, bytes, maybe, row, text } from '../core/rows'
+import { kept } from '../keep'
+import { staffId } from '../names'
+import { shown, words } from '../words'
+import { type Patient } from './patient.svelte'
+import { type Person } from './person.svelte'
+import { who } from './sentences'
+import { isStaff } from './view'
+
+const ROLES = ['physician', 'nurse', 'pharmacist', 'paramedic', 'therapist', 'clerk', 'claims', 'researcher', 'auditor']
+const LIST_NOTES = [181, 181] as const
+
+export interface Reader extends Actor {
+  name: string
+  employer: Bytes
+  /** From a visit's code: the name as the employer has signed it. */
+  signed?: Row
+  /** From the access log: the identity behind a personal group. */
+  device?: Bytes
+}
+export interface ListedReader extends Reader { id: string; label: string; isNamed: boolean }
+
+/** Return the staff in the person's access logs, the most recent first, and then the organisations. */
+export function knownReaders(person: Person): ListedReader[] {
+  const staff = person.lines.filter(({ line }) => line.person && isStaff(line) && line.decision !== Code.unknownActor && !equal(line.person, line.organisation) && !equal(line.person, line.pid))
+  const latest = [...Map.groupBy(staff, ({ line }) => staffId(line)).values()].map((some) => ({ ...some[0]!, name: who(some[0]!.patient.view, some[0]!.line) }))
+  const people = latest.map(({ patient, line, name }): ListedReader => {
+    const isNamed = staffId(line) in patient.view.names
+    const isClear = isNamed && latest.filter((one) => one.name === name).length === 1
+    const label = isClear ? name : `${name} (${shown.moment(line.timeMs)})`
+    return { kind: 'person', handle: line.person!, employer: line.organisation, id: staffId(line), name, label, isNamed }
+  })
+  const organisations = person.patients[0]!.view.members.map(({ organisation, name }): ListedReader => {
+    const label = words.allow.house(name)
+    return { kind: 'organisation', handle: organisation, employer: organisation, id: hex(organisation), name: label, label, isNamed: true }
+  })
+  return [...people, ...organisations]
+}
+
+/** The log names one browser of a person. Return the whole person instead, if the employer has given them a group. */
+export async function onAllDevices({ ledger, persona }: Patient, reader: Reader): Promise<Reader> {
+  if (reader.kind !== 'person') return reader
+  const held = await ledger.ask(persona, (session) => ledger.rows(session, 'credential', ROLES.map((role) => concat(reader.handle, roleHandle(role)))))
+  const handle = held.flatMap((one) => row(one[6])).map((group) => bytes(row(group)[0])).find((one) => isPersonalGroup(one, reader.employer))
+  return handle ? { ...reader, kind: 'group', handle, device: reader.handle } : reader
+}
+
+export const blocks = (permission: Permission, actor: Actor): boolean => Boolean(permission.isBlock) && namesActor(permission.actors, BLOCK_MARK, actor)
+
+export const hasBlocked = ({ view }: Patient, actor: Actor): boolean => view.permissions.some((one) => !one.isRevoked && one.toMs > view.provenMs && blocks(one, actor))
+
+/** Return the name in a vault's note, if the chain and the employer's signature bear it out. */
+async function nameInNote(patient: Patient, readers: readonly ListedReader[], permission: Permission, [, opening, signed, device]: Row): Promise<string | undefined> {
+  const [salt, kind, handle] = row(opening)
+  const actor = { kind: text(kind) as ActorKind, handle: bytes(handle) }
+  if (permission.actors?.length !== 1 || !namesActor(permission.actors, bytes(salt), actor)) return undefined
+  if (actor.kind === 'role') return equal(actor.handle, roleHandle('physician')) ? words.allow.doctors : undefined
+  if (actor.kind !== 'group') return readers.find((one) => one.kind === actor.kind && equal(one.handle, actor.handle))?.name
+
+  const did = maybe(bytes, device)
+  const listed = did && readers.find((one) => equal(one.handle, did))
+  const named = signed ? checkName(patient.ledger.chain, patient.view.members, row(signed)) : listed && (await onAllDevices(patient, listed))
+  if (named && equal(named.handle, actor.handle)) return named.name
+  const employer = patient.view.members.find((one) => isPersonalGroup(actor.handle, one.organisation))
+  return employer && words.looked.somebody(employer.name)
+}
+
+/** Ask the vault whom the permissions from other devices name. Return the names by consent id. Throws Unavailable. */
+export async function fetchReaderNames(patient: Patient, readers: readonly ListedReader[]): Promise<Record<string, string>> {
+  const { ledger, persona, view, id } = patient
+  const given = (await kept(`given/${id}`)) ?? {}
+  const unnamed = view.permissions.filter((one) => !one.isBlock && !one.isForAnybody && !given[hex(one.consent)])
+  if (!unnamed.length || !ledger.hasVault(persona.organisation)) return {}
+  const [notes] = await ledger.atVault(persona, (vault) => vault.askVault(LIST_NOTES, view.pid))
+  const names: Record<string, string> = {}
+  for (const permission of unnamed) {
+    const note = row(notes).map(row).find(([consent]) => equal(bytes(consent), permission.consent))
+    const name = note && (await nameInNote(patient, readers, permission, note))
+    if (name) names[hex(permission.consent)] = name
+  }
+  return names
+}

@@ -1,0 +1,113 @@
+<!-- The registration desk: find the patient, check who she is, and give her a code (p2pledger/portal/staff/desk.py). -->
+<script lang="ts">
+  import { onMount } from 'svelte'
+  import { hex, unhex } from '../core/bytes'
+  import { type Persona } from '../core/keyring'
+  import { type Ledger } from '../ledger'
+  import { repeat } from '../parts/repeat'
+  import Title from '../parts/Title.svelte'
+  import DeskCodes from './DeskCodes.svelte'
+  import Job from './Job.svelte'
+  import { Declined, type Me, ask } from './server'
+
+  interface Found { number: string; state: 'unknown' | 'unclaimed' | 'claimed'; hasCodes: boolean; mayRecover: boolean; addressee: string[]; birthDate: string | null }
+  interface Drafted { codes: string[]; expiresMs: number | null; draft: string }
+
+  const { me, ledger, persona }: { me: Me; ledger: Ledger; persona: Persona } = $props()
+  const STATES = { unknown: 'Not enrolled', unclaimed: 'Has not joined yet', claimed: 'Has joined' }
+  const call = <T,>(name: string, body: object) => ask<T>(`desk/${name}`, { account: hex(persona.account), ...body })
+  const describe = async (number: string): Promise<Found> => ({ ...(await call<Found>('find', { patient: number })), number })
+
+  let typed = $state('')
+  let repeated = $state('')
+  let slip = $state('')
+  let found = $state.raw<Found>()
+  let issued = $state.raw<Drafted>()
+  let hasJoined = $state(false)
+
+  function clear() {
+    found = issued = undefined
+    typed = repeated = slip = ''
+    hasJoined = false
+  }
+
+  /** Without a name to compare, a typing mistake would hand over somebody else's record. */
+  function requireChecked({ addressee, number }: Found) {
+    if (!addressee.length && repeated.trim() !== number) throw new Declined(400, 'the two numbers differ')
+  }
+
+  async function issue(patient: Found) {
+    requireChecked(patient)
+    if (patient.state === 'unknown') await call('enrol', { patient: patient.number })
+    const drafted = await call<Drafted>('draft', { patient: patient.number, kind: patient.state === 'claimed' ? 'recovery' : 'claim' })
+    await call('issue', { draft: drafted.draft, signature: hex(await persona.sign(unhex(JSON.parse(drafted.draft).body))) })
+    if (found === patient) issued = drafted // Never show a code under the next patient's name.
+  }
+
+  async function admit(patient: Found) {
+    await call('admit', { patient: patient.number, slip })
+    if (found === patient) hasJoined = true
+  }
+
+  /** The code stays usable if this fails, and the next look follows shortly. */
+  async function watch() {
+    const patient = found
+    if (!patient || !issued || hasJoined || patient.state === 'claimed') return
+    const now = await describe(patient.number).catch(() => null)
+    if (found === patient && now?.state === 'claimed') hasJoined = true
+  }
+  onMount(() => repeat(2000, watch))
+</script>
+
+{#snippet identityCheck(patient: Found)}
+  {#if !patient.addressee.length}<label class="field">No name is on file here, so type the number again <input required autocomplete="off" bind:value={repeated} /></label>{/if}
+  <label><input type="checkbox" required /> I have checked who the patient is, or will post the letter to the address on file.</label>
+{/snippet}
+
+{#if !found}
+  <Title text="Desk" lead="Help a patient to join the portal, or to replace a lost phone." />
+  <Job action="Find" work={async () => (found = await describe(typed.trim()))}>
+    <label class="field">Patient's number or id <input required autocomplete="off" maxlength="512" bind:value={typed} /></label>
+  </Job>
+{:else}
+  {@const patient = found}
+  <Title text={patient.addressee[0] ?? `Patient ${patient.number}`} />
+  <dl class="facts card">
+    <dt>Number</dt><dd>{patient.number}</dd>
+    {#if patient.birthDate}<dt>Born</dt><dd>{patient.birthDate}</dd>{/if}
+    {#if patient.addressee.length > 1}<dt>Address</dt><dd>{patient.addressee.slice(1).join(', ')}</dd>{/if}
+    <dt>Portal</dt><dd>{STATES[hasJoined ? 'claimed' : issued?.expiresMs ? 'unclaimed' : patient.state]}</dd>
+  </dl>
+  {#if hasJoined}
+    <p class="note success" role="status">The patient has joined. The phone now shows who has looked at the record.</p>
+  {:else if issued}
+    <DeskCodes {me} {ledger} codes={issued.codes} expiresMs={issued.expiresMs} addressee={patient.addressee} />
+  {:else if patient.state === 'claimed'}
+    <h2>Lost phone</h2>
+    <p>With 24 words or trusted people, the patient needs no code: "I lost my phone" in the portal covers all hospitals.</p>
+    {#if patient.mayRecover}
+      <Job action="Issue a recovery code" tone="danger" work={() => issue(patient)}>
+        <p class="note warning">Whoever gets this code takes over the record after a waiting time. The patient's history will name you.</p>
+        {@render identityCheck(patient)}
+      </Job>
+    {:else}
+      <p class="note warning">This patient has not allowed the desk to replace a lost key.</p>
+    {/if}
+  {:else}
+    {#if patient.state === 'unknown'}<p class="note warning">No record has this number. Continue only for a new patient.</p>{/if}
+    {#if patient.hasCodes}
+      <Job action={patient.state === 'unknown' ? 'Enrol and show the code' : 'Show the code'} work={() => issue(patient)}>{@render identityCheck(patient)}</Job>
+    {:else}
+      <p class="note info">Codes need protocol version 3. Until the upgrade, only new patients can join, with "I am new here".</p>
+    {/if}
+    {#if patient.state === 'unknown'}
+      <details class="limits" open={!patient.hasCodes}>
+        <summary>The patient's phone shows a QR code</summary>
+        <Job action="Register this phone" tone="plain" work={() => admit(patient)}>
+          <label class="field">Check who the patient is, then scan it with your barcode scanner <input required autocomplete="off" bind:value={slip} /></label>
+        </Job>
+      </details>
+    {/if}
+  {/if}
+  <p class="actions"><button class:solid={hasJoined} onclick={clear}>Next patient</button></p>
+{/if}
