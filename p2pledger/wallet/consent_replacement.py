@@ -12,6 +12,8 @@ denies the same access. The transaction that grants a consent therefore also rev
 Consents for different periods do not contradict each other. A denial is not revoked by a consent that has not started
 yet, because nothing would forbid breaking the glass in the meantime.
 
+No consent revokes or overrules a block, which only the patient lifts.
+
 A consent for named readers revokes no other consent. Those readers' older cards may still permit what it excludes, and
 only the patient knows which cards are for the same readers.
 """
@@ -19,6 +21,7 @@ only the patient knows which cards are for the same readers.
 from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 
+from p2pledger.health.consent.blocks import is_block
 from p2pledger.health.consent.contracts import Consent, ConsentGrant, PolicyException
 from p2pledger.health.consent.purposes import Purpose, covers
 
@@ -81,7 +84,7 @@ def _exceeds(old: ConsentGrant, new: ConsentGrant) -> bool:
 
 
 def _lasting(held: Sequence[Consent], now_ms: int) -> Iterator[Consent]:
-    return (one for one in held if one.revoked is None and now_ms < one.terms.valid_to_ms)
+    return (one for one in held if one.revoked is None and now_ms < one.terms.valid_to_ms and not is_block(one))
 
 
 def _concurrent(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> Iterator[Consent]:

@@ -1,5 +1,6 @@
 """`p2pledger consent`: a patient decides who may read which records, for what purpose and until when."""
 
+import secrets
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -241,6 +242,37 @@ def _submit_grant(
     if target is None:
         click.echo(card.dump(), nl=False)
     return receipt.executed.receipt.height
+
+
+@consent.command("block")
+@click.option("--actor", required=True, metavar="KIND:NAME", help="person:ID, organisation:NAME or group:HANDLE.")
+@with_connection
+def block(connection: Connection, actor: str) -> None:
+    """Deny every request of a person or an organisation, except in an emergency.
+
+    A block overrides all consents and the default policy. All members can see whom it names. 'consent revoke' lifts it.
+
+    \b
+    Example:
+      p2pledger consent block --actor person:$DOCTOR --wallet alice.wallet \\
+          --at "City Hospital"
+    """
+    from p2pledger.client.patients import require_enrolment
+    from p2pledger.fhir.pcf import FOREVER_MS
+    from p2pledger.health.consent.blocks import ReaderBlock
+    from p2pledger.primitives.ids import Millis
+
+    (kind, handle), persona = actor_of(connection, actor), connection.persona()
+    if kind == "role":
+        raise InvalidInput("a role cannot be blocked; name a person, an organisation or a group")
+    operation = ReaderBlock(secrets.token_bytes(16), persona.did, "patient", kind, handle, Millis(FOREVER_MS))
+
+    async def work(ledger: "LedgerClient") -> None:
+        await require_enrolment(ledger, "blocking a reader")
+        await ledger.submit(operation)
+
+    connection.ask(persona.signing, work)
+    connection.session.show({"consent": operation.consent_id, "blocked": actor})
 
 
 @consent.command("revoke")

@@ -12,7 +12,7 @@ from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.identities.guardian import guardian
 from p2pledger.cli.identities.recovery import recovery
-from p2pledger.cli.identities.wallet_claim import claim, separate
+from p2pledger.cli.identities.wallet_claim import claim, desk_recovery, separate
 from p2pledger.cli.identities.wallet_follow import follow
 from p2pledger.cli.identities.wallet_views import consents, log, revoke, who
 from p2pledger.client.plurals import counted
@@ -27,7 +27,9 @@ PATIENT_CARD = "p2pledger/patient-card/1"
 _KNOWN = ["organisation", "kind", "id", "account"]
 
 
-@click.group(cls=CommandGroup, commands=[claim, who, consents, log, revoke, separate, follow, guardian, recovery])
+@click.group(
+    cls=CommandGroup, commands=[claim, who, consents, log, revoke, separate, follow, guardian, recovery, desk_recovery]
+)
 def wallet() -> None:
     """Create, use, back up and recover a person's wallet.
 

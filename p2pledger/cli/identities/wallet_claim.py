@@ -1,4 +1,4 @@
-"""`p2pledger wallet claim` and `wallet separate`: take over a record that a hospital enrolled, and undo a merge."""
+"""`p2pledger wallet claim`, `desk-recovery` and `separate`: a patient's dealings with a hospital's desk."""
 
 from typing import TYPE_CHECKING
 
@@ -40,6 +40,33 @@ def claim(connection: Connection, code: str | None) -> None:
     say(f"the record is yours. To see what has happened to it: p2pledger wallet log --wallet {file.path}")
     if claimed.is_duplicate:
         say(f"to consent for this merged record, add '--as proxy --pid {claimed.pid.hex()}' to 'consent grant'")
+
+
+@click.command("desk-recovery")
+@click.argument("choice", type=click.Choice(["allow", "forbid"]))
+@with_connection
+def desk_recovery(connection: Connection, choice: str) -> None:
+    """Allow or forbid a hospital's desk to replace your key if you lose it.
+
+    The desk then gives you a code for the portal, which works after a waiting time. Either choice cancels a code that
+    the desk has already issued; 'wallet log' shows those.
+
+    \b
+    Example:
+      p2pledger wallet desk-recovery forbid --wallet alice.wallet \\
+          --at "City Hospital"
+    """
+    from p2pledger.cli.governance.tx import show_receipt
+    from p2pledger.client.patients import require_enrolment
+    from p2pledger.health.enrolment.desk_recovery import DeskRecoverySet
+
+    persona = connection.persona()
+
+    async def work(ledger: "LedgerClient") -> "Receipt":
+        await require_enrolment(ledger, "recovery at the desk")
+        return await ledger.submit(DeskRecoverySet(persona.did, is_allowed=choice == "allow"))
+
+    show_receipt(connection, connection.ask(persona.signing, work).executed)
 
 
 @click.command("separate")

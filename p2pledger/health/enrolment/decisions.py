@@ -220,10 +220,8 @@ def evaluate(
     plain = record_versions.evaluate(request, author, time_ms, state, cosigners)
     if plain.basis == "proxy" and claims.is_frozen_owner(request.pid, author, time_ms, state):
         return Decision(Code.E_FROZEN, "none")
-    if not (status.paper or status.merged or blocks.has_blocks(request.pid, state)) or plain.basis in (
-        "owner",
-        "proxy",
-    ):
+    is_plain = not (status.paper or status.merged or blocks.has_blocks(request.pid, state))
+    if is_plain or plain.basis in ("owner", "proxy"):
         return plain
     reader = access_contracts.reader_of(request, author, time_ms, state, cosigners)
     if isinstance(reader, Code):

@@ -13,7 +13,9 @@ from p2pledger.cli.main import USAGE
 from p2pledger.client.ledger import open_ledger
 from p2pledger.client.links import Node
 from p2pledger.client.patients import patient_consents
+from p2pledger.health.access import log
 from p2pledger.health.enrolment.decisions import PatientConsents, consents_of
+from p2pledger.health.enrolment.desk_recovery import desk_recovery_of
 from p2pledger.health.enrolment.merges import PatientMerge
 from p2pledger.health.enrolment.paper import PaperConsent
 from p2pledger.health.identity.credentials import CredentialIssue
@@ -169,3 +171,15 @@ def test_on_version_2_the_commands_name_the_upgrade(tmp_path: Path, monkeypatch:
             ("chain", "paper-consents", "vote", "consortium", *town.as_organisation()),
         ):
             assert "needs protocol version 3" in said(run(*command, expect=USAGE))
+
+
+def test_a_patient_blocks_a_nurse_and_decides_about_the_desk(hospital: Hospital) -> None:
+    town = hospital.town
+    rows(town, "wallet", "claim", str(hospital.code()))
+    rows(town, "consent", "block", "--actor", f"person:{hospital.nurse.did.hex()}")
+    hospital.asks(ANN)
+    assert [log.decode_line(line).decision for line in log.lines(ANN, town.chain.state)] == [Code.E_OBJECTION]
+    assert len(rows(town, "wallet", "consents")) == 1
+    for choice in ("allow", "forbid"):
+        rows(town, "wallet", "desk-recovery", choice)
+        assert (desk_recovery_of(ANN, town.chain.state) is not None) == (choice == "allow")

@@ -5,11 +5,12 @@ from typing import Any
 import pytest
 
 from p2pledger.health.consent.blocks import ReaderBlock
-from p2pledger.health.consent.contracts import ActorOpening, ConsentRevoke, actor_commit
+from p2pledger.health.consent.contracts import ActorOpening, ConsentRevoke, actor_commit, load_all
 from p2pledger.health.identity.credentials import Group
 from p2pledger.health.identity.personal_groups import personal_handle
 from p2pledger.health.key_release.policy import ReleaseClock, judge_access
 from p2pledger.primitives.errors import Code
+from p2pledger.wallet.consent_replacement import contradicted
 from tests.unit.execution.ledger import hash32, id16, key
 from tests.unit.health.enrolled import ANN, ANN_KEY, TWIN, Enrolled
 from tests.unit.health.world import BERG, DOCTOR, FOREVER_MS, NURSE, TAL
@@ -66,3 +67,9 @@ def test_consents_and_blocks_follow_a_person_to_a_later_device() -> None:
 
 def test_another_organisation_cannot_issue_a_personal_group() -> None:
     assert Enrolled().credential("doctor", TAL, role="nurse", groups=(WEBER,)) == Code.E_ROLE
+
+
+def test_a_wallet_does_not_revoke_a_block_as_superseded() -> None:
+    world = Enrolled().claimed()
+    assert world.submit(ANN_KEY, block("person", "doctor")) == Code.OK
+    assert contradicted(world.terms("nobody", base="deny"), load_all(ANN, world.state), world.now_ms) == []
