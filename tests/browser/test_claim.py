@@ -7,9 +7,11 @@ import pytest
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.participants import DAY_MS, MEMBERS, A, enter, now_ms
 from p2pledger.demo.portal import served_pages
+from p2pledger.health.enrolment.desk_recovery import RecoveryOffer
 from p2pledger.health.enrolment.merges import PatientMerge
 from p2pledger.health.enrolment.paper import PaperConsent
 from p2pledger.primitives.errors import Code
+from p2pledger.wallet.claim_codes import ClaimCode
 from p2pledger.wallet.consents import RepresentedPatient, grant_consent, issue_credential
 from p2pledger.wallet.enrolment import enrol_patients, objection, offer_claim
 from p2pledger.wallet.keyring import Persona, Wallet
@@ -75,3 +77,17 @@ def test_a_patient_claims_her_record_with_a_code(visit: Visit, tmp_path: Path) -
             patient.press("Separate the records")
             patient.sees("Separated this record from another.")
             patient.misses("In the merged record")
+            waits_with_a_recovery_code(world, visit)
+
+
+def waits_with_a_recovery_code(world: World, visit: Visit) -> None:
+    """This chain has the default waiting time of a day. The new phone remembers the code meanwhile."""
+    keys, clerk, code = world.stage.organisations[A], world.stage.doctor, ClaimCode.generate()
+    hospital = Persona(keys.organisation, keys.organisation, keys.account, keys.custodian.box)
+    offer = RecoveryOffer(ANN, code.signing.public, clerk.did)
+    world.acts(hospital, lambda ledger: ledger.submit(offer, cosigners=[clerk.signing]))
+    new = visit(f"{world.address}#claim={code}")
+    new.unlocks()
+    new.sees("Come back to this page after")
+    new.follows(world.address)
+    new.can_use("your old phone still works")

@@ -229,6 +229,24 @@ def test_the_operator_gets_in_while_the_own_node_is_down(houses: Houses, sign_in
         run(cluster.wait_ready)
 
 
+def test_a_new_browser_does_not_wait_for_an_operator_in_an_emergency(sign_in: SignIn) -> None:
+    doctor = sign_in(A, PRACTITIONER)
+    doctor.go("In an emergency")
+    doctor.can_use("Your second factor admits it for 12 hours")
+    doctor.misses("Use this browser now")
+    doctor.go("Sign in again")
+    at_provider(doctor, PRACTITIONER, second_factor=True)
+    doctor.press("Use this browser now")
+    doctor.type("Written reason", "Collapsed in the corridor")
+    asks(doctor, button="Break the glass")
+    doctor.sees("Epinephrine")
+    operator = sign_in(A, OPERATOR)
+    operator.go("Devices")
+    operator.can_use("Admitted in an emergency")
+    operator.press("Approve")
+    operator.misses("Admitted in an emergency")
+
+
 def test_who_has_no_role_stays_outside(sign_in: SignIn) -> None:
     sign_in(A, "cook").can_use("The staff list gives you no role here")
 

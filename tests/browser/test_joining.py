@@ -8,10 +8,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, expect
+from playwright.sync_api import Browser, WebSocketRoute, expect
 
 from p2pledger.demo.participants import INSURER, A, B, enter
 from p2pledger.demo.staff import PEOPLE, PRACTITIONER
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.errors import Code
 from tests.browser.browsers import PATIENCE_MS
 from tests.browser.conftest import Visit
 from tests.browser.hospital import Hospital, hospital_in
@@ -21,6 +23,8 @@ from tests.browser.world import run
 pytestmark = [pytest.mark.pages, pytest.mark.timeout(600)]
 
 WEBER = f"{PEOPLE[PRACTITIONER]}, {A}"
+BUSY = b"\x01" + encode((30, 0, int(Code.E_BUSY), ""))
+"""The frame in which a node says that it cannot take a request now."""
 LOCKED_OUT = "This device is no longer recognised."
 
 
@@ -148,7 +152,7 @@ def test_a_letter_is_typed_in_another_language_and_a_new_phone_is_scanned(phone:
     patient.sees("Vollständig bis")
     assert patient.steps == 4
 
-    other = phone()
+    other = phone(device_scale_factor=3)  # This code is dense, and needs the resolution of a real phone.
     other.press("I am new here")
     other.press("Continue")
     other.sees("Where are you a patient?")
@@ -248,6 +252,26 @@ def test_the_words_lock_out_the_old_phone_and_names_and_records_follow(
     expect(new.page.locator(".cards h2")).to_have_text([f"Staff of {B}", WEBER])
     reads_allergies(new)
     types_words(words).can_use("No hospital uses these keys")
+
+    # A replacement that is interrupted is not forgotten, and can be finished.
+    new.go("This device")
+    is_cut = True
+
+    def carry(page: WebSocketRoute) -> None:
+        server = page.connect_to_server()
+        page.on_message(lambda frame: page.send(BUSY) if is_cut and b"p2pl/tx/1" in frame else server.send(frame))
+
+    new.page.route_web_socket("**/ledger/*", carry)
+    new.page.reload()
+    new.press("Lock out my other devices")
+    new.sees("Nobody answers")
+    new.follows(hospital.portal)
+    new.can_use(f"your old phone may still work at {A}.")
+    new.misses("is locked out")
+    is_cut = False
+    new.press("Lock out the old phone")
+    new.sees(f"Your old phone is locked out at {A}.")
+    new.misses("may still work")
 
 
 def backs_up(patient: Visitor) -> str:

@@ -30,6 +30,7 @@ type Asker = Signer & { organisation?: Bytes }
 /** The member whose server the person has chosen. It holds until the page is closed. */
 let chosen: string | undefined
 let giveUp = new AbortController()
+const vaultTurns = new Map<string, Promise<null>>()
 
 export class Ledger {
   private constructor(readonly founding: Founding, private readonly places: Kept['ledger']) {}
@@ -121,7 +122,11 @@ export class Ledger {
   async atVault<T>(persona: Persona, work: (session: Session) => Promise<T>): Promise<T> {
     if (!this.hasVault(persona.organisation)) throw new Unavailable('no server reaches the vault')
     const member = hex(persona.organisation)
-    return this.inSession(new URL(`./vault/${this.nodeOf(member)}`, this.serverOf(member)), persona, work)
+    const address = new URL(`./vault/${this.nodeOf(member)}`, this.serverOf(member))
+    // A server allows each visitor few vault connections, so a page's requests to one vault take turns.
+    const result = Promise.resolve(vaultTurns.get(member)).then(() => this.inSession(address, persona, work))
+    vaultTurns.set(member, result.then(() => null, () => null))
+    return result
   }
 
   async ask<T>(signer: Asker, work: (session: Session) => Promise<T>): Promise<T> {

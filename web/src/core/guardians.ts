@@ -5,7 +5,7 @@ import { type Bytes, compare, concat, equal, hex, random } from './bytes'
 import { WrongFile } from './errors'
 import { type Value, pack } from './codec'
 import { isSigned, publicOf, said, sha256, sign, tagged } from './crypto'
-import { type Persona, type Wallet, boxSecrets, personaAt, seedOf } from './keyring'
+import { type Persona, type Wallet, boxSecrets, seedOf } from './keyring'
 import { type Escrow, type Papers } from './papers'
 import { NEVER_MS } from './rows'
 import { encrypt, sealCapsule } from './sealing'
@@ -24,10 +24,6 @@ const guardianSeeds = (wallet: Wallet, pid: Bytes, salt: Bytes) => [wallet.secre
 
 export const recoveryLabel = (chain: Bytes, patient: Persona, keyEpoch: number): Value => ['recovery', chain, patient.organisation, patient.did, new Uint8Array(16), 0, keyEpoch]
 export const recoveryId = (pid: Bytes, key: Bytes): Bytes => tagged('p2pl/guardian/1', pack(['recovery', pid, key])).slice(0, 16)
-
-export const invite = (personas: readonly Persona[]): Papers['guardian-invitation'] => ({
-  places: personas.map(({ organisation, did }) => ({ organisation, pid: did, salt: random(32) })),
-})
 
 export const accept = (chain: Bytes, invitation: Papers['guardian-invitation'], wallet: Wallet): Papers['guardian-acceptance'] => ({
   places: invitation.places.map(({ organisation, pid, salt }) => {
@@ -65,14 +61,6 @@ export function nameGuardians(accepted: readonly Accepted[], delayMs: number, es
 }
 
 export const majorityOf = (count: number): number => Math.floor(count / 2) + 1
-
-export const ask = (card: Card, wallet: Wallet, notAfterMs: number): Request => ({
-  not_after_ms: notAfterMs,
-  places: card.places.map(({ organisation, pid }) => {
-    const { account, box } = personaAt(wallet.secret, organisation)
-    return { organisation, pid, recovery: recoveryId(pid, account), key: account, box }
-  }),
-})
 
 /** What person and guardian compare by voice. */
 export const wordOf = (request: Request): string =>

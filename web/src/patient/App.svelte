@@ -11,17 +11,12 @@
   import Title from '../parts/Title.svelte'
   import Trouble from '../parts/Trouble.svelte'
   import { type Way, words } from '../words'
-  import Admission from './Admission.svelte'
-  import Backup from './Backup.svelte'
   import Claim from './Claim.svelte'
-  import Device from './Device.svelte'
-  import Help from './Help.svelte'
   import Home from './Home.svelte'
   import Houses from './Houses.svelte'
-  import Lost from './Lost.svelte'
+  import Later from './Later.svelte'
   import OtherPortals from './OtherPortals.svelte'
   import { Patient } from './patient.svelte'
-  import Recovery from './Recovery.svelte'
   import Replacing from './Replacing.svelte'
   import Servers from './Servers.svelte'
   import Start from './Start.svelte'
@@ -82,18 +77,20 @@
         {#if place === 'claim' || (found.step === 'start' && way === 'code' && !place)}
           <Claim {ledger} {link} {next} />
         {:else if place === 'help'}
-          <Help {ledger} {link} />
+          <Later>{#snippet children({ Help })}<Help {ledger} {link} />{/snippet}</Later>
         {:else if link && !(place === 'lost' && found.step === 'recovery')}
           <Title text={words.links.stranger} lead={words.links.strangerWhy} />
           <OtherPortals {ledger} />
+        {:else if found.step === 'start' && (place === 'lost' || way === 'lost')}
+          <Later>{#snippet children({ Lost })}<Lost {ledger} {next} />{/snippet}</Later>
         {:else if found.step === 'start'}
-          {#if place === 'lost' || way === 'lost'}<Lost {ledger} {next} />{:else}<Start way={way === 'words' || way === 'file' ? way : 'fresh'} {next} />{/if}
+          <Start way={way === 'words' || way === 'file' ? way : 'fresh'} {next} />
         {:else if place === 'device'}
-          <Device {next} />
+          <Later>{#snippet children({ Device })}<Device {next} />{/snippet}</Later>
         {:else if place === 'backup'}
-          <Backup />
+          <Later>{#snippet children({ Backup })}<Backup />{/snippet}</Later>
         {:else if found.step === 'recovery'}
-          <Recovery {ledger} offered={found.offered} {link} {next} />
+          <Later>{#snippet children({ Recovery })}<Recovery {ledger} offered={found.offered} {link} {next} />{/snippet}</Later>
         {:else if found.step === 'replacing'}
           <Title text={words.start.ways.lost} />
           <Replacing {ledger} members={found.members} {next} />
@@ -102,7 +99,7 @@
         {:else if found.step === 'houses'}
           <Houses {ledger} houses={found.houses} wallet={found.wallet} {next} />
         {:else}
-          <Admission {ledger} persona={found.persona} house={found.house} {next} />
+          <Later>{#snippet children({ Admission })}<Admission {ledger} persona={found.persona} house={found.house} {next} />{/snippet}</Later>
         {/if}
       {/key}
       <nav class="limits">
@@ -121,7 +118,7 @@
   <Header />
   <main>
     {#if place === 'device'}
-      <Device {next} />
+      <Later>{#snippet children({ Device })}<Device {next} />{/snippet}</Later>
     {:else}
       <Title text={words.start.title} />
       <Trouble {error} again={() => next()} />

@@ -2,7 +2,6 @@
 <script lang="ts">
   import { allowDeskRecovery } from '../core/claim'
   import { type Wallet } from '../core/keyring'
-  import { sealWallet } from '../core/wallet-file'
   import { forget, forgetAll, keepAll, kept } from '../keep'
   import Form from '../parts/Form.svelte'
   import Title from '../parts/Title.svelte'
@@ -11,6 +10,7 @@
   import Notices from './Notices.svelte'
   import { type Patient } from './patient.svelte'
   import { replaceKeys, requireInUse, successorOf } from './replacing'
+  import { reseal } from './resealing'
   import Unlock from './Unlock.svelte'
 
   const { patient, next }: { patient?: Patient; next: () => void } = $props()
@@ -21,7 +21,7 @@
     if (!(await kept('replacing'))) {
       await requireInUse(ledger, view.members, wallet)
       wallet = successorOf(wallet)
-      await keepAll({ wallet: await sealWallet(wallet, passphrase), replacing: view.members, backupDue: true })
+      await keepAll({ wallet: await reseal(wallet, passphrase), replacing: view.members, replaced: undefined, backupDue: true })
     }
     await replaceKeys(ledger, wallet, passphrase)
     next()

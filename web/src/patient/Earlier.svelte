@@ -2,18 +2,18 @@
 <script lang="ts">
   import { type Wallet } from '../core/keyring'
   import { type Escrow } from '../core/papers'
-  import { sealWallet } from '../core/wallet-file'
   import { forget, keep, kept } from '../keep'
   import { words } from '../words'
   import { withEarlierKeys } from './earlier'
   import { type Patient } from './patient.svelte'
+  import { reseal } from './resealing'
   import Unlock from './Unlock.svelte'
 
   const { patient }: { patient: Patient } = $props()
   let isDone = $state(false)
 
   async function fetchKeys(escrow: Escrow, wallet: Wallet, password: string) {
-    await keep('wallet', await sealWallet(await withEarlierKeys(patient.ledger, patient.persona, wallet, escrow), password))
+    await keep('wallet', await reseal(await withEarlierKeys(patient.ledger, patient.persona, wallet, escrow), password))
     await forget(`escrow/${patient.id}`)
     isDone = true
   }

@@ -4,29 +4,19 @@
   import Header from '../parts/Header.svelte'
   import { words } from '../words'
   import Alerts from './Alerts.svelte'
-  import Allow from './Allow.svelte'
-  import Backup from './Backup.svelte'
-  import Block from './Block.svelte'
   import Claim from './Claim.svelte'
-  import Device from './Device.svelte'
-  import Emergency from './Emergency.svelte'
-  import Help from './Help.svelte'
+  import Later from './Later.svelte'
   import Looked from './Looked.svelte'
-  import May from './May.svelte'
   import { type Patient } from './patient.svelte'
   import { Person } from './person.svelte'
-  import Proxy from './Proxy.svelte'
-  import Records from './Records.svelte'
   import Reminders from './Reminders.svelte'
-  import Trust from './Trust.svelte'
-  import Visit from './Visit.svelte'
 
   type Screen = Component<{ person: Person; patient: Patient; link: string; next: () => void }>
 
   const { patient: first, place, link, next }: { patient: Patient; place: string; link: string; next: () => void } = $props()
-  const acrossHospitals = new Map<string, Screen>(Object.entries({ looked: Looked, may: May, allow: Allow, visit: Visit, block: Block, trust: Trust, records: Records }))
-  const atOneHospital = new Map<string, Screen>(Object.entries({ proxy: Proxy, emergency: Emergency, device: Device }))
-  const Current: Screen = $derived(acrossHospitals.get(place) ?? atOneHospital.get(place) ?? Looked)
+  const acrossHospitals = new Map(Object.entries({ may: 'May', allow: 'Allow', visit: 'Visit', block: 'Block', trust: 'Trust', records: 'Records' } as const))
+  const atOneHospital = new Map(Object.entries({ proxy: 'Proxy', emergency: 'Emergency', device: 'Device' } as const))
+  const name = $derived(acrossHospitals.get(place) ?? atOneHospital.get(place))
   const person = $derived(new Person(first))
   let patient = $derived(first)
 
@@ -48,16 +38,26 @@
       </div>
     {/if}
   </div>
-  {#if place === 'help'}
-    {#key link}<Help ledger={patient.ledger} {link} />{/key}
-  {:else if place === 'backup'}
-    <Backup />
-  {:else if place === 'claim'}
-    {#key link}<Claim ledger={patient.ledger} {link} {next} />{/key}
-  {:else}
-    {#if Current === Looked}<Reminders ledger={patient.ledger} {person} {next} />{/if}
-    {#key `${patient.id} ${link}`}<Current {person} {patient} {link} {next} />{/key}
-  {/if}
+  {#key `${patient.id} ${link}`}
+    {#if place === 'help'}
+      <Later>{#snippet children({ Help })}<Help ledger={patient.ledger} {link} />{/snippet}</Later>
+    {:else if place === 'backup'}
+      <Later>{#snippet children({ Backup })}<Backup />{/snippet}</Later>
+    {:else if place === 'claim'}
+      <Claim ledger={patient.ledger} {link} {next} />
+    {:else if name}
+      <Later>
+        {#snippet children(screens)}
+          {@const Current = screens[name] as Screen}
+          <Current {person} {patient} {link} {next} />
+        {/snippet}
+      </Later>
+    {:else}
+      {@const Log = Looked as Screen}
+      <Reminders ledger={patient.ledger} {person} {next} />
+      <Log {person} {patient} {link} {next} />
+    {/if}
+  {/key}
 </main>
 
 <style>

@@ -51,7 +51,7 @@
     if (passphrase === undefined) {
       const chosen = await chooseSecret()
       if (!chosen) return
-      const sealed = await sealWallet(wallet, chosen[1])
+      const sealed = await sealWallet(wallet, chosen[1], chosen[0] ? 'passkey' : 'password')
       if (await kept('wallet')) return location.reload() // Another tab was faster, and its keys may be in use.
       await keepAll({ ...alongside, wallet: sealed, passkey: chosen[0] })
       void navigator.storage?.persist()

@@ -5,7 +5,7 @@ import { type Permission } from '../core/affairs'
 import { hex } from '../core/bytes'
 import { firstBoxSecrets } from '../core/claim'
 import { Unavailable } from '../core/errors'
-import { type Wallet, boxSecrets } from '../core/keyring'
+import { type Wallet } from '../core/keyring'
 import { boxOpener } from '../core/opening'
 import { fetchManifests, fetchRecords } from '../core/own-records'
 import { type CopiedBatch, type ListedRecord, type ShelvedRecord, listBatch } from '../core/records'
@@ -14,6 +14,7 @@ import { fetchCopy } from '../core/vault'
 import { keep, kept } from '../keep'
 import { shown, words } from '../words'
 import { type Patient } from './patient.svelte'
+import { allBoxSecrets } from './spare-keys'
 import { type Kind, kindOf } from './titles'
 
 /** One hospital's vault records, listed but not yet fetched. */
@@ -70,7 +71,7 @@ export async function openChart(patient: Patient, wallet: Wallet, file?: readonl
   const { batches, copied } = await download(patient, file)
   const proven = await ledger.ask(persona, (session) => ledger.rows(session, 'batch', batches.map((one) => one.id)))
   const terms = new Map(proven.map(([one]) => [hex(bytes(row(one)[1])), row(one)]))
-  const own = boxSecrets(wallet, persona.organisation)
+  const own = await allBoxSecrets(patient, wallet)
   const secrets = [...own, ...firstBoxSecrets(view.status?.firstBox ?? null, view.pid, own)]
   const openers = secrets.map(boxOpener)
   const lists = []

@@ -6,12 +6,12 @@ import { Code, Explained, Refused, unless } from '../core/errors'
 import { type Member } from '../core/founding'
 import { type Wallet, personaAt, seedOf, withEntry } from '../core/keyring'
 import { type Session } from '../core/session'
-import { sealWallet } from '../core/wallet-file'
 import { forget, keep, kept } from '../keep'
 import { type Ledger } from '../ledger'
 import { memberOf } from '../names'
 import { shown, words } from '../words'
 import { moveIn, noteReplaced, registeredId } from './replacing'
+import { reseal } from './resealing'
 
 const told = words.claim
 /** A code from the desk can be scanned before a checkpoint proves it. */
@@ -67,7 +67,7 @@ export async function claimRecord(ledger: Ledger, usable: UsableClaim & { allows
     height = await ledger.submit(persona, claim(code, issued, seedOf(wallet.secret, custodian, 'box')), [code.signer]).catch(explaining(refusals))
   }
   if (allowsDesk) height = await ledger.submit(persona, allowDeskRecovery(before ?? pid, true))
-  await keep('wallet', await sealWallet(withRecord(wallet, custodian, before ?? pid, wrap(issued.wrappedBox, code.wrappingKey, pid)), passphrase))
+  await keep('wallet', await reseal(withRecord(wallet, custodian, before ?? pid, wrap(issued.wrappedBox, code.wrappingKey, pid)), passphrase))
   await moveIn(ledger, wallet, hospital, height)
 }
 
@@ -91,7 +91,7 @@ export async function reclaimRecord(ledger: Ledger, { typed, hospital, pid, dueM
     })
     await noteReplaced(hospital)
   }
-  await keep('wallet', await sealWallet({ ...wallet, ids: withEntry(wallet.ids, hospital.organisation, pid) }, passphrase))
+  await keep('wallet', await reseal({ ...wallet, ids: withEntry(wallet.ids, hospital.organisation, pid) }, passphrase))
   await moveIn(ledger, wallet, hospital, height)
   await forget('recoveryCode')
 }

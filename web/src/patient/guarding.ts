@@ -4,7 +4,7 @@ import { readGuardianship } from '../core/affairs'
 import { equal } from '../core/bytes'
 import { pack, unpack } from '../core/codec'
 import { tagged } from '../core/crypto'
-import { Code, Explained, unless } from '../core/errors'
+import { Code, Explained, WrongLink, unless } from '../core/errors'
 import { type Card, guardianSeed } from '../core/guardians'
 import { type Wallet, signerOf } from '../core/keyring'
 import { bytes, row } from '../core/rows'
@@ -19,16 +19,22 @@ const isSamePerson = (card: Card, other: Card) => card.places.some(({ pid }) => 
 
 export async function loadWards(): Promise<Ward[]> {
   const wards: Ward[] = []
-  // The oldest name stays: a later invitation must not be able to change whom the guardian calls.
-  for (const { name, card } of ((await kept('guarded')) ?? []).toReversed()) {
-    const known = wards.find((one) => isSamePerson(one.cards.at(-1)!, card))
-    if (known) known.cards.unshift(card)
+  for (const { name, card } of (await kept('guarded')) ?? []) {
+    // Anybody can put another's id into an invitation, so a card never moves under a different name.
+    const known = wards.find((one) => one.name === name && isSamePerson(one.cards[0]!, card))
+    if (known) known.cards.push(card)
     else wards.push({ name, cards: [card] })
   }
   return wards
 }
 
-export const keepCard = async (name: string, card: Card) => keep('guarded', [{ name, card }, ...((await kept('guarded')) ?? [])])
+/** Throws WrongLink for a copy of somebody else's card, with which its sender could ask for that person's record. */
+export async function keepCard(name: string, card: Card): Promise<void> {
+  const known = (await kept('guarded')) ?? []
+  const others = known.filter((one) => one.name !== name).flatMap((one) => one.card.places)
+  if (card.places.some(({ guardian }) => others.some((one) => equal(one.guardian!, guardian!)))) throw new WrongLink('the card of somebody else')
+  await keep('guarded', [{ name, card }, ...known])
+}
 
 /** Return the guardianship at one hospital if this guardian is part of it now. It is a node's word, and decides nothing. */
 export async function guardianshipAt(ledger: Ledger, { organisation, pid, salt, guardian }: Card['places'][number], wallet: Wallet) {

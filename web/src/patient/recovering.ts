@@ -9,7 +9,6 @@ import { type Wallet, personaAt, signerOf, withEntry } from '../core/keyring'
 import { requestFor } from '../core/links'
 import { finishRecovery } from '../core/operations'
 import { bytes, row } from '../core/rows'
-import { sealWallet } from '../core/wallet-file'
 import { keepKey, keptPersona } from '../device'
 import { forget, keep, keepAll, kept } from '../keep'
 import { type Ledger } from '../ledger'
@@ -17,6 +16,7 @@ import { memberOf } from '../names'
 import { DAY_MS } from '../words'
 import { withEarlierKeys } from './earlier'
 import { moveIn, noteReplaced, registeredId } from './replacing'
+import { reseal } from './resealing'
 
 export interface Recovering {
   request: Request
@@ -57,7 +57,7 @@ export async function finish(ledger: Ledger, { request }: Recovering, wallet: Wa
     await noteReplaced(memberOf(members, organisation)!)
   }
   const unused = members.filter(({ organisation }) => !wallet.ids.some(([at]) => equal(at, organisation)))
-  await keepAll({ wallet: await sealWallet(wallet, passphrase), offered: undefined, recovering: undefined })
+  await keepAll({ wallet: await reseal(wallet, passphrase), offered: undefined, recovering: undefined })
   await Promise.all([...fetched.map(forget), ...unused.map(({ organisation }) => forget(`key/${hex(organisation)}`))])
 }
 

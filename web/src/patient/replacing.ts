@@ -11,11 +11,11 @@ import { type Member } from '../core/founding'
 import { type Persona, type Wallet, personaAt, withEntry } from '../core/keyring'
 import { rotateKey } from '../core/operations'
 import { bytes, maybe } from '../core/rows'
-import { sealWallet } from '../core/wallet-file'
 import { deviceKey } from '../device'
 import { type Kept, forget, keep, keepAll, kept } from '../keep'
 import { type Ledger } from '../ledger'
 import { words } from '../words'
+import { reseal } from './resealing'
 import { prepareSpareKeys } from './spare-keys'
 import { fetchView } from './view'
 
@@ -25,12 +25,18 @@ export const successorOf = (wallet: Wallet): Wallet => ({ ...wallet, secret: ran
 export const registeredId = (ledger: Ledger, persona: Persona): Promise<Bytes | null> =>
   ledger.ask(persona, async (session) => maybe(bytes, (await session.call('account'))[2]))
 
-/** Like `registeredId`, but null needs a proof: a lie would leave the lost phone working. Nodes of 0.2.0 give none. */
+/** Return the id that a key has or had, or null. Nodes of 0.2.0 refuse to prove that a key is unknown. */
+export async function provenOwner(ledger: Ledger, persona: Persona) {
+  const [owner] = (await ledger.ask(persona, (session) => ledger.rows(session, 'keyOwner', [persona.account])).catch(unless(Code.role))) ?? []
+  return owner ? { id: bytes(owner[1]), isRetired: owner[2] !== null } : null
+}
+
+/** Like `registeredId`, but a denial is checked against a proof, because it would leave the lost phone working. */
 async function idOfLostKey(ledger: Ledger, persona: Persona): Promise<Bytes | null> {
   const pid = await registeredId(ledger, persona)
   if (pid) return pid
-  const [owner] = (await ledger.ask(persona, (session) => ledger.rows(session, 'keyOwner', [persona.account])).catch(unless(Code.role))) ?? []
-  return owner && owner[2] === null ? bytes(owner[1]) : null
+  const owner = await provenOwner(ledger, persona)
+  return owner && !owner.isRetired ? owner.id : null
 }
 
 /** Throws Explained if every member says that the wallet's keys are not in use. */
@@ -84,7 +90,7 @@ export async function replaceKeys(ledger: Ledger, wallet: Wallet, passphrase: st
     const pid = await replaceAt(ledger, wallet, member).catch((error) => void failed.set(member, error))
     if (pid) ids = withEntry(ids, member.organisation, pid)
   }
-  await keepAll({ wallet: await sealWallet({ ...wallet, ids }, passphrase), replacing: failed.size ? [...failed.keys()] : undefined })
+  await keepAll({ wallet: await reseal({ ...wallet, ids }, passphrase), replacing: failed.size ? [...failed.keys()] : undefined })
   const [error] = failed.values()
   if (error && ids === wallet.ids) throw error instanceof Refused && error.code === Code.frozen ? new Explained(words.lost.frozen) : error
 }

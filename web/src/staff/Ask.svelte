@@ -15,7 +15,7 @@
   import { type Found, type Located, findPatient, sourceOf } from './sources'
 
   /** With `patient`, a number or id, that chart opens at once. */
-  const { me, ledger, persona, isEmergency, patient }: { me: Me; ledger: Ledger; persona: Persona; isEmergency: boolean; patient?: string } = $props()
+  const { me, ledger, persona, isEmergency, patient, onclose }: { me: Me; ledger: Ledger; persona: Persona; isEmergency: boolean; patient?: string; onclose?: () => void } = $props()
   const PURPOSES = Object.entries({ TREAT: 'Treatment', ETREAT: 'Emergency treatment, with consent', HPAYMT: 'Payment', HRESCH: 'Research' })
   const task = new Task()
   const signInAgain = $derived(`./staff/sign-in?again&as=${encodeURIComponent(me.subject)}`)
@@ -45,6 +45,7 @@
     opened?.chart.close()
     opened = found = undefined
     text = reason = ''
+    onclose?.()
   }
 
   onMount(() => void (patient && find(patient)))

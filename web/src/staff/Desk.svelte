@@ -36,10 +36,10 @@
     if (!addressee.length && repeated.trim() !== number) throw new Declined(400, 'the two numbers differ')
   }
 
-  async function issue(patient: Found) {
+  async function issue(patient: Found, kind: 'claim' | 'recovery') {
     requireChecked(patient)
     if (patient.state === 'unknown') await call('enrol', { patient: patient.number })
-    const drafted = await call<Drafted>('draft', { patient: patient.number, kind: patient.state === 'claimed' ? 'recovery' : 'claim' })
+    const drafted = await call<Drafted>('draft', { patient: patient.number, kind })
     await call('issue', { draft: drafted.draft, signature: hex(await persona.sign(unhex(JSON.parse(drafted.draft).body))) })
     if (found === patient) issued = drafted // Never show a code under the next patient's name.
   }
@@ -52,7 +52,7 @@
   /** The code stays usable if this fails, and the next look follows shortly. */
   async function watch() {
     const patient = found
-    if (!patient || !issued || hasJoined || patient.state === 'claimed') return
+    if (!patient || !issued?.expiresMs || hasJoined) return
     const now = await describe(patient.number).catch(() => null)
     if (found === patient && now?.state === 'claimed') hasJoined = true
   }
@@ -62,6 +62,19 @@
 {#snippet identityCheck(patient: Found)}
   {#if !patient.addressee.length}<label class="field">No name is on file here, so type the number again <input required autocomplete="off" bind:value={repeated} /></label>{/if}
   <label><input type="checkbox" required /> I have checked who the patient is, or will post the letter to the address on file.</label>
+{/snippet}
+
+{#snippet lostPhone(patient: Found)}
+  <h2>Lost phone</h2>
+  <p>With 24 words or trusted people, the patient needs no code: see "I lost my phone" in the portal.</p>
+  {#if patient.mayRecover}
+    <Job action="Issue a recovery code" tone="danger" work={() => issue(patient, 'recovery')}>
+      <p class="note warning">Whoever gets this code takes over the record after a waiting time. The patient's history will name you.</p>
+      {@render identityCheck(patient)}
+    </Job>
+  {:else}
+    <p class="note warning">This patient has not allowed the desk to replace a lost key.</p>
+  {/if}
 {/snippet}
 
 {#if !found}
@@ -83,20 +96,11 @@
   {:else if issued}
     <DeskCodes {me} {ledger} codes={issued.codes} expiresMs={issued.expiresMs} addressee={patient.addressee} />
   {:else if patient.state === 'claimed'}
-    <h2>Lost phone</h2>
-    <p>With 24 words or trusted people, the patient needs no code: "I lost my phone" in the portal covers all hospitals.</p>
-    {#if patient.mayRecover}
-      <Job action="Issue a recovery code" tone="danger" work={() => issue(patient)}>
-        <p class="note warning">Whoever gets this code takes over the record after a waiting time. The patient's history will name you.</p>
-        {@render identityCheck(patient)}
-      </Job>
-    {:else}
-      <p class="note warning">This patient has not allowed the desk to replace a lost key.</p>
-    {/if}
+    {@render lostPhone(patient)}
   {:else}
     {#if patient.state === 'unknown'}<p class="note warning">No record has this number. Continue only for a new patient.</p>{/if}
     {#if patient.hasCodes}
-      <Job action={patient.state === 'unknown' ? 'Enrol and show the code' : 'Show the code'} work={() => issue(patient)}>{@render identityCheck(patient)}</Job>
+      <Job action={patient.state === 'unknown' ? 'Enrol and show the code' : 'Show the code'} work={() => issue(patient, 'claim')}>{@render identityCheck(patient)}</Job>
     {:else}
       <p class="note info">Codes need protocol version 3. Until the upgrade, only new patients can join, with "I am new here".</p>
     {/if}
@@ -107,6 +111,9 @@
           <label class="field">Check who the patient is, then scan it with your barcode scanner <input required autocomplete="off" bind:value={slip} /></label>
         </Job>
       </details>
+    {:else if patient.mayRecover}
+      <!-- She has joined, and only a merged duplicate is unclaimed. -->
+      {@render lostPhone(patient)}
     {/if}
   {/if}
   <p class="actions"><button class:solid={hasJoined} onclick={clear}>Next patient</button></p>

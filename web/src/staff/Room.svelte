@@ -57,7 +57,7 @@
 {#if trouble instanceof Declined}<p class="note error" role="alert">{trouble.message}</p>{:else if trouble}<Trouble error={trouble} />{/if}
 
 {#if opened}
-  {#key opened}<Ask {me} {ledger} {persona} isEmergency={false} patient={opened} />{/key}
+  {#key opened}<Ask {me} {ledger} {persona} isEmergency={false} patient={opened} onclose={nextPatient} />{/key}
 {:else}
   <Title text="With the patient" lead="Ask the patient to scan this with the phone's camera. The chart opens here as soon as they agree." />
   {#if !me.portal}

@@ -1,0 +1,16 @@
+/** The screens that joining and the access log do not need. They are one script, which `Later.svelte` loads. */
+
+export { default as Admission } from './Admission.svelte'
+export { default as Allow } from './Allow.svelte'
+export { default as Backup } from './Backup.svelte'
+export { default as Block } from './Block.svelte'
+export { default as Device } from './Device.svelte'
+export { default as Emergency } from './Emergency.svelte'
+export { default as Help } from './Help.svelte'
+export { default as Lost } from './Lost.svelte'
+export { default as May } from './May.svelte'
+export { default as Proxy } from './Proxy.svelte'
+export { default as Records } from './Records.svelte'
+export { default as Recovery } from './Recovery.svelte'
+export { default as Trust } from './Trust.svelte'
+export { default as Visit } from './Visit.svelte'
