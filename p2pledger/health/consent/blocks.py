@@ -28,7 +28,7 @@ BLOCK_MARK = Bytes32(b"p2pl/block-reader/1".ljust(32, b"\0"))
 _ACTORS_MAX = 64
 
 
-class ReaderBlock(Record, frozen=True, tag=180):
+class ReaderBlock(Record, frozen=True, tag=85):
     """Deny every request of one person or organisation, except in an emergency. `ConsentRevoke` lifts the block.
 
     Sent by the patient, or by a proxy with the power to consent. All members can see whom it names.

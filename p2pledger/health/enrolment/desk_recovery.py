@@ -31,7 +31,7 @@ USABLE_MS = 30 * 24 * 3600 * 1000
 """How long a recovery code works after the waiting time."""
 
 
-class DeskRecoverySet(Record, frozen=True, tag=181):
+class DeskRecoverySet(Record, frozen=True, tag=86):
     """Allow or forbid the custodian to replace the patient's lost key. Either way, a pending code is cancelled.
 
     Sent by the patient. Refused with E_NOT_FOUND, E_NOT_OWNER or E_SUSPENDED.
@@ -41,7 +41,7 @@ class DeskRecoverySet(Record, frozen=True, tag=181):
     is_allowed: bool
 
 
-class RecoveryOffer(Record, frozen=True, tag=182):
+class RecoveryOffer(Record, frozen=True, tag=87):
     """Issue a code that replaces a patient's lost key after a waiting time. Any earlier code stops working.
 
     Sent by the custodian and cosigned by the clerk.
@@ -56,7 +56,7 @@ class RecoveryOffer(Record, frozen=True, tag=182):
     """The staff member who checked the patient's identity."""
 
 
-class PatientReclaim(Record, frozen=True, tag=183):
+class PatientReclaim(Record, frozen=True, tag=88):
     """Replace a patient's lost keys with the sender's. The old signing key is invalid from this block on.
 
     The new key sends this as the only operation of its transaction, and the recovery code's key cosigns.
@@ -73,14 +73,14 @@ class PatientReclaim(Record, frozen=True, tag=183):
     box: Bytes32
 
 
-class DeskRecoveryChanged(Record, frozen=True, tag=181):
+class DeskRecoveryChanged(Record, frozen=True, tag=86):
     """A patient allowed or forbade recovery at the desk, and so cancelled any pending code."""
 
     pid: Bytes16
     is_allowed: bool
 
 
-class RecoveryOffered(Record, frozen=True, tag=182):
+class RecoveryOffered(Record, frozen=True, tag=87):
     """The custodian issued a code that replaces a patient's key from `due_ms` on, unless that key cancels it."""
 
     pid: Bytes16

@@ -49,7 +49,7 @@ export const readRecoveryCode = ([pid, custodian, , lostKey, dueMs, expiresMs]: 
 })
 
 /** Either answer also cancels a pending code. */
-export const allowDeskRecovery = (pid: Bytes, isAllowed: boolean): Value => [181, pid, isAllowed]
-export const reclaim = (pid: Bytes, box: Bytes): Value => [183, pid, box]
+export const allowDeskRecovery = (pid: Bytes, isAllowed: boolean): Value => [86, pid, isAllowed]
+export const reclaim = (pid: Bytes, box: Bytes): Value => [88, pid, box]
 
 export const separate = (pid: Bytes, other: Bytes): Value => [68, pid, other]
