@@ -239,7 +239,7 @@ def test_a_new_browser_does_not_wait_for_an_operator_in_an_emergency(sign_in: Si
     doctor.press("Use this browser now")
     doctor.type("Written reason", "Collapsed in the corridor")
     asks(doctor, button="Break the glass")
-    doctor.sees("Epinephrine")
+    doctor.sees("Latex allergy")
     operator = sign_in(A, OPERATOR)
     operator.go("Devices")
     operator.can_use("Admitted in an emergency")

@@ -185,7 +185,7 @@ def test_a_doctors_code_opens_the_chart_in_all_his_browsers_until_he_is_blocked(
     patient.can_use(f"{WEBER} may read my records that are not sensitive")
     patient.press("I allow this")
     patient.can_use(f"{A} knows of it")
-    doctor.sees("Epinephrine")
+    doctor.sees("Latex allergy")
     doctor.can_use("Permission given")
     assert patient.steps == 2
     doctor.page.close()
@@ -193,7 +193,7 @@ def test_a_doctors_code_opens_the_chart_in_all_his_browsers_until_he_is_blocked(
     second = staff("doctor")
     second.type("Patient's number", number)
     second.page.keyboard.press("Enter")
-    second.sees("Epinephrine")
+    second.sees("Latex allergy")
     second.page.close()
 
     patient.go("Who may look")
@@ -208,7 +208,7 @@ def test_a_doctors_code_opens_the_chart_in_all_his_browsers_until_he_is_blocked(
     third.page.keyboard.press("Enter")
     patient.go("Who looked")
     patient.renews_until("There is an objection")
-    third.misses("Epinephrine")
+    third.misses("Latex allergy")
     third.go("With the patient")
     patient.scans(third)
     patient.press("I allow this")

@@ -27,8 +27,7 @@
   <Title text={told.question} lead={words.working} />
 {:then { secret, name, handle, employer, signed }}
   <Grant {person} visit={secret} reader={{ kind: 'group', handle, name, employer: employer.organisation, signed }}>
-    <Title text={told.question} />
-    <p class="note success">{told.confirmed(employer.name)}</p>
+    <Title text={told.question} lead={told.confirmed(employer.name)} />
   </Grant>
 {:catch error}
   <Title text={told.title} />
