@@ -53,9 +53,8 @@
         {/snippet}
       </Later>
     {:else}
-      {@const Log = Looked as Screen}
       <Reminders ledger={patient.ledger} {person} {next} />
-      <Log {person} {patient} {link} {next} />
+      <Looked {person} />
     {/if}
   {/key}
 </main>
