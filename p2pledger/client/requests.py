@@ -192,14 +192,15 @@ class Asker:
                 found = read(await self.ask_one(node, request, kind))
             except FAULTS as error:
                 failures.append((node, error))
+                unasked = len(nodes) - len(failures) - told.total()
+                if max(told.values(), default=0) + unasked < needed and _agreed_rejection(failures, needed):
+                    break  # The remaining nodes, which may be frozen, cannot change the result.
                 continue
             told[found] += 1
             if told[found] == needed:
                 return found
-        rejections = [error for _, error in failures if isinstance(error, Rejected)]
-        for rejection in rejections:
-            if sum(other.code == rejection.code for other in rejections) >= needed:
-                raise rejection
+        if (rejection := _agreed_rejection(failures, needed)) is not None:
+            raise rejection
         if len(failures) == len(nodes) and isinstance(failures[0][1], Rejected):
             raise failures[0][1]
         said = "; ".join(reason(*one) for one in failures) or told
@@ -246,6 +247,12 @@ class Asker:
     async def patiently(self, node: Node, request: Question, kind: type[R]) -> R:
         """Call `ask_with_retry`. This is its former name."""
         return await self.ask_with_retry(node, request, kind)
+
+
+def _agreed_rejection(failures: Sequence[tuple[Node, Exception]], needed: int) -> Rejected | None:
+    rejections = [error for _, error in failures if isinstance(error, Rejected)]
+    codes = Counter(one.code for one in rejections)
+    return next((one for one in rejections if codes[one.code] >= needed), None)
 
 
 def reason(node: Node, error: BaseException) -> str:

@@ -9,7 +9,7 @@ from p2pledger.client.ledger import open_ledger
 from p2pledger.client.links import Node
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.network import connection
-from p2pledger.primitives.errors import Code
+from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import NodeId
 from tests.unit.client.chain import Chain
 from tests.unit.client.nodes import HonestNode, client_of
@@ -31,6 +31,8 @@ async def test_no_request_waits_for_a_frozen_node(position: int, monkeypatch: py
             assert (await client.whoami()).role == "organisation"
             assert (await client.submit(batch(batch_id=id16("new")))).code == Code.OK
             assert await client.organisations()
+            with pytest.raises(Rejected):
+                await client.guardian_status(id16("nobody"))
 
 
 async def test_nodes_that_are_all_slow_to_connect_are_still_used() -> None:
