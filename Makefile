@@ -27,7 +27,7 @@ EXTENDED := simulate-all mutants model-short model test-pages gateway-faults gat
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages requirements clean
+.PHONY: remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages screenshots requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 20
@@ -75,6 +75,9 @@ $(VENV)/.pages: $(VENV)/.runtime requirements/pages.txt
 
 pages: $(VENV)/.pages  ## build the portal from web/ into the package; Node.js is not needed
 	$(PY) web/build.py
+
+screenshots: $(VENV)/.dev pages  ## take the pictures in docs/images from a running portal; needs Chromium
+	$(PY) -m tests.browser.screenshots
 
 test-pages: $(VENV)/.pages $(VENV)/.dev build/peers/.npm  ## the portal's types and tests, then Chromium and Firefox with real nodes
 	@(command -v chromium || command -v google-chrome) >/dev/null && (command -v firefox-esr || command -v firefox) >/dev/null || \

@@ -112,6 +112,7 @@ def test_a_doctor_finds_a_patient_by_name_and_reads_the_chart(hospitals: Hospita
     is_usable(doctor, "4 Mar 1956", "search")
     doctor.press("Open the chart of Erika Müller")
     waits_for_summary(doctor, ALLERGENS[hospital], f"doctor at {hospital}")
+    doctor.sees("Critical value: Potassium 6.8 mmol/L")
     expect(row(doctor, "Potassium")).to_contain_text("up from 4.1 mmol/L")
     expect(doctor.page.get_by_role("img", name="Blood pressure over time").locator("canvas")).to_be_visible()
     is_usable(doctor, "148/88 mmHg", "doctor")
@@ -132,11 +133,13 @@ def test_a_doctor_finds_a_patient_by_name_and_reads_the_chart(hospitals: Hospita
 
 @at_both
 def test_an_emergency_opens_the_newest_results_and_then_older_ones(hospitals: Hospitals, hospital: str) -> None:
-    doctor = hospitals.doctor(hospital)
+    doctor, asked = hospitals.doctor(hospital), list[str]()
+    doctor.page.on("request", lambda request: asked.append(request.url))
     breaks_the_glass(doctor, PATIENT_NUMBER if hospital == A else SECOND_NUMBER)
     if hospital == B:
         doctor.press("Open the chart of")
     waits_for_summary(doctor, ALLERGENS[hospital], f"emergency at {hospital}")
+    assert sum(url.endswith("/staff/gateway") for url in asked) <= 4, "each of these needs a review"
     expect(section(doctor, "Results")).to_contain_text(re.compile(r"are loaded \(1\d\d\)"))
     section(doctor, "Results").get_by_role("button", name="Load older entries").click()
     expect(section(doctor, "Results")).to_contain_text(re.compile(r"are loaded \([345]\d\d\)"))

@@ -27,10 +27,19 @@ export const served = <T>(path: string): Promise<T | null> =>
 
 type Asker = Signer & { organisation?: Bytes }
 
-/** The member whose server the person has chosen. It holds until the page is closed. */
-let chosen: string | undefined
-let giveUp = new AbortController()
 const vaultTurns = new Map<string, Promise<null>>()
+
+/**
+ * For each of the person's organisations, the member through whose server it is asked, until the page is closed. A
+ * choice holds for one organisation only, or the chosen server would see all of a patient's ids.
+ */
+const routes = new Map<string | undefined, { member: string | undefined; giveUp: AbortController }>()
+
+function routeOf(organisation: Bytes | undefined) {
+  const own = organisation && hex(organisation)
+  if (!routes.has(own)) routes.set(own, { member: own, giveUp: new AbortController() })
+  return routes.get(own)!
+}
 
 export class Ledger {
   private constructor(readonly founding: Founding, private readonly places: Kept['ledger']) {}
@@ -56,15 +65,17 @@ export class Ledger {
     return Math.max(this.founding.timeMs, Date.now())
   }
 
-  get through(): string | undefined {
-    return chosen
+  /** Return the member through whose server an organisation is asked. */
+  through(organisation: Bytes | undefined): string | undefined {
+    return routeOf(organisation).member
   }
 
-  /** What waits for an answer is given up. */
-  askThrough(organisation: string): void {
-    chosen = organisation
-    giveUp.abort()
-    giveUp = new AbortController()
+  /** Send one organisation's questions, and anonymous ones, through this member. Those that are waiting are given up. */
+  askThrough(member: string, organisation: Bytes | undefined): void {
+    for (const route of [routeOf(organisation), routeOf(undefined)]) {
+      route.giveUp.abort()
+      Object.assign(route, { member, giveUp: new AbortController() })
+    }
   }
 
   hasServer(organisation: Bytes): boolean {
@@ -96,7 +107,7 @@ export class Ledger {
 
   /** Where questions of somebody at this organisation go. */
   serverFor(organisation: Bytes | undefined): string {
-    return this.serverOf(chosen ?? (organisation && hex(organisation)))
+    return this.serverOf(this.through(organisation))
   }
 
   /** Return the member's own portal server, or else the one that serves this page. */
@@ -112,7 +123,7 @@ export class Ledger {
 
   /** The node of the server's organisation first, so that no other sees the question without need. */
   private nodesFor({ organisation }: Asker): string[] {
-    const first = this.nodeOf(chosen ?? (organisation && hex(organisation)))
+    const first = this.nodeOf(this.through(organisation))
     const seated = this.founding.charters.at(-1)!.seats.map((one) => hex(one[1]))
     const nodes = this.serverFor(organisation) === location.href ? this.places.nodes : seated
     return [...new Set([...nodes.filter((one) => one === first), ...nodes])]
@@ -154,9 +165,9 @@ export class Ledger {
   }
 
   /** The address ends with the key that must answer there. */
-  private async inSession<T>(address: URL, signer: Signer, work: (session: Session) => Promise<T>): Promise<T> {
+  private async inSession<T>(address: URL, signer: Asker, work: (session: Session) => Promise<T>): Promise<T> {
     const node = unhex(address.pathname.split('/').at(-1)!)
-    const session = await Session.open(address.href.replace('http', 'ws'), node, this.chain, signer, giveUp.signal)
+    const session = await Session.open(address.href.replace('http', 'ws'), node, this.chain, signer, routeOf(signer.organisation).giveUp.signal)
     return work(session).finally(() => session.close())
   }
 

@@ -143,6 +143,14 @@ describe('a gateway', () => {
     expect([...first.records, ...rest.records].map((one) => one.key)).toEqual(times.map((ms) => `Observation/${ms}`))
   })
 
+  test('whose page link has expired still gives the next records', async () => {
+    const pageOf = (id: string, next?: string): Answer => ({ status: 200, body: { entry: [{ resource: { resourceType: 'Observation', id } }], link: next && [{ relation: 'next', url: next }] } })
+    const answers = [pageOf('new', '?old-link'), refusal(410, 'conflict'), pageOf('new', '?link'), pageOf('old')]
+    const source = new GatewaySource('A', async () => answers.shift()!, 'p', () => 'full')
+    await read(source, 'vitals', 1)
+    expect((await read(source, 'vitals', 1)).records.at(-1)!.key).toBe('Observation/old')
+  })
+
   test.each([
     [refusal(403, 'forbidden'), { coverage: 'none' }], [refusal(400, 'invalid'), { hasGaps: true }], [refusal(404, 'not-supported'), { hasGaps: true }],
     [{ status: 200, body: { entry: [{ resource: { resourceType: 'OperationOutcome', issue: [{ severity: 'warning' }] } }] } }, { hasGaps: true }],

@@ -29,7 +29,7 @@
 <style>
   .detail { white-space: pre-line; overflow-wrap: anywhere; }
   @media (width > 40rem) {
-    .detail { width: 38%; }
+    .detail { width: 34%; }
     .date { width: 5.5rem; }
   }
 </style>

@@ -6,7 +6,7 @@
   import Curve from './Curve.svelte'
   import { isDangerous } from './entries'
   import EntryName from './EntryName.svelte'
-  import { type Series, trendOf } from './measurements'
+  import { type Series, previousOf, trendOf } from './measurements'
   import When from './When.svelte'
 
   const { all }: { all: Series[] } = $props()
@@ -21,16 +21,17 @@
   {#each visible as series (series[0]!.record)}
     {@const entry = series[0]!}
     {@const trend = trendOf(series)}
+    {@const previous = previousOf(series)}
     <tr>
       <th scope="row"><EntryName {entry} /></th>
       <td><strong class:late={isDangerous(entry)}>{entry.detail}</strong><Badges badges={entry.badges} /></td>
       <td><span class="range soft">{entry.measurement.range}</span></td>
       <td>
-        {#if series[1]}
+        {#if previous}
           <Curve {series} size="spark" />
           {#if trend}<span aria-hidden="true">{ARROWS[trend]}</span>{/if}
-          <span class="soft">{told.trends[trend ?? 'other'](series[1].detail)}</span>
-          <Badges badges={series[1].badges.filter((one) => one.tone === 'danger')} />
+          <span class="soft">{told.trends[trend ?? 'other'](previous.detail)}</span>
+          <Badges badges={previous.badges.filter((one) => one.tone === 'danger')} />
         {/if}
       </td>
       <td><When {entry} /></td>
@@ -42,6 +43,6 @@
 <style>
   strong, .range { white-space: pre-line; }
   @media (width > 40rem) {
-    th { width: 27%; }
+    th { width: 24%; }
   }
 </style>

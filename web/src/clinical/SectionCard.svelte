@@ -55,6 +55,7 @@
     </ul>
   {/if}
   <Entries entries={listed} {label} detail={DETAILS[section]} step={isEssential ? Infinity : ROWS} />
+  {#if section === 'medicines' && new Set(listed.map((one) => one.source.name)).size > 1}<p class="note info small">{told.severalLists}</p>{/if}
 
   {#if ended.length}
     <details>
@@ -75,7 +76,7 @@
 <style>
   .urgent { border-color: var(--alarm); box-shadow: inset 0 0 0 1px var(--alarm); }
   .urgent h2 { color: var(--alarm); }
-  .grid { grid-template-columns: repeat(auto-fill, minmax(min(14rem, 100%), 1fr)); gap: 1rem 1.75rem; margin-top: 0.5rem; }
+  .grid { grid-template-columns: repeat(auto-fit, minmax(min(14rem, 100%), 1fr)); gap: 1rem 1.75rem; margin-top: 0.5rem; }
   li { min-width: 0; padding-top: 0.5rem; border-top: 1px solid var(--line); }
   .value { font-size: 1.3rem; font-weight: 650; white-space: pre-line; }
   .more, .note { margin-top: 0.6rem; }

@@ -7,7 +7,9 @@
   import { setSummary } from './context'
   import { type Entry, isDangerous } from './entries'
   import EntryDialog from './EntryDialog.svelte'
+  import EntryName from './EntryName.svelte'
   import { type Json, dateText, identityOf, joinTexts } from './fhir'
+  import { seriesOf } from './measurements'
   import SectionCard from './SectionCard.svelte'
   import { SECTIONS, type Section } from './sections'
   import Timeline from './Timeline.svelte'
@@ -43,6 +45,7 @@
   const birthDates = $derived([...new Set(identities.map((one) => one.birthDate).filter(Boolean))])
   const allergies = $derived(chart.of('allergies').filter((one) => one.isCurrent && !one.isNegation).sort((a, b) => +isDangerous(b) - +isDangerous(a)))
   const allergens = $derived([...new Set(allergies.map((one) => one.title))])
+  const critical = $derived([chart.of('results'), chart.of('vitals')].flatMap((entries) => seriesOf(entries).map((series) => series[0]!)).filter(isDangerous))
   const uncovered = $derived(SECTIONS.filter((one) => one !== 'drugs' && chart.status(one).isUncovered))
   const silent = $derived(chart.hospitals.filter((one) => chart.feeds.every((feed) => feed.source.name !== one || (!feed.entries.length && !feed.trouble))))
 </script>
@@ -62,6 +65,11 @@
 </section>
 
 {#if birthDates.length > 1}<p class="note alarm" role="alert">{told.mismatch(shown.list(birthDates.map(dateText)))}</p>{/if}
+{#if critical.length}
+  <div class="note alarm">
+    {#each critical as entry (entry.record)}<p>{told.critical} <EntryName {entry} /> <strong>{entry.detail}</strong> · {dateText(entry.date)}</p>{/each}
+  </div>
+{/if}
 {#each chart.feeds as feed (feed)}
   {#if feed.trouble}{@render trouble(feed.trouble, `${feed.source.name}: `)}{/if}
 {/each}

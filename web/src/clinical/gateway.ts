@@ -22,6 +22,7 @@ interface Search {
   period?: readonly [from: number, to: number] | 'undated'
   /** The query of the next page. */
   next?: string
+  isRestarted?: boolean
 }
 
 const DAY_MS = 86_400_000
@@ -54,6 +55,7 @@ export function readAnswer(data: Bytes): Answer {
 
 export const resourcesOf = (bundle: Json): Json[] => listOf(bundle?.entry).flatMap((one) => one.resource ?? [])
 export const nextOf = (bundle: Json): string | undefined => listOf(bundle?.link).find((one) => one.relation === 'next')?.url.split('?')[1]
+const isWarning = (resource: Json) => resource.resourceType === 'OperationOutcome' && listOf(resource.issue).some((one) => one.severity !== 'information')
 const recordOf = (resource: Json): SourceRecord => ({ key: `${resource.resourceType}/${resource.id}`, mediaType: 'application/fhir+json', data: utf8(JSON.stringify(resource)) })
 
 /** Divide a search that finds more than the gateway's limit into periods, newest first. Empty if that is impossible. */
@@ -75,6 +77,7 @@ function periodQuery({ date, period }: Search): string[] {
 export class GatewaySource implements Source {
   /** For each section and resource type, the searches that are left, newest first. */
   private readonly left = new Map<Section, Search[][]>()
+  private readonly delivered = new Set<string>()
 
   /** `patient` is the FHIR id, or null if patients read their own chart. */
   constructor(readonly name: string, private readonly get: Get, private readonly patient: string | null, private readonly coverage: (section: Section) => Coverage) {}
@@ -103,11 +106,12 @@ export class GatewaySource implements Source {
     for (const queue of queues) {
       for (let found = 0; queue.length && found < count; ) found += await this.step(queue, count, page)
     }
-    this.left.set(section, queues)
+    this.left.set(section, queues.map((queue) => queue.map((one) => ({ ...one, isRestarted: false }))))
+    for (const { key } of page.records) this.delivered.add(key)
     return { ...page, hasMore: queues.some((queue) => queue.length) }
   }
 
-  /** Run the first search of the queue, put back what is left of it, and return how many matches it added to the page. */
+  /** Run the first search of the queue, put back what is left of it, and return how many of the newest records it found. */
   private async step(queue: Search[], count: number, page: Page): Promise<number> {
     const current = queue.shift()!
     const { status, body } = await this.get(`${current.type}?${current.next ?? this.queryOf(current, count)}`)
@@ -118,10 +122,11 @@ export class GatewaySource implements Source {
     const resources = resourcesOf(body)
     const matches = resources.filter((one) => one.resourceType === current.type && (page.section !== 'results' || !codesOf(one.category).includes('vital-signs')))
     page.records.push(...[...matches, ...resources.filter((one) => one.resourceType === 'Medication')].map(recordOf))
-    page.hasGaps ||= resources.some((one) => one.resourceType === 'OperationOutcome' && listOf(one.issue).some((issue) => issue.severity !== 'information'))
+    page.hasGaps ||= resources.some(isWarning)
     const next = nextOf(body)
     if (next) queue.unshift({ ...current, next })
-    return current.date || !SEARCHES[page.section].some((one) => one.type === current.type && one.date) ? matches.length : 0 // Unsorted results must be read to the end.
+    // Unsorted results must be read to the end, or the newest could be missing.
+    return current.date ? matches.filter((one) => !this.delivered.has(`${one.resourceType}/${one.id}`)).length : 0
   }
 
   /** Note on the page what a refusal means, and return the searches to try instead. */
@@ -134,8 +139,9 @@ export class GatewaySource implements Source {
     }
     if (status === 401 || status === 429 || status >= 500) throw new Unavailable(`the gateway answered with status ${status}`)
     if (refused.next) {
-      if (page.hasGaps === undefined) return [{ ...refused, next: undefined }] // The link has expired since the last load.
-      throw new Unavailable('the results changed while they were being read')
+      // The link has expired. Start again, and skip what was read before.
+      if (refused.isRestarted) throw new Unavailable('the results keep changing while they are being read')
+      return [{ ...refused, next: undefined, isRestarted: true }]
     }
     if (status === 404 && code === 'not-supported' && SEARCHES[page.section][0]!.type !== refused.type) return [] // The server has no such type.
     // Not every server can sort, or exclude a category.
@@ -150,6 +156,43 @@ export class GatewaySource implements Source {
     const size = Math.min(Math.max(count, 50), PAGE_MAX)
     return [whose, current.query, ...periodQuery(current), current.date && `_sort=-${current.date}`, `_count=${size}`].filter(Boolean).join('&')
   }
+}
+
+/**
+ * Open a chart in an emergency with three searches, because each search is an access that a privacy officer must review.
+ * One search has the essential sections, two have the results and vital signs, and the rest loads only on request.
+ */
+export function withFewSearches(source: GatewaySource, get: Get, patient: string): Source {
+  const typesOf = (section: Section) => (section === 'drugs' ? ['Medication'] : SEARCHES[section].map((one) => one.type))
+  let isOpen = false
+
+  /** Null if the gateway cannot give all of these sections at once. */
+  async function everything(wanted: Wanted): Promise<Json[] | null> {
+    const found: Json[] = []
+    let query: string | undefined = `_type=${wanted.flatMap((one) => typesOf(one.section))}&_count=${PAGE_MAX}`
+    while (query) {
+      const { status, body } = await get(`Patient/${patient}/$everything?${query}`)
+      if (status !== 200 || resourcesOf(body).some(isWarning)) return null
+      found.push(...resourcesOf(body))
+      query = nextOf(body)
+    }
+    // The banner names the first Patient, and the chart may also have merged duplicates.
+    return found.filter((one) => one.resourceType !== 'Patient' || one.id === patient)
+  }
+
+  async function* open(wanted: Wanted): AsyncGenerator<Page> {
+    const essential = wanted.filter((one) => SELECTORS[one.section].isEssential)
+    const found = await everything(essential)
+    const searched = wanted.filter((one) => ['results', 'vitals'].includes(one.section) || (!found && essential.includes(one)))
+    isOpen = true
+    for (const { section } of wanted.filter((one) => !searched.includes(one))) {
+      const records = (found ?? []).filter((one) => typesOf(section).includes(one.resourceType)).map(recordOf)
+      yield { section, records, coverage: 'limited', hasMore: !SELECTORS[section].isEssential }
+    }
+    yield* source.load(searched)
+  }
+
+  return { name: source.name, binary: (id) => source.binary(id), load: (wanted) => (isOpen ? source.load(wanted) : open(wanted)) }
 }
 
 /** Return a section's coverage at a gateway, whose own limits for roles can hide records that the consents allow. */

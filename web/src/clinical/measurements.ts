@@ -95,8 +95,12 @@ export function linesOf(series: Series): Line[] {
   })).filter((line) => line.data.length > 1)
 }
 
+/** Return the value before the latest, skipping the copies of the latest that other hospitals have. */
+export const previousOf = (series: Series) => series.find((one) => one.timeMs !== series[0]!.timeMs || one.detail !== series[0]!.detail)
+
 /** Compare the two latest values. Null unless both are single numbers in one unit, measured at different times. */
-export function trendOf([latest, previous]: Series): 'up' | 'down' | 'same' | null {
+export function trendOf(series: Series): 'up' | 'down' | 'same' | null {
+  const [latest, previous] = [series[0], previousOf(series)]
   if (!latest || !previous || !Number.isFinite(previous.timeMs) || latest.timeMs === previous.timeMs) return null
   const [[now, ...others], [before]] = [latest.measurement.points, previous.measurement.points]
   if (!now || !before || others.length || now.unit !== before.unit || now.label !== before.label) return null

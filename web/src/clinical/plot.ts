@@ -33,7 +33,7 @@ export function plot(canvas: HTMLCanvasElement, lines: Line[], size: 'spark' | '
           afterBuildTicks: (axis) => (axis.ticks = [min, (min + max) / 2, max].map((value) => ({ value }))),
           ticks: { color: soft, align: 'inner', maxRotation: 0, callback: (ms) => tick.format(Number(ms)) },
         },
-        y: { display, grid: { color: grid }, border: { display: false }, ticks: { color: soft, maxTicksLimit: 5 } },
+        y: { display, bounds: display ? 'ticks' : 'data', grid: { color: grid }, border: { display: false }, ticks: { color: soft, maxTicksLimit: 5 } },
       },
       plugins: {
         legend: { display: display && lines.length > 1 && canvas.parentElement!.clientWidth > 420, position: 'bottom', labels: { boxHeight: 0 } },

@@ -6,6 +6,7 @@
   const { person }: { person: Person } = $props()
   const others = $derived([...new Set([...person.pending, ...person.unreached].map((one) => one.name))])
   const isComplete = $derived(!others.length && person.patients.every((one) => !one.trouble))
+  const servers = $derived(new Set(person.patients.map(({ ledger, persona }) => ledger.serverFor(persona.organisation))))
 </script>
 
 <div class="hospitals">
@@ -22,6 +23,7 @@
     {/each}
   </ul>
   {#if isComplete}<p>{words.looked.checked}</p>{/if}
+  {#if servers.size < person.patients.length}<p class="soft small">{words.hospitals.linked}</p>{/if}
   <p class="actions"><button onclick={person.renew}>{words.looked.renew}</button></p>
 </div>
 

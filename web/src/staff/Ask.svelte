@@ -24,14 +24,14 @@
   let purpose = $state('TREAT')
   let reason = $state('')
   let found = $state.raw<Found>()
-  let opened = $state.raw<{ chart: Chart; who: Located }>()
+  let opened = $state.raw<{ chart: Chart; who: Located; id: string }>()
 
   const find = (wanted: string) => task.run(async () => {
     const reader = { ledger, persona, ...(isEmergency ? { purpose: 'BTG', reason } : { purpose, reason: null }) }
     found = undefined
     found = await findPatient(reader, wanted)
     if (!found.exact) return
-    opened = { chart: new Chart(), who: found.exact }
+    opened = { chart: new Chart(), who: found.exact, id: wanted.split('|').at(-1)! }
     void opened.chart.add(sourceOf(reader, found.exact))
   })
 
@@ -64,7 +64,7 @@
 {/snippet}
 
 {#if opened}
-  {@const { chart, who } = opened}
+  {@const { chart, who, id } = opened}
   {@const failure = !chart.entries.length && !chart.isLoading && chart.feeds[0]?.trouble}
   <div class="row">
     <Title text="Chart at {who.hospital}" />
@@ -79,7 +79,7 @@
     {#if !who.patient && !chart.of('patient').length && !chart.status('patient').isLoading}
       <p class="note warning">The patient's name is not available to you. Check the number with the patient before you rely on this chart.</p>
     {/if}
-    <Summary {chart} known={{ patient: who.patient, number: who.number, id: text || who.pid }} {explain} />
+    <Summary {chart} known={{ patient: who.patient, number: who.number, id }} {explain} />
   {/if}
 {:else}
   {#if isEmergency}

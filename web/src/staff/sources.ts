@@ -1,7 +1,7 @@
 /** Find a practitioner's patient, and the source of the chart (p2pledger/portal/staff/chart_lookup.py). */
 
 import { type Json, identityOf } from '../clinical/fhir'
-import { GatewaySource, type Get, nextOf, readAnswer, resourcesOf, staffCoverage } from '../clinical/gateway'
+import { GatewaySource, type Get, nextOf, readAnswer, resourcesOf, staffCoverage, withFewSearches } from '../clinical/gateway'
 import { SELECTORS, type Section } from '../clinical/sections'
 import { type Coverage, type Page, type Source, type SourceRecord, type Wanted, fromVault, recordKey } from '../clinical/source'
 import { hex } from '../core/bytes'
@@ -93,14 +93,15 @@ class VaultSource implements Source {
 function gatewaySource(reader: Reader, { hospital, fhirId, coverage }: Located): Source {
   let refusal: Declined | undefined
   const get: Get = async (target) => {
-    if (refusal && !target.startsWith('Patient?')) throw refusal
+    if (refusal && !target.startsWith('Patient')) throw refusal
     const answer = await gatewayOf(reader)(target)
     const isClosed = answer.status === 403 && Object.values(coverage).every((one) => one === 'none')
     refusal = isClosed ? new Declined(403, 'access was refused: no consent allows this') : undefined
     if (refusal) throw refusal
     return answer
   }
-  return new GatewaySource(hospital, get, fhirId, staffCoverage(coverage))
+  const source = new GatewaySource(hospital, get, fhirId, staffCoverage(coverage))
+  return reader.purpose === 'BTG' ? withFewSearches(source, get, fhirId!) : source
 }
 
 export const sourceOf = (reader: Reader, patient: Located): Source => (patient.fhirId === null ? new VaultSource(patient.hospital, reader, patient.pid) : gatewaySource(reader, patient))
