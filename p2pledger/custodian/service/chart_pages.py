@@ -12,6 +12,8 @@ from p2pledger.primitives import limits
 from p2pledger.vault.custodian_wire import AllowedPart, AllowedRecord, PageReply, WindowContent
 from p2pledger.vault.summary_wire import Coverage, RecordWindow
 
+_WEAKEST_FIRST: tuple[Coverage, ...] = ("none", "limited", "full")
+
 
 def page_of(
     parts: Sequence[AllowedPart], windows: Sequence[RecordWindow], purpose: Purpose, coverage: Mapping[str, Coverage]
@@ -22,8 +24,9 @@ def page_of(
     for window in windows:
         matches = [one.ref for one in newest_first if _is_in(window, one)][window.skip :]
         refs = tuple(matches[: _room(window, purpose, taken)])
-        levels = {coverage.get(name, "limited") for name in window.classes}
-        contents.append(WindowContent(refs, len(matches) > len(refs), levels.pop() if len(levels) == 1 else "limited"))
+        levels = [coverage.get(name, "limited") for name in window.classes]
+        weakest = min(levels or _WEAKEST_FIRST, key=_WEAKEST_FIRST.index)
+        contents.append(WindowContent(refs, len(matches) > len(refs), weakest))
         taken += len(refs)
 
     chosen, requests = {ref for one in contents for ref in one.records}, list[AllowedPart]()

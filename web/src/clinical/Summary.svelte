@@ -76,7 +76,7 @@
 {#if chart.feeds.some((one) => one.trouble)}<p class="actions"><button onclick={chart.retry}>{words.errors.again}</button></p>{/if}
 {#if uncovered.length || chart.isLimited}
   <p class="note info small">
-    {#if uncovered.length}{told.uncovered(shown.list(uncovered.map((one) => told.sections[one])))}{/if}
+    {#if uncovered.length}{told.uncovered(uncovered.map((one) => told.sections[one]).join('; '))}{/if}
     {#if chart.isLimited}{told.limited}{/if}
     {told.noHint}
   </p>

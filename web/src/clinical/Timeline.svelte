@@ -28,7 +28,7 @@
   {#if failed.length}<p class="note warning small">{told.missing(shown.list(failed))}</p>{/if}
   {#if unfinished.length}
     <p class="row soft small">
-      {told.unfinished(shown.list(unfinished.map((one) => told.sections[one])))}
+      {told.unfinished(unfinished.map((one) => told.sections[one]).join('; '))}
       <button class="quiet" onclick={() => summary.chart.loadOlder(unfinished)}>{told.older}</button>
     </p>
   {/if}

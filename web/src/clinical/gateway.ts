@@ -197,4 +197,4 @@ export function withFewSearches(source: GatewaySource, get: Get, patient: string
 
 /** Return a section's coverage at a gateway, whose own limits for roles can hide records that the consents allow. */
 export const staffCoverage = (byClass: Record<string, Coverage>) => (section: Section): Coverage =>
-  SELECTORS[section].classes.every((one) => byClass[one] === 'none') ? 'none' : 'limited'
+  SELECTORS[section].classes.some((one) => byClass[one] === 'none') ? 'none' : 'limited'

@@ -59,7 +59,7 @@ class VaultSource implements Source {
       return [classes, types, this.loaded.get(section) ?? 0, count, null, isEssential]
     }))
     const denial = accesses.find((one) => one.denial)?.denial
-    if (denial && windows.every((one) => one.coverage === 'none' && !one.refs.length)) throw new Declined(403, `access was refused: ${denial}`)
+    if (denial && !this.loaded.size && windows.every((one) => one.coverage === 'none' && !one.refs.length)) throw new Declined(403, `access was refused: ${denial}`)
     for (const [at, { section }] of wanted.entries()) {
       const { refs, hasMore, coverage } = windows[at]!
       const records = await this.open(accesses, refs)
