@@ -160,7 +160,7 @@ def test_a_doctor_reads_breaks_the_glass_is_reviewed_and_loses_the_device(houses
     at_provider(doctor, PRACTITIONER, second_factor=True)
     doctor.type("Written reason", WRITTEN)
     asks(doctor, houses.world.stage.patient[A].did.hex(), "Break the glass")
-    doctor.sees("Epinephrine")
+    doctor.sees("Albuterol")
     doctor.misses("Loading…")
     doctor.can_use("Emergency access")
 

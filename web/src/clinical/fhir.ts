@@ -20,7 +20,13 @@ export function conceptText(concepts: Json): string {
 // Without grouping, because "1.250" and "1,250" mean different doses to different readers.
 const decimal = new Intl.NumberFormat(locale, { useGrouping: false, maximumSignificantDigits: 5 })
 export const numberText = (value: Json): string => (typeof value === 'number' && Math.abs(value) < 10_000 ? decimal.format(value) : String(value))
-export const unitOf = (quantity: Json): string => String(quantity?.unit ?? quantity?.code ?? '').replace('mm[Hg]', 'mmHg').replace(/^Cel$/, '°C').replace(/^\{.*\}$/, '')
+
+/** Write the UCUM codes that are hard to read as a laboratory would print them. */
+export const unitOf = (quantity: Json): string => String(quantity?.unit ?? quantity?.code ?? '')
+  .replace('mm[Hg]', 'mmHg')
+  .replace(/^Cel$/, '°C')
+  .replace(/^10[*^](\d+)/, (_, power: string) => `× 10${[...power].map((digit) => '⁰¹²³⁴⁵⁶⁷⁸⁹'[+digit]).join('')}`)
+  .replace(/[{}]/g, '')
 
 export function quantityText(quantity: Json): string {
   return quantity?.value == null ? '' : `${quantity.comparator ?? ''} ${numberText(quantity.value)} ${unitOf(quantity)}`.trim()

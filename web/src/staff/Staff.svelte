@@ -54,7 +54,7 @@
   })
 
   function screensOf({ role, mayBreakGlass, isOperator }: Me): Record<string, string> {
-    const practitioner = { ask: 'Ask', ...(CLINICIANS.includes(role ?? '') && { room: 'With the patient' }), ...(mayBreakGlass && { emergency: 'In an emergency' }) }
+    const practitioner = { ask: 'Charts', ...(CLINICIANS.includes(role ?? '') && { room: 'With the patient' }), ...(mayBreakGlass && { emergency: 'In an emergency' }) }
     return {
       ...(role === 'clerk' && { desk: 'Desk' }),
       ...(role && (role === 'auditor' ? OFFICER_SCREENS : practitioner)),
