@@ -8,8 +8,10 @@ system. A code that matches no row is unclassified, and records with only such c
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any
 
+from p2pledger.fhir.resources import objects_in
 from p2pledger.fhir.sensitivity import LABELS, Label
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
@@ -67,7 +69,7 @@ class CodeTable:
         if exact is not None:
             return len(code) + 1, exact
         beginnings = self.beginnings.get(system, {})
-        for length in range(len(code), -1, -1):
+        for length in range(len(code), -1, -1) if beginnings else ():
             if code[:length] in beginnings:
                 return length, beginnings[code[:length]]
         return None
@@ -93,18 +95,12 @@ def judge(resource: Mapping[str, Any], tables: Sequence[CodeTable]) -> tuple[set
 
 def codings(value: Any) -> Iterator[tuple[str, str]]:
     """Yield (system, code) for every coding at any depth. The system is empty if it is not given."""
-    if isinstance(value, dict):
-        system, code = value.get("system", ""), value.get("code")
-        if isinstance(system, str) and isinstance(code, str):
+    for one, _ in objects_in(value):
+        if "code" in one and isinstance(code := one["code"], str) and isinstance(system := one.get("system", ""), str):
             yield system, code
-        for member in value.values():
-            if not isinstance(member, str):
-                yield from codings(member)
-    elif isinstance(value, list):
-        for item in value:
-            yield from codings(item)
 
 
+@lru_cache(maxsize=256)
 def _system(name: str) -> str:
     """Normalise the name of a code system. National editions of ICD-10 share its chapters, and so its name."""
     name = name.strip().rstrip("/").replace("https://", "http://")

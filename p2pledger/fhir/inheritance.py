@@ -17,7 +17,7 @@ from functools import cache
 from typing import Any
 from urllib.parse import parse_qs
 
-from p2pledger.fhir.resources import local_id, server_of
+from p2pledger.fhir.resources import local_id, objects_in, server_of
 from p2pledger.fhir.sensitivity import Label
 from p2pledger.fhir.spans import ExtractedResource, Resource
 from p2pledger.moved import names_of
@@ -87,7 +87,7 @@ class RecordLinks:
         resource = item.resource
         names = {resource.get("id"), local_id(item.full_url or ""), *identifiers_of(resource)}
         known = frozenset(name for name in names if isinstance(name, str) and name)
-        return RecordLinks(item.resource_type, known, tuple(dict.fromkeys(_references(resource))))
+        return RecordLinks(item.resource_type, known, tuple(dict.fromkeys(_references(item))))
 
 
 def sources(item: ExtractedResource) -> frozenset[tuple[str | None, str]]:
@@ -114,7 +114,7 @@ class Link:
 
 def links(item: ExtractedResource) -> list[Link]:
     """Return the references from which a record can inherit labels, for a caller that has to fetch their targets."""
-    found = (link for value, element in _objects(item.resource) for link in _links_in(value, element))
+    found = (link for value, element in item.derived(_objects) for link in _links_in(value, element))
     return [link for link in dict.fromkeys(found) if _passes(link.kind or "", item.resource_type)]
 
 
@@ -124,7 +124,7 @@ def _links_in(value: Mapping[str, Any], element: str) -> Iterator[Link]:
     targets = list(_literal(value)) or list(_logical(value, element))
     if not targets and isinstance(address, str) and "?" in address:
         targets = [(local_id(address.partition("?")[0]), "")]
-    if not targets:
+    if all(kind in _PASS_NOTHING for kind, _ in targets):
         return
     is_required = (
         all(member.lstrip("_") in _REFERENCE_MEMBERS for member in value)
@@ -221,24 +221,19 @@ def _by_name(earlier: Iterable[EarlierRecord]) -> Mapping[str, list[tuple[str, t
     return known
 
 
-def _references(resource: Resource) -> Iterator[tuple[str | None, str]]:
+def _references(item: ExtractedResource) -> Iterator[tuple[str | None, str]]:
     """Yield (type if given, id or `system|value`) for every reference in a resource, at any depth."""
-    for value, element in _objects(resource):
+    for value, element in item.derived(_objects):
         yield from _literal(value)
         yield from _logical(value, element)
 
 
-def _objects(value: Any, element: str = "") -> Iterator[tuple[Mapping[str, Any], str]]:
-    """Yield every JSON object that could refer to a record, with the name of its element."""
-    if isinstance(value, dict):
-        if "reference" in value or "url" in value or "identifier" in value:
-            yield value, element
-        for member, inner in value.items():
-            if not isinstance(inner, str):
-                yield from _objects(inner, member)
-    elif isinstance(value, list):
-        for item in value:
-            yield from _objects(item, element)
+def _objects(item: ExtractedResource) -> list[tuple[Mapping[str, Any], str]]:
+    """Return every JSON object that could refer to a record, with the name of its element."""
+    found = objects_in(item.resource)
+    return [
+        (value, element) for value, element in found if "reference" in value or "url" in value or "identifier" in value
+    ]
 
 
 def _literal(value: Mapping[str, Any]) -> Iterator[tuple[str | None, str]]:

@@ -31,6 +31,24 @@ def organisation_references(resource: Resource) -> tuple[str, ...]:
     return tuple(found)
 
 
+def objects_in(value: Any) -> list[tuple[dict[str, Any], str]]:
+    """Return every JSON object in a value, in the order of the text, each with the name of its element."""
+    found: list[tuple[dict[str, Any], str]] = []
+    _collect(value, "", found)
+    return found
+
+
+def _collect(value: Any, element: str, found: list[tuple[dict[str, Any], str]]) -> None:
+    if isinstance(value, dict):
+        found.append((value, element))
+        for member, inner in value.items():
+            if type(inner) is not str:
+                _collect(inner, member, found)
+    elif isinstance(value, list):
+        for item in value:
+            _collect(item, element, found)
+
+
 def local_id(reference: str) -> str:
     """Return the id in `urn:uuid:<id>`, `Type/<id>`, `Type/<id>/_history/<n>` or an absolute URL."""
     return without_version(reference).removeprefix("urn:uuid:").rsplit("/", 1)[-1]
@@ -39,7 +57,7 @@ def local_id(reference: str) -> str:
 def server_of(address: str) -> str:
     """Return `https://server/fhir` for `https://server/fhir/Patient/7`, or an empty string if it is not a URL."""
     try:
-        is_address = "|" not in address and urlsplit(address).netloc != ""
+        is_address = address.count("/") > 1 and "|" not in address and urlsplit(address).netloc != ""
     except ValueError:  # A malformed URL such as `http://[server/Patient/7` counts as an unknown server.
         is_address = True
     return without_version(address).rsplit("/", 2)[0] if is_address else ""

@@ -4,6 +4,7 @@ import json
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from urllib.parse import quote, urlencode
 
 import msgspec
@@ -21,6 +22,7 @@ _BY_CONSENT = {
     "display": "The patient's consent decides what is shown",
 }
 """Every Bundle has this tag, so it does not reveal whether anything was left out."""
+_MODES = {mode: json.dumps({"search": {"mode": mode}}).encode() for mode in ("match", "include", "outcome")}
 _WRONG_PAGE = Fault(400, "invalid", "This page link has expired or belongs to another user. Search again.")
 
 
@@ -112,10 +114,8 @@ class Writer:
     def resource(self, item: ExtractedResource) -> bytes:
         """Return the resource's original bytes, with upstream URLs pointing to the gateway."""
         data = item.data
-        if self.upstream is None:
-            return data
-        for old, new in ((self.upstream, self.base), (_escaped(self.upstream), _escaped(self.base))):
-            data = data.replace(f'"{old}/'.encode(), f'"{new}/'.encode())
+        for old, new in () if self.upstream is None else _rewrites(self.upstream, self.base):
+            data = data.replace(old, new)
         return data
 
     def url(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> str:
@@ -132,10 +132,10 @@ class Writer:
     ) -> bytes:
         """Return a page of search results. `beside` holds included records and OperationOutcomes."""
         head = {"type": "searchset", **({} if total is None else {"total": total}), "link": _links(own, following)}
-        entries = [self._entry(item, {"search": {"mode": "match"}}) for item in items]
+        entries = [self._entry(item, _MODES["match"]) for item in items]
         for item in beside:
             mode = "outcome" if item.resource_type == "OperationOutcome" else "include"
-            entries.append(self._entry(item, {"search": {"mode": mode}}))
+            entries.append(self._entry(item, _MODES[mode]))
         return self._bundle(head, entries)
 
     def history(self, items: Sequence[ExtractedResource], total: int, own: str, following: str | None) -> bytes:
@@ -143,19 +143,30 @@ class Writer:
         entries = []
         for item in items:
             request = {"method": "PUT", "url": f"{item.resource_type}/{item.resource.get('id')}"}
-            entries.append(self._entry(item, {"request": request, "response": {"status": "200"}}))
+            entries.append(self._entry(item, json.dumps({"request": request, "response": {"status": "200"}}).encode()))
         head = {"type": "history", "total": total, "link": _links(own, following)}
         return self._bundle(head, entries)
 
-    def _entry(self, item: ExtractedResource, beside: dict[str, object]) -> bytes:
-        address = self.url((item.resource_type, str(item.resource.get("id"))))
-        rest = json.dumps(beside).encode()
-        return b'{"fullUrl":' + json.dumps(address).encode() + b',"resource":' + self.resource(item) + b"," + rest[1:]
+    def _entry(self, item: ExtractedResource, beside: bytes) -> bytes:
+        """Return an entry that also has the members of the JSON object `beside`."""
+        return b'{"fullUrl":%s,"resource":%s,%s' % (item.derived(_full_url, self.base), self.resource(item), beside[1:])
 
     @staticmethod
     def _bundle(head: dict[str, object], entries: Sequence[bytes]) -> bytes:
         found = json.dumps({"resourceType": "Bundle", "meta": {"tag": [_BY_CONSENT]}, **head}).encode()
         return found[:-1] + b',"entry":[' + b",".join(entries) + b"]}" if entries else found
+
+
+def _full_url(item: ExtractedResource, base: str) -> bytes:
+    return json.dumps(Writer(base, None).url((item.resource_type, str(item.resource.get("id"))))).encode()
+
+
+@lru_cache
+def _rewrites(upstream: str, base: str) -> list[tuple[bytes, bytes]]:
+    return [
+        (f'"{old}/'.encode(), f'"{new}/'.encode())
+        for old, new in ((upstream, base), (_escaped(upstream), _escaped(base)))
+    ]
 
 
 def _links(own: str, following: str | None) -> list[dict[str, str]]:

@@ -67,6 +67,8 @@ class Interface:
     """Whether a search can find its patients by its filters, such as a name."""
     sort_keys: frozenset[str] | None = None
     """If given, `_sort` can only be one of these keys."""
+    _narrowed: list[tuple[object, "Interface"]] = field(default_factory=list, init=False, repr=False, compare=False)
+    """The last argument and result of `in_front_of`, which every search needs."""
 
     def with_subscriptions(self) -> "Interface":
         """Return the interface with the Subscription type added."""
@@ -99,6 +101,11 @@ class Interface:
 
     def in_front_of(self, statement: Mapping[str, Any]) -> "Interface":
         """Return what an upstream server with this CapabilityStatement supports; everything if it lists no types."""
+        if not self._narrowed or self._narrowed[0][0] is not statement:
+            self._narrowed[:] = [(statement, self._narrow(statement))]
+        return self._narrowed[0][1]
+
+    def _narrow(self, statement: Mapping[str, Any]) -> "Interface":
         rest: Iterable[Mapping[str, Any]] = statement.get("rest", ())
         server = next((one for one in rest if one.get("mode") == "server"), {})
         codes = [one.get("code") for one in server.get("interaction", ())]

@@ -192,6 +192,7 @@ def start(
     become_daemon()
     configure_logs(setup.config.log_level, setup.config.log_format)
     gc.freeze()  # Otherwise every full garbage collection scans all modules, and delays every response.
+    gc.set_threshold(10_000)  # Parsed records are many small containers without cycles.
     run_workers(setup, run_process)
 
 

@@ -27,6 +27,7 @@ from p2pledger.fhir.sensitivity import Label, restricted
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.http.errors import NOT_FOUND, Ended
 from p2pledger.gateway.search.definitions import patient_filter, values_at
+from p2pledger.gateway.turns import Turn
 from p2pledger.gateway.upstream import SEARCH_REFUSED, Upstream
 from p2pledger.primitives.errors import InvalidInput
 
@@ -108,7 +109,7 @@ class LabelLookup:
     @property
     def own(self) -> list[tuple[str, ...]]:
         """The labels that each item has by its own content. It may inherit more."""
-        return [restricted(record.own) for record in self._answer]
+        return [restricted(record.own) if record.own else ("N",) for record in self._answer]
 
     @property
     def has_failed(self) -> bool:
@@ -341,7 +342,8 @@ class _Fetcher:
         for item, record in zip(items, related, strict=True):
             self._named.setdefault(_key(item), [item])
             for kind, name in record.references:
-                self._referrers[record.kind, name].append((kind, item))
+                if kind is None or kind in REFERRERS:
+                    self._referrers[record.kind, name].append((kind, item))
 
     async def _search_chart(
         self, kind: str, parameters: Sequence[tuple[str, str]], most: int | None = None
@@ -364,7 +366,7 @@ class _Fetcher:
         return await self._request(search)
 
     async def _request(self, send: Callable[[], Awaitable[T]]) -> T | None:
-        async with self._turn:
+        async with Turn(self._turn):
             self._requests_left -= 1
             return await self.attempt(send) if self._requests_left >= 0 else None
 
@@ -403,7 +405,7 @@ def _any_of(values: Iterable[str]) -> str:
 
 
 def _key(item: ExtractedResource) -> _Key:
-    return item.resource_type, str(item.resource.get("id"))
+    return item.resource["resourceType"], str(item.resource.get("id"))
 
 
 def _batches(names: Iterable[str]) -> Iterator[Sequence[str]]:

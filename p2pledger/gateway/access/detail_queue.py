@@ -20,6 +20,8 @@ from nacl.secret import SecretBox
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.access.lease_chains import SCHEMA, LeaseChains
+from p2pledger.gateway.turns import Turn
+from p2pledger.node.environment import in_a_thread
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import P2PLedgerError, StoreError
 from p2pledger.vault.details_wire import DETAILS_BYTES, AccessDetail
@@ -52,11 +54,15 @@ class DetailQueue:
         """Return once the details are on disk, even if the request is cancelled meanwhile."""
         batch, place = self._next, len(self._next.answers)
         batch.answers.append(details)
+
+        def write() -> None:
+            batch.kept = self._insert(batch.answers)
+
         with trio.CancelScope(shield=True):
-            async with self._writing:
+            async with Turn(self._writing):
                 if batch is self._next:
                     self._next = _Batch()
-                    batch.kept = await trio.to_thread.run_sync(self._insert, batch.answers)
+                    await in_a_thread(write)
         if batch.kept is None:
             raise StoreError(f"{self._path} cannot be written")
         if not batch.kept[place]:
@@ -75,9 +81,11 @@ class DetailQueue:
         """Deliver the details that are waiting now. Raises what the custodian service does."""
         async with self._sending:
             newest = await trio.to_thread.run_sync(self._newest)
-            while rows := await trio.to_thread.run_sync(self._oldest, newest):
+            while newest and (rows := await trio.to_thread.run_sync(self._oldest, newest)):
                 await self._office.keep_details(list(rows.values()))
                 await trio.to_thread.run_sync(self._delete, max(rows))
+                if max(rows) == newest:
+                    return
 
     async def send_always(self) -> None:
         """Deliver details until cancelled. A failure is logged once, when it begins."""

@@ -9,13 +9,13 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from functools import partial
+from functools import lru_cache, partial
 from typing import TypeAlias, get_args
 
 from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
 from p2pledger.custodian.ingest.seal import compartment_name
 from p2pledger.fhir.clinical_dates import months_of
-from p2pledger.fhir.compartments import CLASSES, RELATED_CLASSES, class_of
+from p2pledger.fhir.compartments import CLASSES, RELATED_CLASSES, ResourceClass, class_of
 from p2pledger.fhir.origins import IN_THE_NAME_OF, UNKNOWN, OriginResolver
 from p2pledger.fhir.sensitivity import Label
 from p2pledger.fhir.spans import ExtractedResource
@@ -164,6 +164,7 @@ class CompartmentHandles:
         return found
 
 
+@lru_cache(maxsize=256)
 def _ordinary(resource_type: str) -> ExtractedResource:
     return ExtractedResource(0, resource_type.encode(), {"resourceType": resource_type})
 
@@ -193,11 +194,18 @@ def limits_classes(consents: Sequence[Consent]) -> bool:
     return any(limits != (None, None) for limits in named)
 
 
-def _months(item: ExtractedResource) -> tuple[int, int]:
-    """Return the record's first and last month. A record without a readable date belongs to the current month."""
+def _class_and_months(item: ExtractedResource) -> tuple[ResourceClass, tuple[int, int] | None]:
+    """Return the record's class, and its first and last month if it has a readable date."""
     with suppress(Rejected):
-        if months := months_of(item.resource):
-            return months
+        return class_of(item.resource), months_of(item.resource)
+    return class_of(item.resource), None
+
+
+def _ref_by_content(item: ExtractedResource) -> RecordRef:
+    return RecordRef(sha256(item.data)[:16], 0)
+
+
+def _this_month() -> tuple[int, int]:
     now = datetime.now(UTC)
     return (now.year * 100 + now.month,) * 2
 
@@ -236,11 +244,10 @@ class _Marks:
         return tuple(self.entry(item, own, organisation) for item, own in zip(items, labels, strict=True))
 
     def entry(self, item: ExtractedResource, labels: Sequence[str], organisation: bytes) -> IndexEntry:
-        resource = item.resource
-        resource_class = class_of(resource)
-        first, last = _months(item)
+        resource_class, months = item.derived(_class_and_months)
+        first, last = months or _this_month()
         compartment = self.of("compartment", compartment_name(resource_class, labels))
-        further = list(self._further(item, first, last))
+        further = list(self._further(item, first, last)) if self.excluded or self.excluded_months else []
         related = RELATED_CLASSES.get(item.resource_type, ()) if self.limits_classes else ()
         further += (self.of("compartment", compartment_name(one, labels)) for one in related)
         label_handles = {self.of("label", label) for label in labels if label != "N"}
@@ -262,7 +269,7 @@ class _Marks:
     def _ref(self, item: ExtractedResource) -> RecordRef:
         """Return a name for the record. If consents name records, all its versions get the one that they use."""
         if not self.named.records:
-            return RecordRef(sha256(item.data)[:16], 0)
+            return item.derived(_ref_by_content)
         return upstream_ref(self.of("author", copies_name(f"{item.resource_type}/{item.resource.get('id') or ''}")))
 
     def _authors(self, item: ExtractedResource, origins: Origins) -> tuple[bytes, ...]:

@@ -184,6 +184,10 @@ def versioned(name: str, version: object) -> str:
 
 
 def _name(item: ExtractedResource) -> str:
+    return item.derived(_versioned_name)
+
+
+def _versioned_name(item: ExtractedResource) -> str:
     version = next(values_at(item.resource, ["meta", "versionId"]), None)
     return cut(versioned(f"{item.resource_type}/{item.resource.get('id')}", version), _NAME_MAX)
 

@@ -74,8 +74,10 @@ class Scopes:
     def show(self, resource: Mapping[str, Any]) -> bool:
         """Whether any of them lets this resource be seen."""
         kind = str(resource.get("resourceType"))
-        reading = (one for one in self.granted if one.covers(kind, "r") or one.covers(kind, "s"))
-        return any(one.shows(resource) for one in reading) and self.remit.shows(resource)
+        for one in self.granted:
+            if (one.covers(kind, "r") or one.covers(kind, "s")) and (not one.conditions or one.shows(resource)):
+                return self.remit.shows(resource)
+        return False
 
     def let(self, deed: Deed, resource: Mapping[str, Any]) -> bool:
         """Whether any of them lets this be done with the resource."""

@@ -11,6 +11,7 @@ from p2pledger.gateway.http.limits import hold
 from p2pledger.gateway.http.transport import PooledTransport
 
 ANSWER_BYTES_MAX = 64 * 1024 * 1024
+_USUAL = {"Accept": "*/*", "Accept-Encoding": "gzip, deflate", "User-Agent": f"python-httpx2/{httpx2.__version__}"}
 
 
 @cache
@@ -51,12 +52,17 @@ async def _asked(
 ) -> tuple[int, Mapping[str, str], bytes]:
     body = bytearray()
     try:
-        async with http.stream(method, url, headers=headers, content=content or None) as response:
+        # Building the request here spares the client from merging its defaults into it, which costs more.
+        request = httpx2.Request(method, url, headers=_USUAL | headers, content=content or None, cookies=http.cookies)
+        response = await http.send(request, stream=True)
+        try:
             async for chunk in response.aiter_bytes():
                 hold(len(chunk))
                 body += chunk
                 if len(body) > ANSWER_BYTES_MAX:
                     raise Ended(failure)
             return int(response.status_code), response.headers, bytes(body)
+        finally:
+            await response.aclose()
     except (httpx2.HTTPError, httpx2.InvalidURL, OSError) as error:
         raise Ended(failure) from error

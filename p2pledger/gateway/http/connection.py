@@ -19,6 +19,7 @@ from anycorn.typing import ConnectionState
 from anycorn.utils import default_tls_extension
 from starlette.types import ASGIApp, Message, Scope
 
+from p2pledger.gateway.turns import Turn
 from p2pledger.network.streams import FastTlsStream
 
 STALL_S, PIECE_BYTES = 20.0, 64 * 1024
@@ -83,17 +84,11 @@ class Connection:
         if not whole:
             return
         with trio.CancelScope(shield=True) as stall, suppress(*_BROKEN):
-            if self._sending.locked():
-                await self._sending.acquire()
-            else:
-                self._sending.acquire_nowait()
-            try:
+            async with Turn(self._sending):
                 for start in range(0, len(whole), PIECE_BYTES):
                     stall.deadline = trio.current_time() + STALL_S
                     await self._stream.send_all(whole[start : start + PIECE_BYTES])
                 return
-            finally:
-                self._sending.release()
         await self._close()
 
     async def _close(self) -> None:

@@ -137,7 +137,7 @@ class SearchPages:
         included = await self._included(cursor, matches, shown.patients)
         new = [item for item in included.items.values() if _mark(item) not in cursor.included]
         marks = (*cursor.included, *map(_mark, new))[:_INCLUDED_MAX] if cursor.directory else ()
-        sealed = self.cursors.seal(replace(cursor.after(), included=marks))
+        sealed = self.cursors.seal(replace(cursor.after(), included=marks)) if has_more else ""
         following = self.writer.url(cursor.path, [(CURSOR, sealed)]) if has_more else None
         own, items = self.writer.url(cursor.path, cursor.own), [subset(item, cursor.subset) for item in matches]
         headers = LATER if shown.is_journalled or included.is_journalled else {}
