@@ -1,9 +1,11 @@
 """A state tree that becomes deeper: Python, native code and the simulator's checker agree, and proofs stay sound."""
 
+from importlib.util import find_spec
 from random import Random
 
 import pytest
 
+from p2pledger import USES_NATIVE
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import ProofError
 from p2pledger.sim.checker.encoding import state_root
@@ -26,6 +28,8 @@ def test_all_implementations_agree_at_every_step(depths: tuple[int, ...]) -> Non
     """Keys change meanwhile, and the nodes are sometimes loaded afresh, as after a restart."""
     random, state, stored = Random(len(depths)), dict(FULL), Tree(FULL)
     both = [PythonNodes(stored.records.get), inner_nodes(stored.records.get)]
+    if USES_NATIVE and find_spec("p2pledger_native"):
+        assert not isinstance(both[1], PythonNodes), "the native code failed its self-test; run 'make native'"
     for before, depth in zip((6, *depths), depths, strict=False):
         for done in (3, SHARED, SHARED + 1, SHARED + 1, BUCKETS, BUCKETS):
             changes = {key: random.choice([None, b"", random.randbytes(2)]) for key in random.sample(KEYS, 7)}
