@@ -111,5 +111,7 @@ def test_a_slow_phone_proves_300_visits(world: World, visit: Visit) -> None:
         patient.misses("Checking…")
         times.append(patient.page.evaluate(PROOFS))
     patient.misses("Anything newer is missing")
-    assert patient.page.locator(".thread li").count() == VISITS
+    while patient.page.get_by_text("Show older entries").count():
+        patient.press("Show older entries")
+    assert patient.page.locator(".thread ol > li").count() == VISITS
     print(f"{VISITS} visits proven: median {median(times):.0f} ms, best {min(times):.0f} ms")

@@ -27,7 +27,7 @@
 </script>
 
 <li class={outcomeOf(line)}>
-  <h3>{who(view, line, explanations.nameOf(line))}</h3>
+  <h3>{who(view, line)}</h3>
   <p class="row">
     {#if explanation?.roles.length}<span class="badge">{listOf(explanation.roles, told.roles)}</span>{/if}
     <At {person} {patient} />

@@ -11,7 +11,6 @@ export const lineId = (line: Line): string => `${line.pid} ${line.number}`
 export class Explanations {
   hasFailed = $state(false)
   private readonly lines = new SvelteMap<string, Explanation>()
-  private readonly names = new SvelteMap<string, string>()
   /** A renewed view has new `Line` objects, so its lines are explained again, and new answers appear. */
   private readonly explained = new WeakSet<Line>()
   private loading = Promise.resolve()
@@ -24,11 +23,6 @@ export class Explanations {
 
   of(line: Line): Explanation | undefined {
     return this.lines.get(lineId(line))
-  }
-
-  /** The reader's name, if the employer has signed it. */
-  nameOf(line: Line): string | undefined {
-    return this.names.get(staffId(line))
   }
 
   /** Requests run one after the other, because a visitor may hold only two connections to the vault. */
@@ -67,7 +61,9 @@ export class Explanations {
   private add(line: Line, explanation: Explanation): void {
     const { ledger, view } = this.patient
     const signed = explanation.signedName
-    if (signed && signed.name !== this.nameOf(line) && isNameSigned(ledger.chain, view.members, line, signed)) this.names.set(staffId(line), signed.name)
+    if (signed && signed.name !== view.names[staffId(line)] && isNameSigned(ledger.chain, view.members, line, signed)) {
+      this.patient.view = { ...view, names: { ...view.names, [staffId(line)]: signed.name } } // Other screens name readers too.
+    }
     this.lines.set(lineId(line), explanation)
     this.explained.add(line)
   }

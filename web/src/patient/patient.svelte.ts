@@ -43,7 +43,7 @@ export class Patient {
     try {
       const view = await fetchView(this.ledger, this.persona, this.view.height, this.signed)
       if (view === null) throw new Refused(Code.notOwner)
-      this.view = await keep(`view/${this.id}`, view)
+      this.view = await keep(`view/${this.id}`, { ...view, names: { ...this.view.names, ...view.names } })
       this.trouble = null
     } catch (error) {
       this.trouble = error

@@ -20,13 +20,13 @@ export const outcomeOf = (line: Line) => (line.decision !== 0 && line.outageMs =
 /** No visit: the custodian has given records new versions. */
 const isChange = (line: Line) => line.person !== null && equal(line.person, line.organisation)
 
-export function who(view: View, line: Line, signedName?: string): string {
+export function who(view: View, line: Line): string {
   if (line.person && equal(line.person, view.pid)) return told.you
   if (line.basis === 'proxy') return words.may.proxy
   const house = memberOf(view.members, line.organisation)
   if (!house || line.decision === Code.unknownActor) return told.stranger // anybody can name any organisation
   if (isChange(line)) return house.name
-  const name = signedName ?? view.names[staffId(line)]
+  const name = view.names[staffId(line)]
   return name ? `${name}, ${house.name}` : told.somebody(house.name)
 }
 
