@@ -76,9 +76,9 @@ class Region:
             evidence_commit=self._hash(),
         )
 
-    def request(self, patient: Persona, reader: Persona) -> AccessRequest:
+    def request(self, patient: Persona, reader: Persona, access_id: bytes | None = None) -> AccessRequest:
         """Return a request for some records of one kind."""
-        return self._request(patient, reader, (self._hash()[:16], self._hash()), 1)
+        return self._request(patient, reader, (access_id or self._hash()[:16], self._hash()), 1)
 
     def read(self, patient: Persona) -> bytes:
         """Return the transaction of such a request by any physician."""

@@ -45,14 +45,27 @@ async def released(folder: Path, *arguments: object, stdin: bytes) -> str:
 
 
 async def test_every_log_is_proven_during_and_after_it(consortium: Callable[..., Cluster], tmp_path: Path) -> None:
-    cluster, chance = consortium(4, rules=2, has_records=False, params={"timeout_ms": 5_000}), Random(1)
-    first, *_, victim = cluster.names
-    region = Region(Home.load(cluster.homes[first], {}), PATIENTS, 20, lambda: time.time_ns() // 1_000_000)
-    read = chance.choices(region.patients, [1 / rank for rank in range(1, PATIENTS + 1)], k=LINES)
-    old = Counter(patient.did for patient in read)
-    lengths = old.copy()
+    cluster = consortium(4, rules=2, has_records=False, params={"timeout_ms": 5_000})
+    old = await write_old_chain(cluster, tmp_path / "release")
+    await migrate_and_prove(cluster, tmp_path / "release", old)
+
+
+def region_of(cluster: Cluster) -> Region:
+    return Region(Home.load(cluster.homes[cluster.names[0]], {}), PATIENTS, 20, lambda: time.time_ns() // 1_000_000)
+
+
+async def write_old_chain(cluster: Cluster, release: Path) -> Counter[bytes]:
+    """Have the release's contracts and stores write the chain, and return the length of each log."""
+    region = region_of(cluster)
+    read = Random(1).choices(region.patients, [1 / rank for rank in range(1, PATIENTS + 1)], k=LINES)
     history = b"".join(map(msgpack.packb, chain(region.staffing(), region.enrolment(), map(region.read, read))))
-    await released(tmp_path / "release", "-m", "bench.history", *cluster.homes.values(), stdin=history)
+    await released(release, "-m", "bench.history", *cluster.homes.values(), stdin=history)
+    return Counter(patient.did for patient in read)
+
+
+async def migrate_and_prove(cluster: Cluster, release: Path, old: Counter[bytes]) -> None:
+    region, chance, lengths = region_of(cluster), Random(2), old.copy()
+    first, *_, victim = cluster.names
     start_governed(cluster)
     await cluster.wait_ready(timeout_s=300)
     done = trio.Event()
@@ -61,7 +74,7 @@ async def test_every_log_is_proven_during_and_after_it(consortium: Callable[...,
         async with open_ledger(cluster.founding, cluster.addresses(), reader.signing) as ledger:
             while not done.is_set():
                 patient = chance.choice(region.patients)
-                await ledger.submit(region.request(patient, reader))
+                await ledger.submit(region.request(patient, reader, chance.randbytes(16)))
                 lengths[patient.did] += 1
 
     async with (
@@ -94,7 +107,7 @@ async def test_every_log_is_proven_during_and_after_it(consortium: Callable[...,
     pids, program = " ".join(pid.hex() for pid in lengths).encode(), Path(__file__).with_name("released_logs.py")
     for name in cluster.names:
         port = cluster.member(name).ports()["client"]
-        proven = await released(tmp_path / "release", program, cluster.homes[name], name, port, stdin=pids)
+        proven = await released(release, program, cluster.homes[name], name, port, stdin=pids)
         for pid, counts in zip(lengths, proven.splitlines(), strict=True):
             at_checkpoint, newer = map(int, counts.split())
             assert at_checkpoint >= old[pid] and at_checkpoint + newer == lengths[pid]
