@@ -32,7 +32,10 @@ def check_offer(genesis: NextGenesis, old: EpochConfigs, own: bytes, told: Chain
         raise InvalidInput("your own organisation has not signed this genesis: do not follow it, and contact them")
     known = {card.account for card in old.founding.genesis.cards if card.organisation == own}
     if card.account not in known and told is None:
-        raise InvalidInput(f"{card.name!r} has signed with a key that is new to you: ask it for the new chain's id")
+        raise InvalidInput(
+            f"{card.name!r} has signed with a key that is new to you: ask it for the new chain's id, "
+            "and give that with --chain"
+        )
     return card
 
 
