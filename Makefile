@@ -239,7 +239,7 @@ build/peers/clients/.npm: $(wildcard tests/peers/clients/package*.json tests/pee
 	cd build/peers/clients && npm ci --omit=optional --legacy-peer-deps --no-audit --no-fund --loglevel=error
 	@touch $@
 
-gateway-figures: $(VENV)/.dev build/peers/classpath  ## the gateway's latency and throughput, and a replay of a hospital's day; for a quiet machine
+gateway-figures: $(VENV)/.dev build/peers/jpa/classpath  ## the gateway's latency and throughput, and a replay of a hospital's day; for a quiet machine
 	$(PY) -m bench.gateway --patients 6 --rounds 1
 	$(PY) -m bench.gateway.replay --reads 300
 
