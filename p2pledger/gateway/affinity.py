@@ -6,13 +6,15 @@ has what belongs to the whole gateway: exports, subscriptions, and the requests 
 """
 
 from dataclasses import dataclass
+from functools import partial
 from hashlib import sha256
 
+import msgspec
 import trio
 from starlette.requests import Request
 from starlette.responses import Response
 
-from p2pledger.gateway.auth.tokens import TokenCheck
+from p2pledger.gateway.auth.tokens import Bearer, TokenCheck
 from p2pledger.gateway.http.errors import Ended
 from p2pledger.gateway.http.forwarding import NO_WORKER, Endpoint, Forwarding
 from p2pledger.gateway.http.limits import hold
@@ -35,10 +37,8 @@ class Affinity:
 
     def placed(self, endpoint: Endpoint, route: str, limit_s: float) -> Endpoint:
         """Return an endpoint that has `endpoint` answer in the right worker. It may raise Ended."""
-        known_as, is_shared = (
-            self.forwarding.register(endpoint),
-            "$export" in route or route.startswith("/Subscription"),
-        )
+        known_as = self.forwarding.register(partial(_answer_forwarded, endpoint))
+        is_shared = "$export" in route or route.startswith("/Subscription")
 
         async def answer(request: Request) -> Response:
             worker = 0 if is_shared else await self._callers_worker(request, limit_s)
@@ -63,3 +63,9 @@ class Affinity:
                 return 0
             return worker_of(caller.subject, self.workers)
         return 0
+
+
+async def _answer_forwarded(endpoint: Endpoint, request: Request) -> Response:
+    if VERIFIED_CALLER in request.scope:  # It arrives as plain values.
+        request.scope[VERIFIED_CALLER] = msgspec.convert(request.scope[VERIFIED_CALLER], Bearer)
+    return await endpoint(request)

@@ -17,7 +17,6 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.types import Message
 
-from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.gateway.http.errors import Ended, Fault
 from p2pledger.gateway.http.limits import Room
 from p2pledger.gateway.portal_wire import VERIFIED_CALLER
@@ -96,8 +95,6 @@ class Forwarding:
             with suppress(*_BROKEN):
                 while True:
                     endpoint, scope = await link.receive()
-                    if VERIFIED_CALLER in scope:
-                        scope[VERIFIED_CALLER] = msgspec.convert(scope[VERIFIED_CALLER], Bearer)
                     with room.share():
                         await link.respond(await self._endpoints[endpoint](Request(scope, link.pull)))
         except Exception as error:
