@@ -56,6 +56,8 @@ async def patient_records(
 
 async def in_charts(upstream: Upstream, items: Sequence[ExtractedResource]) -> list[ChartRecord]:
     """Assign records to their patients, keeping their order, and leave out those that are in nobody's chart."""
+    if all(item.resource_type != "Provenance" for item in items):  # Then each record names its patient itself.
+        return [ChartRecord(item, min(owners)) for item in items if len(owners := upstream.owners(item)) == 1]
     targets = [_targets(upstream, item) for item in items]
     known = {_name(item): item for item in items if item.resource_type != "Provenance"}
     known |= await _fetched(upstream, {name for names in targets for name in names if name and name not in known})
