@@ -243,10 +243,7 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
             accesses, leased = SharedAccesses(decisions), LeaseLookups(leases)
             records = OverlayReading(upstream, directory, decisions, labeller, accesses, leases.pace, leased=leased)
             changes = OverlayWriting(upstream, directory, records, base)
-            if setup.welcome:
-                key, log = staff_keys.offer_key(), Disclosures(details, directory, base)
-                guests.append(FederationHandler(upstream, directory, labeller, writer, setup.welcome, key, log))
-                guests.append(DiscoveryHandler(upstream, directory, Guests(directory, setup.welcome)))
+            guests = _guest_handlers(setup, upstream, labeller, directory, writer, details)
         else:
             records = VaultReading(list(_custodians(setup, links, office)), directory, sessions)
             changes = VaultWriting(directory, records, ChainRules(ledger))
@@ -278,21 +275,9 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
         beside.append(SummaryHandler(directory, decisions, fhir=fhir, organisation=setup.card.name))
         fhir = replace(fhir, beside=[*beside, *(_elsewhere(fhir, one.house, one) for one in remotes)])
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
+        parts = fhir, directory, ledger, journal, decisions, upstream, registry, exports, sender
         with closing(details):
-            yield Running(
-                fhir,
-                directory,
-                ledger,
-                journal,
-                decisions,
-                upstream,
-                registry,
-                exports,
-                sender,
-                patient,
-                tried,
-                lease_closer=closer,
-            )
+            yield Running(*parts, patient, tried, lease_closer=closer)
         nursery.cancel_scope.cancel()
 
 
@@ -310,6 +295,24 @@ def _subscription_sender(
 ) -> SubscriptionSender:
     folder = SubscriptionFolder(setup.folder / "subscriptions")
     return SubscriptionSender(folder, directory, http, allowed_by(setup.config.subscriptions), setup.now_s)
+
+
+def _guest_handlers(
+    setup: GatewaySetup,
+    upstream: Upstream,
+    labeller: Labeller,
+    directory: MemberDirectory,
+    writer: Writer,
+    details: DetailQueue,
+) -> list[Routed]:
+    """Return the handlers for other members' gateways, if any are welcome."""
+    if not setup.welcome:
+        return []
+    key, log = setup.staff_keys().offer_key(), Disclosures(details, directory, setup.config.base.rstrip("/"))
+    return [
+        FederationHandler(upstream, directory, labeller, writer, setup.welcome, key, log),
+        DiscoveryHandler(upstream, directory, Guests(directory, setup.welcome)),
+    ]
 
 
 def _deciders(

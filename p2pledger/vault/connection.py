@@ -79,7 +79,7 @@ class VaultConnection:
         body = encode(question)
         if isinstance(question, CustodianRequest):  # Other requests carry only our own data, often megabytes of it.
             decode(QUESTION, body, MEMBER_FRAME_BYTES_MAX)
-        with call_span("vault service"):
+        with call_span("vault-service"):
             body = await self._conversation.ask(body if reader is None else self._speaker.in_name_of(reader, body))
         try:
             answer: Answer = decode(ANSWER, body, MEMBER_FRAME_BYTES_MAX)

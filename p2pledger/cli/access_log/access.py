@@ -154,11 +154,7 @@ def request(
     if colleague is not None:
         make_draft(connection, reader.signing, operation, [cosigner(connection, colleague)], target)
         return
-
-    async def work(ledger: "LedgerClient") -> "Receipt":
-        return await ledger.submit(operation)
-
-    _show_answer(connection, connection.ask(reader.signing, work))
+    _show_answer(connection, connection.ask(reader.signing, lambda ledger: ledger.submit(operation)))
 
 
 def _patient_and_compartments(

@@ -149,14 +149,8 @@ def serve(
             routes = staff_routes(employer, flow, operators, custodians, vault, doctor, portal, upstream, font=font)
             officers = OfficerCalls(employer, routes.devices, vault, home)
             visitor = forwarded_visitor_of if proxied else None
-            app = pages_app(
-                connection.founding(),
-                nodes,
-                names,
-                visitor=visitor,
-                further=routes.all(officers.all()),
-                sender=home.card.name,
-            )
+            further, sender = routes.all(officers.all()), home.card.name
+            app = pages_app(connection.founding(), nodes, names, visitor=visitor, further=further, sender=sender)
             nursery.start_soon(routes.charts.prepare)
             await nursery.start(serve_pages, app, listen)
             say(f"staff: {party.base}/?staff")

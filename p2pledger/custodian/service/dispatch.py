@@ -199,15 +199,8 @@ class CustodianDispatcher:
                 return await self._intake.take(question)
             case ReviseRecord():
                 return await self._intake.revise(question)
-            case Enrol():
-                return await self.staff.enrol(question)
-            case CheckStaffList():
-                await self.staff.require_sound_list()
-                return Done()
-            case FindStaff():
-                return IdentifierReply(await trio.to_thread.run_sync(self.staff.subject_of, question.account))
-            case CosignEmergency():
-                return await self.staff.cosign(question)
+            case Enrol() | CheckStaffList() | FindStaff() | CosignEmergency():
+                return await self._about_staff(question)
             case KeepSlip():
                 await self._slips.keep(question.slip, await self._readers.request(question.access_id))
                 return Done()
@@ -255,6 +248,19 @@ class CustodianDispatcher:
         if patient.organisation != self._wallet.organisation:
             raise Rejected(Code.E_ROLE, "this is not the current key of a patient")
         return PatientKeyReply(patient.did, patient.box)
+
+    async def _about_staff(self, question: Enrol | CheckStaffList | FindStaff | CosignEmergency) -> Answer:
+        match question:
+            case Enrol():
+                return await self.staff.enrol(question)
+            case CheckStaffList():
+                await self.staff.require_sound_list()
+                return Done()
+            case FindStaff():
+                return IdentifierReply(await trio.to_thread.run_sync(self.staff.subject_of, question.account))
+            case CosignEmergency():
+                return await self.staff.cosign(question)
+        assert_never(question)
 
     async def _about_enrolment(self, question: EnrolmentRequest) -> EnrolmentReply:
         match question:
