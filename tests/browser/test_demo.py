@@ -53,8 +53,8 @@ def test_a_newcomer_watches_the_network_and_searches_it(demo: Demo) -> None:
     newcomer.sees("in blocks 1 to")
     can_use_anywhere(newcomer, "The ledger is running.")
 
-    page.get_by_role("row").filter(has_text="Governance").get_by_role("link").last.click()
-    can_use_anywhere(newcomer, "This block contains the transaction (Governance)")
+    page.get_by_role("table", name="Transactions").get_by_role("link").first.click()
+    can_use_anywhere(newcomer, "This block contains the transaction")
     title, block_hash = page.locator("h1").inner_text(), page.locator("dd code").first.inner_text()
     searches(newcomer, "1")
     expect(page.locator("h1")).to_have_text("Block 1")
@@ -71,6 +71,10 @@ def test_a_newcomer_watches_the_network_and_searches_it(demo: Demo) -> None:
 def test_each_role_is_one_button_away(demo: Demo) -> None:
     demo.patient().sees(f"{B}: Complete up to")
     demo.staff("Doctor", B).sees("Patient's number")
+    clerk = demo.staff("Front desk")
+    clerk.type("Patient's number", PATIENT_NUMBERS[A])
+    clerk.press("Find")
+    clerk.sees("Fidel Bins")
     demo.staff("Privacy officer").sees("Reason given")
     can_use_anywhere(demo.staff("Operator"), "Nothing is wrong.")
 
@@ -113,6 +117,8 @@ def test_an_emergency_is_named_reported_reviewed_answered_and_exported(demo: Dem
     expect(entry).to_contain_text(f"{PEOPLE[OFFICER]} answered on")
     expect(entry).to_contain_text("He mistyped the number.")
     can_use_anywhere(patient, "complain to your data protection authority")
+    patient.go("Block this person")
+    patient.page.get_by_role("radio", name=name).check()
 
 
 def reviews(officer: Visitor, doctor: str) -> None:
