@@ -235,3 +235,6 @@ def test_one_log_and_one_list_of_permissions_name_a_silent_hospital(hospitals: H
     expect(row(patient, "Penicillin")).to_be_visible()
     is_usable(patient, f"Incomplete: records from {B} could not be loaded.", "silent")
     patient.misses("None recorded")
+    patient.page.unroute(second)
+    patient.page.get_by_role("button", name="Try again").last.click()
+    expect(row(patient, "Latex")).to_be_visible()

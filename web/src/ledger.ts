@@ -97,12 +97,16 @@ export class Ledger {
     return this.places.gateways?.includes(hex(organisation)) ?? false
   }
 
-  /** Ask an organisation's portal server from where it serves records. Null if it does not say. */
-  async recordSources(organisation: Bytes): Promise<{ vault: boolean; gateway: boolean } | null> {
+  /** Ask an organisation's portal server from where it serves records. Throws Unavailable. */
+  async recordSources(organisation: Bytes): Promise<{ vault: boolean; gateway: boolean }> {
     const member = hex(organisation)
     const server = this.serverOf(member)
     const places = server === location.href ? this.places : await served<Kept['ledger']>(new URL('./ledger.json', server).href)
-    return places && { vault: places.vaults?.includes(this.nodeOf(member)!) ?? false, gateway: places.gateways?.includes(member) ?? false }
+    if (places) return { vault: places.vaults?.includes(this.nodeOf(member)!) ?? false, gateway: places.gateways?.includes(member) ?? false }
+    // A portal of release 0.2.0 has no gateway, and lets other members' pages read only the names of staff.
+    const isOld = await fetch(new URL('./names/nobody', server), { signal: AbortSignal.timeout(15_000) }).then((answer) => answer.ok, () => false)
+    if (!isOld) throw new Unavailable('the portal does not answer')
+    return { vault: true, gateway: false }
   }
 
   /** Where questions of somebody at this organisation go. */

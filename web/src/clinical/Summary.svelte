@@ -47,6 +47,7 @@
   const allergens = $derived([...new Set(allergies.map((one) => one.title))])
   const critical = $derived([chart.of('results'), chart.of('vitals')].flatMap((entries) => seriesOf(entries).map((series) => series[0]!)).filter(isDangerous))
   const uncovered = $derived(SECTIONS.filter((one) => one !== 'drugs' && chart.status(one).isUncovered))
+  const failures = $derived(Map.groupBy(chart.feeds.filter((one) => one.trouble), (one) => one.source.name))
   const silent = $derived(chart.hospitals.filter((one) => chart.feeds.every((feed) => feed.source.name !== one || (!feed.entries.length && !feed.trouble))))
 </script>
 
@@ -70,10 +71,8 @@
     {#each critical as entry (entry.record)}<p>{told.critical} <EntryName {entry} /> <strong>{entry.detail}</strong> · {dateText(entry.date)}</p>{/each}
   </div>
 {/if}
-{#each chart.feeds as feed (feed)}
-  {#if feed.trouble}{@render trouble(feed.trouble, `${feed.source.name}: `)}{/if}
-{/each}
-{#if chart.feeds.some((one) => one.trouble)}<p class="actions"><button onclick={chart.retry}>{words.errors.again}</button></p>{/if}
+{#each failures as [hospital, [feed]] (hospital)}{@render trouble(feed!.trouble, `${hospital}: `)}{/each}
+{#if failures.size}<p class="actions"><button onclick={chart.retry}>{words.errors.again}</button></p>{/if}
 {#if uncovered.length || chart.isLimited}
   <p class="note info small">
     {#if uncovered.length}{told.uncovered(uncovered.map((one) => told.sections[one]).join('; '))}{/if}

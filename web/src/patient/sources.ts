@@ -94,9 +94,8 @@ export function onlineSources(patient: Patient, wallet: Wallet, onClosed: () => 
     binary: (id) => sources[kind].binary(id),
     async *load(wanted) {
       const offered = await patient.ledger.recordSources(patient.persona.organisation)
-      // A portal of release 0.2.0 does not tell other members' pages what it offers. It can only have a vault.
-      if (offered ? offered[kind] : kind === 'vault') yield* sources[kind].load(wanted)
-      else yield* SECTIONS.map((section): Page => ({ section, records: [], coverage: offered ? 'full' : 'limited', hasMore: false }))
+      if (offered[kind]) yield* sources[kind].load(wanted)
+      else yield* SECTIONS.map((section): Page => ({ section, records: [], coverage: 'full', hasMore: false }))
     },
   }))
 }
