@@ -70,7 +70,11 @@ export default defineConfig({
     modulePreload: { polyfill: false },
     reportCompressedSize: true,
     rolldownOptions: {
-      output: { chunkFileNames: ({ name }) => `assets/${LANGUAGES.includes(name) ? 'words/' : LIBRARIES.includes(name) ? 'libraries/' : ''}[name]-[hash].js` },
+      output: {
+        // A patient loads all of these modules anyway, and they compress better as two files than as a dozen.
+        codeSplitting: { groups: [{ name: 'first', tags: ['$initial'], priority: 1 }, { name: 'patient', test: /src\/screens\.ts$/ }] },
+        chunkFileNames: ({ name }) => `assets/${LANGUAGES.includes(name) ? 'words/' : LIBRARIES.includes(name) ? 'libraries/' : ''}[name]-[hash].js`,
+      },
     },
   },
 })
