@@ -25,6 +25,11 @@ pytestmark = [pytest.mark.pages, pytest.mark.timeout(600)]
 WEBER = f"{PEOPLE[PRACTITIONER]}, {A}"
 BUSY = b"\x01" + encode((30, 0, int(Code.E_BUSY), ""))
 """The frame in which a node says that it cannot take a request now."""
+FORGET_NAMES = """new Promise((done) => indexedDB.open('p2pledger').onsuccess = ({target}) => {
+    const store = target.result.transaction('kept', 'readwrite').objectStore('kept')
+    store.delete(IDBKeyRange.bound('given/', 'given0')).onsuccess = () => done()
+})"""
+"""Makes a browser as ignorant of whom the permissions name as the patient's next device is."""
 LOCKED_OUT = "This device is no longer recognised."
 
 
@@ -199,7 +204,7 @@ def test_a_doctors_code_opens_the_chart_in_all_his_browsers_until_he_is_blocked(
     patient.go("Who may look")
     patient.renews_until("Used by")
     patient.go("Block somebody")
-    patient.page.get_by_role("radio").first.check()
+    patient.page.get_by_label(WEBER).first.check()
     patient.can_use("may not read my records, except in an emergency")
     patient.press("Block them")
     patient.can_use("Lift the block")
@@ -216,6 +221,15 @@ def test_a_doctors_code_opens_the_chart_in_all_his_browsers_until_he_is_blocked(
     patient.go("Who may look")
     patient.press("Lift the block")
     patient.sees("This block has ended")
+
+    patient.go("Allow somebody")
+    patient.page.get_by_label(WEBER).first.check()
+    patient.can_use("Is your doctor not in the list?")
+    patient.press("I allow this")
+    patient.sees("knows of it")
+    patient.page.evaluate(FORGET_NAMES)
+    patient.go("Who may look")
+    expect(patient.page.locator(".cards li:not(.over) h2")).to_have_text([WEBER, WEBER])
 
 
 def test_the_words_lock_out_the_old_phone_and_names_and_records_follow(

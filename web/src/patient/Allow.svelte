@@ -5,12 +5,14 @@
   import { words } from '../words'
   import Grant from './Grant.svelte'
   import { type Person } from './person.svelte'
-  import { knownReaders } from './readers'
+  import { knownReaders, loadStaffNames } from './readers'
 
   const { person }: { person: Person } = $props()
   const told = words.allow
   const readers = $derived(knownReaders(person).filter((one) => one.isNamed))
   let whom = $state<string>()
+
+  $effect(() => loadStaffNames(person))
 </script>
 
 <Grant {person} reader={readers.find((one) => one.id === whom)}>

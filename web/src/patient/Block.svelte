@@ -8,7 +8,7 @@
   import { shown, words } from '../words'
   import { type Patient } from './patient.svelte'
   import { type Person } from './person.svelte'
-  import { hasBlocked, knownReaders } from './readers'
+  import { hasBlocked, knownReaders, loadStaffNames } from './readers'
   import Unlock from './Unlock.svelte'
   import Where from './Where.svelte'
 
@@ -28,6 +28,8 @@
     if (failed.length) throw new Explained(words.allow.failed(shown.list(failed.map((one) => one.house.name))))
     location.hash = 'may'
   }
+
+  $effect(() => loadStaffNames(person))
 </script>
 
 <Title text={told.title} lead={told.lead} />

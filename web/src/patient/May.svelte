@@ -15,8 +15,8 @@
   import Hospitals from './Hospitals.svelte'
   import { type Patient } from './patient.svelte'
   import { type Person } from './person.svelte'
-  import { blocks, fetchReaderNames, knownReaders } from './readers'
-  import { purposeOf, recordOf, shortId, who } from './sentences'
+  import { blocks, fetchReaderNames, knownReaders, loadStaffNames, readerOf } from './readers'
+  import { purposeOf, recordOf, shortId } from './sentences'
   import Unlock from './Unlock.svelte'
   import { type Given } from './view'
 
@@ -34,7 +34,7 @@
     stored[patient.id] = { given: await kept(`given/${patient.id}`), shelves: await kept(`shelves/${patient.id}`), undelivered: await undeliveredOf(patient) }
   }
 
-  /** One request at a time, because a visitor may have only two connections to vaults. */
+  /** One request at a time, so that an older answer never replaces a newer one. */
   let asking = Promise.resolve()
   $effect(() => {
     const known = readers // It changes with each new view, and the names are then fetched again.
@@ -70,8 +70,8 @@
   const mayEnd = ({ patient: { view }, permission: one }: Entry) =>
     !recordOf(view, one.pid) || view.claimed?.some((pid) => equal(pid, one.pid)) || (!one.isDenial && !one.hasExceptions)
   const until = (ms: number) => (ms < NEVER_MS ? told.until(shown.moment(ms)) : told.endless)
-  const usersOf = ({ patient: { view }, permission }: Entry) =>
-    view.lines.filter((line) => line.decision === 0 && line.consent && equal(line.consent, permission.consent)).map((line) => who(view, line))
+  const usersOf = ({ patient, permission }: Entry) =>
+    patient.view.lines.filter((line) => line.decision === 0 && line.consent && equal(line.consent, permission.consent)).map((line) => readerOf(patient, line))
 
   function groupOf(entry: Entry): string {
     const { patient, permission: one } = entry
@@ -93,6 +93,8 @@
     for (const { patient, permission } of entries) await patient.sign(revoke(permission.consent)).catch((error) => failures.push(error))
     if (failures.length) throw failures[0]
   }
+
+  $effect(() => loadStaffNames(person))
 </script>
 
 {#snippet delivery(entry: Entry)}

@@ -2,6 +2,7 @@
 <script lang="ts">
   import { forget, kept } from '../keep'
   import { type Ledger } from '../ledger'
+  import { memberOf } from '../names'
   import { shown, words } from '../words'
   import { deliver } from './granting'
   import { type Patient } from './patient.svelte'
@@ -29,7 +30,9 @@
     <div class="reminders">
       {#if replacing}
         <Replacing {ledger} members={replacing} {next} />
-        <p class="actions"><button onclick={() => dismiss('replacing')}>{told.notThere}</button></p>
+        {#if !person.patients.some((one) => memberOf(replacing, one.persona.organisation))}
+          <p class="actions"><button onclick={() => dismiss('replacing')}>{told.notThere}</button></p>
+        {/if}
       {/if}
       {#if replaced}
         <div class="note success" role="status">
@@ -38,7 +41,7 @@
         </div>
       {/if}
       {#if waiting}<p class="note info"><a href="#claim={waiting.typed}">{told.finishAt(waiting.hospital.name)}</a></p>{/if}
-      {#if isBackupDue}
+      {#if isBackupDue && (replaced || !replacing)}
         <p class="note {replaced ? 'warning' : 'info'}">{replaced ? words.backup.outdated : words.backup.due} <a href="#backup">{words.backup.title}</a></p>
       {/if}
     </div>

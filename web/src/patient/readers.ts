@@ -3,6 +3,7 @@
 import { type Permission } from '../core/affairs'
 import { type Bytes, concat, equal, hex } from '../core/bytes'
 import { Code } from '../core/errors'
+import { type Line } from '../core/log'
 import { type ActorKind } from '../core/operations'
 import { type Actor, BLOCK_MARK, checkName, isPersonalGroup, namesActor, roleHandle } from '../core/readers'
 import { type Row, bytes, maybe, row, text } from '../core/rows'
@@ -27,12 +28,25 @@ export interface Reader extends Actor {
 }
 export interface ListedReader extends Reader { id: string; label: string; isNamed: boolean }
 
-/** Return the staff in the person's access logs, the most recent first, and then the organisations. */
+/** Whether a registered staff member asked, as opposed to the patient, a proxy, the custodian itself or a stranger. */
+const isByStaff = (line: Line) =>
+  line.person !== null && isStaff(line) && line.decision !== Code.unknownActor && !equal(line.person, line.organisation) && !equal(line.person, line.pid)
+
+/** The newest line of each staff identity in the person's access logs, the most recent first. */
+const latestLines = (person: Person) => [...Map.groupBy(person.lines.filter(({ line }) => isByStaff(line)), ({ line }) => staffId(line)).values()].map((some) => some[0]!)
+
+/** Ask the vaults for the names of those staff. `knownReaders` has them once they arrive. */
+export function loadStaffNames(person: Person): void {
+  for (const [patient, some] of Map.groupBy(latestLines(person), (one) => one.patient)) void patient.explanations.load(some.map((one) => one.line))
+}
+
+export const readerOf = ({ view, explanations }: Patient, line: Line): string => who(view, line, explanations.nameOf(line))
+
+/** Return the staff in the person's access logs, and then the organisations. */
 export function knownReaders(person: Person): ListedReader[] {
-  const staff = person.lines.filter(({ line }) => line.person && isStaff(line) && line.decision !== Code.unknownActor && !equal(line.person, line.organisation) && !equal(line.person, line.pid))
-  const latest = [...Map.groupBy(staff, ({ line }) => staffId(line)).values()].map((some) => ({ ...some[0]!, name: who(some[0]!.patient.view, some[0]!.line) }))
+  const latest = latestLines(person).map((one) => ({ ...one, name: readerOf(one.patient, one.line) }))
   const people = latest.map(({ patient, line, name }): ListedReader => {
-    const isNamed = staffId(line) in patient.view.names
+    const isNamed = staffId(line) in patient.view.names || patient.explanations.nameOf(line) !== undefined
     const isClear = isNamed && latest.filter((one) => one.name === name).length === 1
     const label = isClear ? name : `${name} (${shown.moment(line.timeMs)})`
     return { kind: 'person', handle: line.person!, employer: line.organisation, id: staffId(line), name, label, isNamed }

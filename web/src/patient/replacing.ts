@@ -68,15 +68,21 @@ export async function moveIn(ledger: Ledger, wallet: Wallet, hospital: Member, h
 /** Remember to tell the patient that her earlier devices no longer work at this hospital. */
 export const noteReplaced = async ({ name }: Member) => keep('replaced', [...((await kept('replaced')) ?? []), name])
 
+/** Rotate whichever earlier key is in use: a member may have missed the last replacement too. Return the height. */
+async function rotateTo(ledger: Ledger, wallet: Wallet, fresh: Persona): Promise<number | null> {
+  for (const secret of wallet.former) {
+    const old = personaAt(secret, fresh.organisation)
+    const pid = await idOfLostKey(ledger, old)
+    if (pid) return ledger.submit(old, rotateKey(pid, fresh), [fresh])
+  }
+  return null
+}
+
 /** Return the patient's id at this member, or null if she is not a patient there. */
 async function replaceAt(ledger: Ledger, wallet: Wallet, member: Member): Promise<Bytes | null> {
-  const [old, fresh] = [personaAt(wallet.former[0]!, member.organisation), personaAt(wallet.secret, member.organisation)]
-  let height = 0
-  if (!(await registeredId(ledger, fresh))) {
-    const pid = await idOfLostKey(ledger, old)
-    if (!pid) return forget(`key/${hex(member.organisation)}`).then(() => null)
-    height = await ledger.submit(old, rotateKey(pid, fresh), [fresh])
-  }
+  const fresh = personaAt(wallet.secret, member.organisation)
+  const height = (await registeredId(ledger, fresh)) ? 0 : await rotateTo(ledger, wallet, fresh)
+  if (height === null) return forget(`key/${hex(member.organisation)}`).then(() => null)
   const pid = await moveIn(ledger, wallet, member, height)
   await noteReplaced(member)
   return pid
