@@ -204,7 +204,7 @@ def test_a_doctors_code_opens_the_chart_in_all_his_browsers_until_he_is_blocked(
     patient.go("Who may look")
     patient.renews_until("Used by")
     patient.go("Block somebody")
-    patient.page.get_by_label(WEBER).first.check()
+    patient.choose(WEBER)
     patient.can_use("may not read my records, except in an emergency")
     patient.press("Block them")
     patient.can_use("Lift the block")
@@ -223,7 +223,7 @@ def test_a_doctors_code_opens_the_chart_in_all_his_browsers_until_he_is_blocked(
     patient.sees("This block has ended")
 
     patient.go("Allow somebody")
-    patient.page.get_by_label(WEBER).first.check()
+    patient.choose(WEBER)
     patient.can_use("Is your doctor not in the list?")
     patient.press("I allow this")
     patient.sees("knows of it")

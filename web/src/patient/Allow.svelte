@@ -9,10 +9,10 @@
 
   const { person }: { person: Person } = $props()
   const told = words.allow
-  const readers = $derived(knownReaders(person).filter((one) => one.isNamed))
+  const readers = $derived(knownReaders(person).filter((one) => one.isNamed && !one.isRepeat))
   let whom = $state<string>()
 
-  $effect(() => loadStaffNames(person))
+  $effect(() => void loadStaffNames(person))
 </script>
 
 <Grant {person} reader={readers.find((one) => one.id === whom)}>

@@ -16,7 +16,7 @@
   const told = words.block
   let whom = $state<string>()
   let unticked = $state.raw<readonly Patient[]>([])
-  const readers = $derived(knownReaders(person))
+  const readers = $derived(knownReaders(person).filter((one) => !one.isRepeat))
   const reader = $derived(readers.find((one) => one.id === whom))
   const patients = $derived(person.patients.filter((one) => !unticked.includes(one)))
 
@@ -29,7 +29,7 @@
     location.hash = 'may'
   }
 
-  $effect(() => loadStaffNames(person))
+  $effect(() => void loadStaffNames(person))
 </script>
 
 <Title text={told.title} lead={told.lead} />

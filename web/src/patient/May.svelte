@@ -94,7 +94,7 @@
     if (failures.length) throw failures[0]
   }
 
-  $effect(() => loadStaffNames(person))
+  $effect(() => void loadStaffNames(person))
 </script>
 
 {#snippet delivery(entry: Entry)}

@@ -1,5 +1,6 @@
 /** Whom a patient can allow or block, and whom her existing permissions name. */
 
+import { SvelteMap } from 'svelte/reactivity'
 import { type Permission } from '../core/affairs'
 import { type Bytes, concat, equal, hex } from '../core/bytes'
 import { Code } from '../core/errors'
@@ -26,7 +27,8 @@ export interface Reader extends Actor {
   /** From the access log: the identity behind a personal group. */
   device?: Bytes
 }
-export interface ListedReader extends Reader { id: string; label: string; isNamed: boolean }
+/** `isRepeat` marks a further browser of somebody who is listed earlier. */
+export interface ListedReader extends Reader { id: string; label: string; isNamed: boolean; isRepeat?: boolean }
 
 /** Whether a registered staff member asked, as opposed to the patient, a proxy, the custodian itself or a stranger. */
 const isByStaff = (line: Line) =>
@@ -35,9 +37,19 @@ const isByStaff = (line: Line) =>
 /** The newest line of each staff identity in the person's access logs, the most recent first. */
 const latestLines = (person: Person) => [...Map.groupBy(person.lines.filter(({ line }) => isByStaff(line)), ({ line }) => staffId(line)).values()].map((some) => some[0]!)
 
-/** Ask the vaults for the names of those staff. `knownReaders` has them once they arrive. */
-export function loadStaffNames(person: Person): void {
-  for (const [patient, some] of Map.groupBy(latestLines(person), (one) => one.patient)) void patient.explanations.load(some.map((one) => one.line))
+/** The personal groups of identities that share a name, by `staffId`. They tell one person's browsers from namesakes. */
+const groups = new SvelteMap<string, string>()
+const personOf = (line: Line) => groups.get(staffId(line)) ?? staffId(line)
+
+/** Ask for the names and groups of those staff. Until they arrive, `knownReaders` tells the identities apart by date. */
+export async function loadStaffNames(person: Person): Promise<void> {
+  const latest = latestLines(person)
+  await Promise.all([...Map.groupBy(latest, (one) => one.patient)].map(([patient, some]) => patient.explanations.load(some.map((one) => one.line))))
+  const unclear = knownReaders(person).filter((one) => one.isNamed && one.label !== one.name && !groups.has(one.id))
+  for (const reader of unclear) {
+    const { patient } = latestLines(person).find(({ line }) => staffId(line) === reader.id)!
+    await onAllDevices(patient, reader).then(({ handle }) => groups.set(reader.id, hex(handle)), console.warn)
+  }
 }
 
 export const readerOf = ({ view, explanations }: Patient, line: Line): string => who(view, line, explanations.nameOf(line))
@@ -45,11 +57,12 @@ export const readerOf = ({ view, explanations }: Patient, line: Line): string =>
 /** Return the staff in the person's access logs, and then the organisations. */
 export function knownReaders(person: Person): ListedReader[] {
   const latest = latestLines(person).map((one) => ({ ...one, name: readerOf(one.patient, one.line) }))
-  const people = latest.map(({ patient, line, name }): ListedReader => {
+  const people = latest.map(({ patient, line, name }, at): ListedReader => {
     const isNamed = staffId(line) in patient.view.names || patient.explanations.nameOf(line) !== undefined
-    const isClear = isNamed && latest.filter((one) => one.name === name).length === 1
+    const isClear = isNamed && latest.every((one) => one.name !== name || personOf(one.line) === personOf(line))
+    const isRepeat = latest.findIndex((one) => personOf(one.line) === personOf(line)) < at
     const label = isClear ? name : `${name} (${shown.moment(line.timeMs)})`
-    return { kind: 'person', handle: line.person!, employer: line.organisation, id: staffId(line), name, label, isNamed }
+    return { kind: 'person', handle: line.person!, employer: line.organisation, id: staffId(line), name, label, isNamed, isRepeat }
   })
   const organisations = person.patients[0]!.view.members.map(({ organisation, name }): ListedReader => {
     const label = words.allow.house(name)
