@@ -10,6 +10,7 @@ from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.chart_pages import page_of
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.portal.staff.desk import patient_resource
 from p2pledger.portal.staff.patient_names import PatientNames, search_words
 from p2pledger.primitives.codec import encode
 from p2pledger.records.own_records import own_parts
@@ -88,3 +89,13 @@ async def test_a_name_is_found_by_its_beginnings_until_its_record_is_gone(hospit
     assert set(await names.describe(PID)) == {"resourceType", "name", "birthDate", "gender"}
     hospital.ward.vault.drop_batch(hospital.ward.prepared.manifest.batch_id)
     assert await names.describe(PID) is None
+
+
+def test_the_desk_sees_the_name_but_not_the_address_of_a_withheld_patient(
+    hospital: House, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    vault, manifest = hospital.ward.vault, hospital.ward.prepared.manifest
+    assert "address" in patient_resource(vault, [manifest])
+    refs = frozenset(str(manifest.ref(one.index)) for one in manifest.entries)
+    monkeypatch.setattr(vault, "withheld", lambda: refs)
+    assert set(patient_resource(vault, [manifest])) == {"name", "birthDate"}
