@@ -206,6 +206,7 @@ async def test_an_officer_deletes_exactly_the_records_that_are_not_kept(tmp_path
         )
         assert await hospital.refusal(luigi, wrong) is Code.E_COMMIT_MISMATCH
         await hospital.at_vault(luigi, right)
+        await hospital.post("deletion-resume", 400, **about)  # It is undecided, so its letter must stay.
         found = (await hospital.post("deletion", **about)).json()
         assert (found["patientName"], len(found["records"])) == ("Luigi Wiegand", 3)
 

@@ -105,6 +105,8 @@ class Deletions:
     async def resume(self, erase_id: bytes) -> None:
         """Finish a decision that was interrupted."""
         async with self._turn:
+            if (await erasure_of(self.employer.ledger(), erase_id)).decided is None:
+                raise Rejected(Code.E_STATE, "this request has not been decided yet")
             await trio.to_thread.run_sync(self._decider().resume, erase_id)
             await trio.to_thread.run_sync(self._letters().forget, erase_id)
 
