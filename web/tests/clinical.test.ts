@@ -175,3 +175,23 @@ describe('letters', () => {
     expect(await attachment!.open()).toBeNull()
   })
 })
+
+test.each([['', true], ['https://own.example/fhir/', true], ['https://other.example/fhir/', false]])('a reference below "%s" means a record of the gateway: %s', async (server, isOwn) => {
+  const found: Record<string, Json[]> = {
+    DocumentReference: [{ resourceType: 'DocumentReference', id: '1', content: [{ attachment: { url: `${server}Binary/7` } }] }],
+    MedicationRequest: [
+      { resourceType: 'MedicationRequest', id: '1', medicationReference: { reference: `${server}Medication/7/_history/2`, display: 'As displayed' } },
+      { resourceType: 'Medication', id: '7', code: { text: 'Apixaban' } },
+    ],
+  }
+  const bundleOf = (resources: Json[] = []) => ({ entry: resources.map((resource) => ({ fullUrl: `https://own.example/fhir/${resource.resourceType}/${resource.id}`, resource })) })
+  const get = async (target: string) => ({ status: 200, body: target === 'Binary/7' ? { resourceType: 'Binary', data: btoa('letter') } : bundleOf(found[target.split('?')[0]!]) })
+  const chart = await chartOf(new GatewaySource('A', get, 'p', () => 'full'))
+  const content = await attachmentsOf(chart.of('letters')[0]!)[0]!.open()
+  expect([content && textOf(content), chart.of('medicines')[0]!.title]).toEqual(isOwn ? ['letter', 'Apixaban'] : [null, 'As displayed'])
+})
+
+test.each([['completed', '2999-01-01', true], ['completed', '2001-01-01', false], ['stopped', '2999-01-01', false]])('a %s prescription to be taken until %s stays in sight: %s', (status, end, isCurrent) => {
+  const found = entry({ resourceType: 'MedicationRequest', status, dosageInstruction: [{ timing: { repeat: { boundsPeriod: { end } } } }] }, 'medicines')
+  expect([found.isCurrent, found.badges.length]).toEqual([isCurrent, 1])
+})

@@ -3,6 +3,7 @@
 import { type Bytes, utf8 } from '../core/bytes'
 import { type Entry, idOf, resourceOf } from './entries'
 import { type Json, listOf } from './fhir'
+import { isExternal } from './source'
 
 export interface Content { mediaType: string; data: Bytes }
 export interface Attachment {
@@ -16,9 +17,10 @@ function decoded({ contentType, data }: Json): Content {
   return { mediaType: String(contentType ?? 'application/octet-stream').toLowerCase(), data: new Uint8Array(text.length).map((_, at) => text.charCodeAt(at)) }
 }
 
-async function fetched({ resource, source }: Entry, attachment: Json): Promise<Content | null> {
+async function fetched({ resource, source, record: referrer }: Entry, attachment: Json): Promise<Content | null> {
   if (attachment.data) return decoded(attachment)
   const url = String(attachment.url ?? '')
+  if (isExternal(url, referrer)) return null
   const record = /(^urn:uuid:|(^|\/)Binary\/)[\w.-]+(\/_history\/.*)?$/.test(url) ? await source.binary(idOf(url)) : null
   const binary = url.startsWith('#') ? listOf(resource.contained).find((one) => one.id === idOf(url)) : record && resourceOf(record)
   return binary?.data ? decoded({ ...attachment, ...binary }) : null

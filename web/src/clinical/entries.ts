@@ -9,7 +9,7 @@ import { words } from '../words'
 import { type Json, codesOf, conceptText, dateText, dosageText, identityOf, joinTexts, listOf, ratioText, termOf } from './fhir'
 import { type Measurement, measurementOf } from './measurements'
 import { type Section } from './sections'
-import { type Source, type SourceRecord } from './source'
+import { type Source, type SourceRecord, isExternal } from './source'
 
 export interface Badge { text: string; tone: '' | 'warning' | 'danger' | 'success' }
 /** `resource` is null for a file, such as a PDF. */
@@ -22,8 +22,8 @@ export interface Entry extends Loaded, Description {
   timeMs: number
   isCurrent: boolean
 }
-/** Find a Medication of the same source by its id. */
-export type FindDrug = (id: string) => Json
+/** Find a Medication of the same source by a reference to it. */
+export type FindDrug = (reference: string) => Json
 
 const INVALID = ['entered-in-error', 'refuted', 'cancelled', 'not-done', 'not-taken', 'superseded', 'revoked', 'declined']
 const ENDED = ['inactive', 'resolved', 'stopped']
@@ -34,6 +34,7 @@ const DATES = [
   'effectiveDateTime', 'effectiveInstant', 'effectivePeriod', 'onsetDateTime', 'onsetPeriod', 'occurrenceDateTime', 'performedDateTime', 'performedPeriod',
   'authoredOn', 'whenHandedOver', 'whenPrepared', 'period', 'started', 'start', 'date', 'recordedDate', 'dateAsserted', 'issued', 'created', 'authored', 'sent',
 ]
+const DAY_MS = 86_400_000
 const told = words.chart
 const warning = (text: string): Badge => ({ text, tone: 'warning' })
 const notesOf = (resource: Json) => listOf(resource.note).map((one) => one.text)
@@ -72,7 +73,7 @@ function drugName(drug: Json): string {
 
 function describeMedicine(order: Json, findDrug: FindDrug): Description {
   const { reference = '', display } = order.medicationReference ?? {}
-  const drug = reference.startsWith('#') ? listOf(order.contained).find((one) => one.id === idOf(reference)) : findDrug(idOf(reference))
+  const drug = reference.startsWith('#') ? listOf(order.contained).find((one) => one.id === idOf(reference)) : findDrug(reference)
   const end = order.effectivePeriod?.end
   const steps = listOf(order.dosageInstruction ?? order.dosage).map(dosageText).filter(Boolean)
   const doses = steps.map((text, at) => (steps.length > 1 ? `(${at + 1}) ${text}` : text)).join('\n') || told.notStated
@@ -101,15 +102,22 @@ function describe(resource: Json, findDrug: FindDrug): Description {
   return { title: first, detail: joinTexts([person !== first && person, ...details, resource.conclusion, ...notesOf(resource)], '\n'), badges: [] }
 }
 
+/** Return whether a medicine is to be taken until a day that is not over. A prescription can be "completed" once it is dispensed. */
+function isStillTaken(order: Json): boolean {
+  const periods = [order.effectivePeriod, ...listOf(order.dosageInstruction ?? order.dosage).map((one) => one?.timing?.repeat?.boundsPeriod)]
+  return periods.some((one) => Date.parse(one?.end) + DAY_MS > Date.now())
+}
+
 /** Return whether a resource still applies, and the labels that say why not, or that it is uncertain. */
 function statusOf(resource: Json, section: Section): { isCurrent: boolean; badges: Badge[] } {
   const codeOf = (status: Json) => (typeof status === 'string' ? status : (codesOf(status).find((one) => ORDINARY.includes(one) || Object.hasOwn(told.statuses, one)) ?? conceptText(status)))
   const codes = [resource.verificationStatus, resource.clinicalStatus, resource.docStatus, resource.status, resource.lifecycleStatus].map(codeOf).filter(Boolean)
-  const hasEnded = (code: string) => ENDED.includes(code) || (code === 'completed' && section === 'medicines')
+  const hasEnded = (code: string) => ENDED.includes(code) || (code === 'completed' && section === 'medicines' && !isStillTaken(resource))
   const hasAbated = !resource.clinicalStatus && (resource.abatementDateTime || resource.abatementPeriod || resource.abatementAge)
   const over = codes.find((one) => INVALID.includes(one)) ?? codes.find(hasEnded) ?? (hasAbated && 'resolved')
   const badges = over ? [warning(termOf(told.statuses, over))] : codes.filter((one) => !ORDINARY.includes(one)).map((one) => warning(termOf(told.statuses, one)))
   if (!codes.length && section === 'medicines') badges.push(warning(told.statuses.unknown))
+  if (!over && section === 'medicines' && codes.includes('completed')) badges.push(warning(told.statuses.completed))
   if (resource.doNotPerform) badges.push({ text: told.doNotGive, tone: 'danger' })
   if (resource.implicitRules || JSON.stringify(resource).includes('"modifierExtension":')) badges.push(warning(told.modified))
   return { isCurrent: !over, badges }
@@ -121,14 +129,15 @@ function dateOf({ resource, record }: Loaded): string {
   return dates.map((one) => one?.start ?? one?.end ?? one).find((one) => typeof one === 'string') ?? ''
 }
 
-export function entryOf(loaded: Loaded, findDrug: FindDrug): Entry {
+export function entryOf(loaded: Loaded, findDrug: (id: string) => Json): Entry {
   const { resource, record, section } = loaded
   const date = dateOf(loaded)
   const title = resource ? String(resource.resourceType).replace(/\B[A-Z]/g, (capital) => ' ' + capital.toLowerCase()) : `${told.document} (${record.mediaType.split('/')[1]?.toUpperCase()})`
   const plain = { ...loaded, date, timeMs: Number.isNaN(Date.parse(date)) ? -Infinity : Date.parse(date), title, detail: '', badges: [], isCurrent: true }
   if (!resource) return plain
   try {
-    const [described, { isCurrent, badges }] = [describe(resource, findDrug), statusOf(resource, section)]
+    const findOwnDrug: FindDrug = (reference) => (isExternal(reference, record) ? null : findDrug(idOf(reference)))
+    const [described, { isCurrent, badges }] = [describe(resource, findOwnDrug), statusOf(resource, section)]
     // A refuted allergy must not look dangerous, whatever risk was once recorded.
     const own = described.badges.map((one): Badge => (isCurrent ? one : { ...one, tone: '' }))
     return { ...plain, ...described, title: described.title || title, isCurrent, badges: [...badges, ...own] }

@@ -6,7 +6,7 @@ import { Unavailable } from '../core/errors'
 import { bytes, number, row } from '../core/rows'
 import { type Json, codesOf, listOf } from './fhir'
 import { SELECTORS, type Section } from './sections'
-import { type Coverage, type Page, type Source, type SourceRecord, type Wanted } from './source'
+import { type Coverage, type Page, type Source, type SourceRecord, type Wanted, serverOf } from './source'
 
 export interface Answer { status: number; body: Json }
 /** Run a read or search, given relative to the gateway's base URL. */
@@ -56,7 +56,8 @@ export function readAnswer(data: Bytes): Answer {
 export const resourcesOf = (bundle: Json): Json[] => listOf(bundle?.entry).flatMap((one) => one.resource ?? [])
 export const nextOf = (bundle: Json): string | undefined => listOf(bundle?.link).find((one) => one.relation === 'next')?.url.split('?')[1]
 const isWarning = (resource: Json) => resource.resourceType === 'OperationOutcome' && listOf(resource.issue).some((one) => one.severity !== 'information')
-const recordOf = (resource: Json): SourceRecord => ({ key: `${resource.resourceType}/${resource.id}`, mediaType: 'application/fhir+json', data: utf8(JSON.stringify(resource)) })
+const serverIn = (bundle: Json) => serverOf(bundle?.entry?.[0]?.fullUrl)
+const recordOf = (resource: Json, server?: string): SourceRecord => ({ server, key: `${resource.resourceType}/${resource.id}`, mediaType: 'application/fhir+json', data: utf8(JSON.stringify(resource)) })
 
 /** Divide a search that finds more than the gateway's limit into periods, newest first. Empty if that is impossible. */
 function divide(whole: Search): Search[] {
@@ -121,7 +122,7 @@ export class GatewaySource implements Source {
     }
     const resources = resourcesOf(body)
     const matches = resources.filter((one) => one.resourceType === current.type && (page.section !== 'results' || !codesOf(one.category).includes('vital-signs')))
-    page.records.push(...[...matches, ...resources.filter((one) => one.resourceType === 'Medication')].map(recordOf))
+    page.records.push(...[...matches, ...resources.filter((one) => one.resourceType === 'Medication')].map((one) => recordOf(one, serverIn(body))))
     page.hasGaps ||= resources.some(isWarning)
     const next = nextOf(body)
     if (next) queue.unshift({ ...current, next })
@@ -165,6 +166,7 @@ export class GatewaySource implements Source {
 export function withFewSearches(source: GatewaySource, get: Get, patient: string): Source {
   const typesOf = (section: Section) => (section === 'drugs' ? ['Medication'] : SEARCHES[section].map((one) => one.type))
   let isOpen = false
+  let server: string | undefined
 
   /** Null if the gateway cannot give all of these sections at once. */
   async function everything(wanted: Wanted): Promise<Json[] | null> {
@@ -174,6 +176,7 @@ export function withFewSearches(source: GatewaySource, get: Get, patient: string
       const { status, body } = await get(`Patient/${patient}/$everything?${query}`)
       if (status !== 200 || resourcesOf(body).some(isWarning)) return null
       found.push(...resourcesOf(body))
+      server ??= serverIn(body)
       query = nextOf(body)
     }
     // The banner names the first Patient, and the chart may also have merged duplicates.
@@ -186,7 +189,7 @@ export function withFewSearches(source: GatewaySource, get: Get, patient: string
     const searched = wanted.filter((one) => ['results', 'vitals'].includes(one.section) || (!found && essential.includes(one)))
     isOpen = true
     for (const { section } of wanted.filter((one) => !searched.includes(one))) {
-      const records = (found ?? []).filter((one) => typesOf(section).includes(one.resourceType)).map(recordOf)
+      const records = (found ?? []).filter((one) => typesOf(section).includes(one.resourceType)).map((one) => recordOf(one, server))
       yield { section, records, coverage: 'limited', hasMore: !SELECTORS[section].isEssential }
     }
     yield* source.load(searched)

@@ -14,6 +14,8 @@ export interface SourceRecord {
   data: Bytes
   /** Set for a record from a vault. */
   stored?: OwnRecord
+  /** The base URL of the gateway that found the record. */
+  server?: string
 }
 
 export interface Page {
@@ -35,6 +37,11 @@ export interface Source {
   /** Fetch the Binary resource that a document points to. Null if it is missing or not allowed. */
   binary(id: string): Promise<SourceRecord | null>
 }
+
+/** Return the base URL in an absolute reference such as `https://host/fhir/Binary/7`. */
+export const serverOf = (reference = ''): string | undefined => /^(https?:\/\/.+)\/[^/]+\/[^/]+$/i.exec(reference.replace(/\/_history\/.*/, ''))?.[1]
+/** Whether a record refers to another server than its own, where the same id means another drug or another patient's letter. */
+export const isExternal = (reference: string, { server }: SourceRecord): boolean => server !== undefined && (serverOf(reference) ?? server) !== server
 
 export const recordKey = (batch: Bytes, index: number): string => `${hex(batch)}/${index}`
 export const fromVault = (stored: OwnRecord): SourceRecord => ({ key: recordKey(stored.batch, stored.index), mediaType: stored.mediaType, data: stored.data, stored })
