@@ -15,8 +15,8 @@
   import Hospitals from './Hospitals.svelte'
   import { type Patient } from './patient.svelte'
   import { type Person } from './person.svelte'
-  import { blocks, fetchReaderNames, knownReaders, loadStaffNames, readerOf } from './readers'
-  import { purposeOf, recordOf, shortId } from './sentences'
+  import { blocks, fetchReaderNames, knownReaders, loadStaffNames } from './readers'
+  import { purposeOf, recordOf, shortId, who } from './sentences'
   import Unlock from './Unlock.svelte'
   import { type Given } from './view'
 
@@ -71,7 +71,7 @@
     !recordOf(view, one.pid) || view.claimed?.some((pid) => equal(pid, one.pid)) || (!one.isDenial && !one.hasExceptions)
   const until = (ms: number) => (ms < NEVER_MS ? told.until(shown.moment(ms)) : told.endless)
   const usersOf = ({ patient, permission }: Entry) =>
-    patient.view.lines.filter((line) => line.decision === 0 && line.consent && equal(line.consent, permission.consent)).map((line) => readerOf(patient, line))
+    patient.view.lines.filter((line) => line.decision === 0 && line.consent && equal(line.consent, permission.consent)).map((line) => who(patient.view, line))
 
   function groupOf(entry: Entry): string {
     const { patient, permission: one } = entry

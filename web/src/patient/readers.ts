@@ -52,13 +52,11 @@ export async function loadStaffNames(person: Person): Promise<void> {
   }
 }
 
-export const readerOf = ({ view, explanations }: Patient, line: Line): string => who(view, line, explanations.nameOf(line))
-
 /** Return the staff in the person's access logs, and then the organisations. */
 export function knownReaders(person: Person): ListedReader[] {
-  const latest = latestLines(person).map((one) => ({ ...one, name: readerOf(one.patient, one.line) }))
+  const latest = latestLines(person).map((one) => ({ ...one, name: who(one.patient.view, one.line) }))
   const people = latest.map(({ patient, line, name }, at): ListedReader => {
-    const isNamed = staffId(line) in patient.view.names || patient.explanations.nameOf(line) !== undefined
+    const isNamed = staffId(line) in patient.view.names
     const isClear = isNamed && latest.every((one) => one.name !== name || personOf(one.line) === personOf(line))
     const isRepeat = latest.findIndex((one) => personOf(one.line) === personOf(line)) < at
     const label = isClear ? name : `${name} (${shown.moment(line.timeMs)})`
