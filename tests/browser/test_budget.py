@@ -52,6 +52,17 @@ def test_a_patient_waits_for_100_kb_of_scripts_and_30_kb_of_font(patient: Visito
     assert next(ASSETS.rglob("*-latin-wght-*")).stat().st_size <= 30_000
 
 
+def test_all_screens_have_175_kb_of_scripts_and_the_viewers_750_kb() -> None:
+    """Bound every compressed script. The viewers are the libraries that draw curves and show HTML and PDF letters."""
+    sizes = {script: script.with_suffix(".js.br").stat().st_size for script in ASSETS.rglob("*.js")}
+    languages = [size for script, size in sizes.items() if script.parent.name == "words"]
+    viewers = sum(size for script, size in sizes.items() if script.parent.name in ("libraries", "pdf"))
+    screens = sum(sizes.values()) - viewers - sum(languages) + max(languages)
+    print(f"all screens with the largest language: {screens} bytes; viewers: {viewers} bytes")
+    assert 0 < screens <= 175_000
+    assert 0 < viewers <= 750_000
+
+
 def test_a_visitor_loads_one_language_and_has_it_offline(world: World, visit: Visit) -> None:
     visitor = visit(world.address, locale="fr-CH")
     page = visitor.page
