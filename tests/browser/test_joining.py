@@ -107,9 +107,11 @@ def test_a_patient_joins_at_the_desk_and_gets_her_record_back_there(
     old.scans(clerk)
     clerk.can_use("Richten Sie die Kamera")
     old.can_use("This is called a passkey")
+    expect(old.page.get_by_label("If I lose my phone")).not_to_be_checked()
+    old.choose("If I lose my phone, the desk may check my ID and move my access to a new one.")
     old.press("Claim my record")
     old.can_use("When you have five minutes")
-    assert old.steps == 2
+    assert old.steps == 3
     clerk.can_use("The patient has joined")
 
     def recovery_code() -> Visitor:

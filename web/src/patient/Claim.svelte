@@ -20,7 +20,7 @@
   const scanning = new Task()
   let typed = $derived(link)
   let usable = $state.raw<UsableClaim | UsableRecovery>()
-  let allowsDesk = $state(true)
+  let allowsDesk = $state(false) // Opt-in, because it lets the hospital replace her key.
   let hasWallet = $state(false)
   let nowMs = $state(0)
 
