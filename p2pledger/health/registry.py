@@ -226,13 +226,14 @@ def _check_together(operations: tuple[AnyOperation, ...]) -> None:
         raise Rejected(
             Code.E_TOO_LARGE, f"the transaction has {len(operations)} operations, the limit is {limits.OPERATIONS_MAX}"
         )
-    if len(operations) > 1 and consent_contracts.AccessRequest in map(type, operations):
+    if len(operations) > 1 and not {consent_contracts.AccessRequest, leases.LeaseClose}.isdisjoint(
+        map(type, operations)
+    ):
         raise Rejected(
             Code.E_ALONE,
-            f"the transaction has {len(operations)} operations, but an access request must be the only one",
+            f"the transaction has {len(operations)} operations, but a lease's close or an access request must be the "
+            "only one",
         )
-    if len(operations) > 1 and leases.LeaseClose in map(type, operations):
-        raise Rejected(Code.E_ALONE, f"the transaction has {len(operations)} operations, but a lease is closed alone")
 
 
 _ALL = OperationDecoder(get_args(AnyOperation))

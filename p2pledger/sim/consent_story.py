@@ -243,7 +243,8 @@ class ConsentStory:
         engines = [node.engine for node in self.world.nodes if node.engine is not None]
         if not engines:
             raise Unavailable("no node is running, so there is no access log to read")
-        state = max((engine.executor for engine in engines), key=lambda executor: executor.executed).state
+        executor = max((engine.executor for engine in engines), key=lambda executor: executor.executed)
+        state = executor.with_lines(executor.state)
         return [decode_line(data) for _, data in state.scan(state_keys.log_lines(patient.did))]
 
     # Faults and time

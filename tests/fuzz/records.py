@@ -48,7 +48,8 @@ def _by_head() -> dict[tuple[int, object], list[type[Record]]]:
 def read_any(data: bytes) -> list[Record]:
     """The values of all kinds that these bytes are; raises the InvalidInput of the kind that came farthest."""
     is_short = data[:1] < b"\xa0"
-    length, tag = (data[0] - 0x90, data[1:2]) if data and is_short else (int.from_bytes(data[1:3]), data[3:4])
+    length, tag = (data[0] - 0x90, data[1:3]) if data and is_short else (int.from_bytes(data[1:3]), data[3:5])
+    tag = tag.removeprefix(b"\xcc")  # msgpack writes the numbers from 128 to 255 after this byte.
     numbered = _by_head().get((length, tag[0] if tag else None), [])
     found, refusals = [], [InvalidInput("no record")]
     for kind in (*numbered, *_by_head().get((length, None), [])):

@@ -41,7 +41,7 @@ def migrated_lines(chain: Chain) -> dict[bytes, bytes]:
     return before
 
 
-@pytest.mark.long
+@pytest.mark.extended("renewals")
 @pytest.mark.parametrize("name", ["one", "two"])
 def test_the_recorded_chains_keep_every_line_and_only_their_unreviewed_accesses(name: str) -> None:
     kinds = Counter(key[:1] for chain in recorded(name) for key in migrated_lines(chain))

@@ -59,6 +59,7 @@ def test_a_primary_waits_for_its_own_execution_before_it_proposes(world: World) 
         tell,
         engine._catchup.known_header,
         engine.peer_activity,
+        engine.sealing,
     )
     last = engine.executor.last
     ahead = msgspec.structs.replace(last, height=Height(last.height + 1), parent=last.hash, executed_height=last.height)

@@ -56,7 +56,7 @@ def hand_over(connection: Connection, successor: str, target: Path, yes: bool) -
 
 
 @click.command("take-over")
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 @click.option("--to", "root", required=True, type=click.Path(path_type=Path), help="The new home for the records.")
 @click.option("--listen", required=True, metavar="HOST:PORT", help="Where the new home's vault service will listen.")
 @with_connection
@@ -75,6 +75,8 @@ def take_over(connection: Connection, file: Path, root: Path, listen: str) -> No
     from p2pledger.custodian.daemon import committed_roots
     from p2pledger.custodian.handover import open_all, taking_over
 
+    if not file.exists():
+        raise InvalidInput(f"{file} does not exist; give the file that 'member hand-over' wrote")
     own = connection.home()
     with step_progress_bar() as progress, taking_over(file, own, root, _settings(own, listen), progress) as new:
         connection.ask(connection.organisation().account, lambda ledger: _require_transferable(ledger, new))

@@ -141,7 +141,9 @@ class _Reply(httpx2.AsyncByteStream):
         self._overhead += len(data)
         try:
             self._parser.feed_data(data)
-        except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
+        except httptools.HttpParserUpgrade:  # What follows is not HTTP, so the status is all there is to report.
+            self.status, self._is_complete, self._is_reusable = self._parser.get_status_code(), True, False
+        except httptools.HttpParserError as error:
             self._is_reusable = False
             if not self._is_complete:
                 raise httpx2.RemoteProtocolError(f"the response is not valid HTTP: {error}") from error
