@@ -27,7 +27,7 @@ from msgspec.structs import astuple
 from p2pledger.client.encryption import seal_to
 from p2pledger.health.vitals import VitalsAnchor, anchor_hash
 from p2pledger.primitives import merkle
-from p2pledger.primitives.codec import Record, decode, encode, prepared
+from p2pledger.primitives.codec import Record, decode, decode_by_length, encode, prepared
 from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import U64, Bytes16, Bytes32, Millis
@@ -111,7 +111,7 @@ def decode_any_release(kind: type[T], data: bytes, bytes_max: int = MINUTE_BYTES
     if len(data) > bytes_max:
         raise InvalidInput(f"{kind.__name__} of {len(data)} bytes is longer than the limit of {bytes_max}")
     try:
-        return msgspec.msgpack.decode(data, type=prepared(kind))
+        return msgspec.msgpack.decode(data, type=prepared(kind), dec_hook=decode_by_length)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
         raise InvalidInput(f"not a {kind.__name__}: {error}") from error
 
