@@ -54,7 +54,7 @@ def arm(point: str) -> None:
     """From here on this process dies when it comes to the point."""
     _around(ShareFiles, "write", lambda name, secret: name.kind, point)
     _around(NodeAccount, "offer", lambda operations, cosigners: type(operations[0]).__name__, point)
-    _around(ReleaseLog, "add", lambda entries: "entry", point)
+    _around(ReleaseLog, "add", lambda entries, heights: "entry", point)
     if point == "before reply":
         shares = ShareReleaseHandler.shares
 
