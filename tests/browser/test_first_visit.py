@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+from playwright.sync_api import expect
 
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.participants import MEMBERS, A
@@ -24,6 +25,9 @@ def test_a_patient_registers_allows_and_stops(visit: Visit, tmp_path: Path, rule
             world = World(stage, addresses)
             patient = visit(world.address)
             patient.press("I am new here")
+            expect(patient.page.get_by_label("Your password")).to_have_attribute("type", "password")
+            patient.choose("Show what I type")
+            expect(patient.page.get_by_label("Your password")).to_have_attribute("type", "text")
             patient.unlocks()
             patient.enters(A)
             world.types("pages", "admit", typed=patient.saves("Save the file").read_text())

@@ -3,7 +3,8 @@
   import Progress from './Progress.svelte'
   import { Task } from './task.svelte'
 
-  const { action, work, tone, children }: { action: string; work: () => unknown; tone?: 'danger' | 'plain'; children?: Snippet } = $props()
+  /** `alternative` is shown beside the button, except while the work runs. */
+  const { action, work, tone, children, alternative }: { action: string; work: () => unknown; tone?: 'danger' | 'plain'; children?: Snippet; alternative?: Snippet } = $props()
   const task = new Task()
 
   function onsubmit(event: Event) {
@@ -14,6 +15,9 @@
 
 <form {onsubmit}>
   {@render children?.()}
-  <p class="actions"><button class:solid={tone !== 'plain'} class:danger={tone === 'danger'} aria-disabled={task.isBusy}>{action}</button></p>
+  <p class="actions">
+    <button class:solid={tone !== 'plain'} class:danger={tone === 'danger'} aria-disabled={task.isBusy}>{action}</button>
+    {#if !task.isBusy}{@render alternative?.()}{/if}
+  </p>
   <Progress {task} />
 </form>

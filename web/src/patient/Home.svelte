@@ -61,4 +61,5 @@
 
 <style>
   .row { margin: 0.5rem 0 1.25rem; }
+  .notices:has(:global(.note)) { margin-bottom: 1.5rem; }
 </style>

@@ -70,6 +70,7 @@
     <Form action={told.erase} tone="danger" work={eraseMarked}>
       <p><strong>{told.final(words.count(marked.length))}</strong></p>
       <p class="small">{shown.list(marked.map((one) => one.title))}</p>
+      {#snippet alternative()}<button type="button" onclick={() => (marked = [])}>{words.allow.decline}</button>{/snippet}
     </Form>
   </div>
 {:else if hasAsked}

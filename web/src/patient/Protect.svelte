@@ -25,6 +25,8 @@
   let usesPasskey = $state(false)
   let hasFailed = $state(false)
   let password = $state('')
+  /** There is no backup yet, so an unseen typing mistake would lock her out. */
+  let showsPassword = $state(false)
   /** Set once the wallet is stored, so that trying again does not make a second one. */
   let passphrase = $state<string>()
 
@@ -74,8 +76,9 @@
         <p>{told.chooseWhy}</p>
         <label class="field">
           {told.password}
-          <input type="password" autocomplete="new-password" required minlength="10" readonly={passphrase !== undefined} bind:value={password} />
+          <input type={showsPassword ? 'text' : 'password'} autocomplete="new-password" autocapitalize="none" autocorrect="off" spellcheck="false" required minlength="10" readonly={passphrase !== undefined} bind:value={password} />
         </label>
+        <label><input type="checkbox" bind:checked={showsPassword} /> {told.showPassword}</label>
       {/if}
     </Form>
     {#if isOffered && passphrase === undefined}
