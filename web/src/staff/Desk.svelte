@@ -59,9 +59,9 @@
   onMount(() => repeat(2000, watch))
 </script>
 
-{#snippet identityCheck(patient: Found)}
+{#snippet identityCheck(patient: Found, mayPost = true)}
   {#if !patient.addressee.length}<label class="field">No name is on file here, so type the number again <input required autocomplete="off" bind:value={repeated} /></label>{/if}
-  <label><input type="checkbox" required /> I have checked who the patient is, or will post the letter to the address on file.</label>
+  <label><input type="checkbox" required /> I have checked who the patient is{mayPost ? ", or will post the letter to the address on file" : ", in person and by their ID"}.</label>
 {/snippet}
 
 {#snippet lostPhone(patient: Found)}
@@ -70,7 +70,7 @@
   {#if patient.mayRecover}
     <Job action="Issue a recovery code" tone="danger" work={() => issue(patient, 'recovery')}>
       <p class="note warning">Whoever gets this code takes over the record after a waiting time. The patient's history will name you.</p>
-      {@render identityCheck(patient)}
+      {@render identityCheck(patient, false)}
     </Job>
   {:else}
     <p class="note warning">This patient has not allowed the desk to replace a lost key.</p>
