@@ -1,4 +1,7 @@
-"""Each bug in examples/pharmacy.py is found from a seed, shrunk to its essentials, and explained."""
+"""Each bug in examples/pharmacy.py is found from a seed, shrunk to its essentials, and explained.
+
+A test that depends on the course of one run names protocol version 2, whose timing no longer changes.
+"""
 
 from dataclasses import replace
 
@@ -41,7 +44,7 @@ def test_a_move_to_the_same_ward_shrinks_to_one_pack():
 
 @pytest.mark.long
 def test_a_division_by_zero_shrinks_to_the_moves_that_empty_a_ward():
-    failure = smallest(pharmacy.empty_ward, draw(0, 4), 60)
+    failure = smallest(pharmacy.empty_ward, replace(draw(0, 4), rules=2), 60)
     assert len(failure.plan.steps) <= 6
     assert failure.finding.headline.startswith("A contract raised ZeroDivisionError")
     assert "percent = 100 * operation.packs //" in failure.finding.traceback
@@ -67,7 +70,7 @@ def test_a_counter_in_memory_needs_one_crash():
 @pytest.mark.long
 def test_a_late_order_needs_a_partition():
     partitions = Faults(isolate_at="Prepare", isolate=0.01, isolate_ms=2_000)
-    failure = smallest(pharmacy.late_order, Plan(0, faults=partitions), 60)
+    failure = smallest(pharmacy.late_order, Plan(0, faults=partitions, rules=2), 60)
     assert {type(action) for action in actions(failure.plan)} == {Split}
     assert "is called a duplicate, but was never filled" in failure.finding.headline
     assert failure.finding.operation.startswith("Dispense(")
@@ -88,7 +91,7 @@ def test_hypothesis_shrinks_faults_and_operations(operations):
     @settings(derandomize=True, phases=[Phase.generate, Phase.shrink], **quiet)
     @given(fault_plans(heights=0, operations=operations))
     def test(plan):
-        run_plan(plan, Counting(Choosy()))
+        run_plan(replace(plan, rules=2), Counting(Choosy()))
 
     with pytest.raises(Failure) as caught:
         test()
