@@ -63,7 +63,7 @@ def test_only_the_named_gateway_closes_a_lease_and_only_once(world: Chain) -> No
     assert [world.submit(GATEWAY, CLOSING) for _ in range(2)] == [Code.OK] * 2
     assert world.submit(GATEWAY, replace(CLOSING, head=hash32("edited"))) is Code.E_ROLE
     assert len(world.log()) == 2
-    with pytest.raises(Rejected, match="alone"):
+    with pytest.raises(Rejected, match="E_ALONE"):
         decode_operations(encode((CLOSING, CLOSING)))
 
 
