@@ -100,9 +100,10 @@ def test_who_waits_for_ever_keeps_no_chain_busy() -> None:
     assert AT_ONCE + 59 <= height <= AT_ONCE + 61
 
 
-def test_a_term_that_ended_while_a_validator_was_away_is_over_for_it() -> None:
+@pytest.mark.parametrize("rules", [2, 3])
+def test_a_term_that_ended_while_a_validator_was_away_is_over_for_it(rules: int) -> None:
     """P24: it comes back into the view that followed, and stays."""
-    world = World(3, parameters=parameters(timeout_ms=300, timeout_cap_ms=2_400, term_heights=10))
+    world = World(3, rules=rules, parameters=parameters(timeout_ms=300, timeout_cap_ms=2_400, term_heights=10))
     while world.nodes[0].ledger.tip() < 8:
         work(world, 300)
     away = next(node.index for node in world.nodes if node.validator != world.nodes[0].engine.replica.primary)  # type: ignore[union-attr]
