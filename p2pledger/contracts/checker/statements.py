@@ -1,0 +1,107 @@
+"""Check and price statements."""
+
+from p2pledger.contracts import interpreter
+from p2pledger.contracts.checker.expressions import check_call, check_key, check_value
+from p2pledger.contracts.checker.scope import Scope, resolve_type
+from p2pledger.contracts.limits import ITEMS_MAX, REASON_MAX, WRITE_BYTES_PER_STEP, WRITE_STEPS
+from p2pledger.contracts.program import Compiled
+from p2pledger.contracts.tree import Tree
+from p2pledger.contracts.values import BOOL, EMPTY, NONE
+
+_NO_ELSE = Compiled(NONE, interpreter.constant(None), 1)
+
+
+def check_block(tree: Tree, scope: Scope) -> Compiled:
+    """Check a sequence of statements."""
+    if not tree.expect("block"):
+        raise tree.error("this block is empty")
+    statements = [_statement(child, scope) for child in tree.code()]
+    run = interpreter.block([statement.run for statement in statements])
+    return Compiled(NONE, run, 1 + sum(statement.steps for statement in statements))
+
+
+def always_returns(block: Tree) -> bool:
+    """Tell whether every path through a checked block ends with `return`."""
+    last = block.children[-1]
+    if last.kind == "if":
+        return len(last.children) == 3 and all(map(always_returns, last.children[1:]))
+    return last.kind == "return"
+
+
+def _statement(tree: Tree, scope: Scope) -> Compiled:
+    scope.reach(tree)
+    match tree.kind, tree.children:
+        case "assign", [operand, *annotation] if len(annotation) < 2:
+            declared = resolve_type(annotation[0], scope.program) if annotation else None
+            value = check_value(operand, scope, declared)
+            slot = scope.assign(tree, declared or value.type)
+            return Compiled(NONE, interpreter.assign(slot, value.run), 1 + value.steps)
+        case "store", [index, operand]:
+            table, key = check_key(tree, index, scope)
+            value = check_value(operand, scope, table.value)
+            steps = key.steps + value.steps + _record_write(table.key.size + table.value.size, scope)
+            return Compiled(NONE, interpreter.store(key.run, value.run), steps)
+        case "delete", [index]:
+            table, key = check_key(tree, index, scope)
+            return Compiled(NONE, interpreter.delete(key.run), key.steps + _record_write(table.key.size, scope))
+        case "emit", [operand]:
+            kind, run, steps = check_value(operand, scope)
+            if not kind.fields:
+                raise operand.error(f"an event must be a row, but this is {kind}")
+            return Compiled(NONE, interpreter.emit(kind.name, run), steps + _record_write(kind.size, scope))
+        case "if", [_, _] | [_, _, _]:
+            return _if(tree, scope)
+        case "for", [_, _]:
+            return _for(tree, scope)
+        case "return", []:
+            if scope.returns != NONE:
+                raise tree.error(f"this function must return {scope.returns}")
+            return Compiled(NONE, interpreter.constant(interpreter.NO_VALUE), 1)
+        case "return", [operand]:
+            return check_value(operand, scope, scope.returns)
+        case "require", [operand]:
+            test, reasons = check_value(operand, scope, BOOL), scope.program.reasons
+            reasons.append(tree.text(REASON_MAX))
+            return Compiled(NONE, interpreter.require(test.run, len(reasons) - 1), 1 + test.steps)
+        case "call", _:
+            call = check_call(tree, scope)
+            if call.type != NONE:
+                raise tree.error("the result of this call is not used")
+            return Compiled(NONE, interpreter.discard(call.run), 1 + call.steps)
+    raise tree.error("expected a statement here")
+
+
+def _record_write(size: int, scope: Scope) -> int:
+    """Note that the function writes, and return the steps for writing `size` bytes."""
+    scope.writes = True
+    return WRITE_STEPS + size // WRITE_BYTES_PER_STEP
+
+
+def _if(tree: Tree, scope: Scope) -> Compiled:
+    condition, first, *second = tree.children
+    test = check_value(condition, scope, BOOL)
+    before = set(scope.assigned)
+    then = check_block(first, scope)
+    after_then, scope.assigned = scope.assigned, before
+    otherwise = check_block(second[0], scope) if second else _NO_ELSE
+    # A branch that returns never reaches the next statement, so it need not assign anything.
+    if second and always_returns(second[0]):
+        scope.assigned = after_then
+    elif not always_returns(first):
+        scope.assigned &= after_then
+    run = interpreter.branch(test.run, then.run, otherwise.run)
+    return Compiled(NONE, run, 1 + test.steps + max(then.steps, otherwise.steps))
+
+
+def _for(tree: Tree, scope: Scope) -> Compiled:
+    operand, block = tree.children
+    items = check_value(operand, scope)
+    if not items.type.is_tuple or items.type == EMPTY:
+        raise operand.error(f"`for` loops over a tuple, but this is {items.type}")
+    before = set(scope.assigned)
+    slot = scope.assign(tree, items.type.parts[0])
+    body = check_block(block, scope)
+    scope.assigned = before  # The tuple may be empty.
+    each = 1 + body.steps
+    scope.loops.append((each, tree.position))
+    return Compiled(NONE, interpreter.loop(slot, items.run, body.run), 1 + items.steps + ITEMS_MAX * each)

@@ -1,0 +1,288 @@
+"""Translate an author's Python file into an encoded program. Nodes never run this, so it may change in any release."""
+
+import ast
+from collections.abc import Iterator, Sequence
+from itertools import islice, pairwise
+from typing import NamedTuple
+
+from p2pledger.contracts.checker import check
+from p2pledger.contracts.limits import DEPTH_MAX, INT_MAX, INT_MIN, NODES_MAX, PROGRAM_BYTES_MAX
+from p2pledger.contracts.tree import FlatTree, InvalidProgram, Node
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.errors import InvalidInput
+
+SOURCE_LENGTH_MAX = 1024 * 1024
+
+_OPERATORS: dict[type[ast.AST], str] = {
+    ast.Add: "+",
+    ast.Sub: "-",
+    ast.Mult: "*",
+    ast.FloorDiv: "//",
+    ast.Mod: "%",
+    ast.And: "and",
+    ast.Or: "or",
+    ast.Lt: "<",
+    ast.LtE: "<=",
+    ast.Gt: ">",
+    ast.GtE: ">=",
+    ast.Eq: "==",
+    ast.NotEq: "!=",
+    ast.In: "in",
+}
+_ADVICE: dict[type[ast.AST], str] = {
+    ast.While: "there is no `while`, so that every call ends; loop over a tuple with `for`",
+    ast.Div: "there are no floats; use `//`, and count in a smaller unit",
+    ast.Pow: "there is no `**`; write the number out",
+    ast.Pass: "there is no `pass`; write `return` or a docstring",
+    ast.Break: "there is no `break`; move the loop into a helper and `return` from it",
+    ast.Continue: "there is no `continue`; put the rest of the loop under an `if`",
+    ast.Starred: "there is no unpacking; join tuples with `+`",
+    ast.GeneratorExp: "there are no comprehensions; use a `for` loop",
+    ast.ListComp: "there are no comprehensions; use a `for` loop",
+    ast.List: "there are no lists; use a tuple",
+    ast.Dict: "there are no dictionaries; use a row or a Table",
+    ast.JoinedStr: "strings cannot be built, because nothing personal may reach the chain",
+    ast.Raise: 'refuse with `require(condition, "reason")`',
+    ast.Assert: 'refuse with `require(condition, "reason")`',
+    ast.Import: "only p2pledger.contracts and NamedTuple can be imported; the time is `call.time_ms`",
+    ast.ImportFrom: "only p2pledger.contracts and NamedTuple can be imported; the time is `call.time_ms`",
+}
+
+
+class _Part(NamedTuple):
+    node: ast.AST
+    kind: str
+    value: int | str | None = None
+    children: "Sequence[_Part]" = ()
+
+
+class _Unsupported(Exception):
+    def __init__(self, node: ast.AST, reason: str = "", what: ast.AST | None = None) -> None:
+        kind = type(what or node)
+        self.node, self.reason = (
+            node,
+            reason or _ADVICE.get(kind, f"the contract language does not support this ({kind.__name__})"),
+        )
+
+
+def translate(text: str, file: str = "contract") -> bytes:
+    """Return the encoded program, checked as nodes will check it. Raise InvalidInput, which shows the faulty line."""
+    parts = _parse(text, file)
+    if len(parts) > NODES_MAX:
+        raise _error(text, file, parts[-1].node, f"the program exceeds the limit of {NODES_MAX:,} syntax nodes here")
+    data = encode(FlatTree(1, tuple(Node(part.kind, part.value, len(part.children)) for part in parts)))
+    if len(data) > PROGRAM_BYTES_MAX:
+        raise InvalidInput(f"{file}: the program takes {len(data):,} bytes, and the limit is {PROGRAM_BYTES_MAX:,}")
+    try:
+        check(data)
+    except InvalidProgram as error:
+        raise _error(text, file, parts[error.position].node, str(error)) from None
+    return data
+
+
+def _parse(text: str, file: str) -> list[_Part]:
+    """Return the nodes in the order of the flat tree, stopping at the first one beyond the limit."""
+    if len(text) > SOURCE_LENGTH_MAX:
+        raise InvalidInput(f"{file} is longer than the limit of {SOURCE_LENGTH_MAX:,} characters")
+    try:
+        module = ast.parse(text, file)
+        root = _Part(module, "module", None, [part for top in module.body for part in _definition(top)])
+        return list(islice(_flatten(root), NODES_MAX + 1))
+    except SyntaxError as error:
+        raise InvalidInput(f"{file}:{error.lineno or 1}:{error.offset or 1}: {error.msg}") from error
+    except ValueError as error:
+        raise InvalidInput(f"{file} is not Python source: {error}") from error
+    except (RecursionError, MemoryError) as error:  # Python's parser reports deep nesting as either.
+        raise InvalidInput(f"{file}: an expression is nested far more than {DEPTH_MAX} levels deep") from error
+    except _Unsupported as error:
+        raise _error(text, file, error.node, error.reason) from None
+
+
+def _error(text: str, file: str, node: ast.AST, reason: str) -> InvalidInput:
+    number, column = getattr(node, "lineno", 1), getattr(node, "col_offset", 0)
+    line = text.encode().splitlines()[number - 1].decode()  # Unlike str, bytes split only where Python ends a line.
+    return InvalidInput(f"{file}:{number}:{column + 1}: {reason}\n    {line}\n    {' ' * column}^")
+
+
+def _flatten(part: _Part) -> Iterator[_Part]:
+    if isinstance(part.value, str) and not part.value.isascii():
+        raise _Unsupported(part.node, "names and text must be ASCII, so that they cannot hide anything from the voters")
+    yield part
+    for child in part.children:
+        yield from _flatten(child)
+
+
+def _definition(node: ast.stmt) -> list[_Part]:
+    match node:
+        case ast.ImportFrom("typing" | "p2pledger.contracts", names, 0) if not any(one.asname for one in names):
+            return []
+        case ast.Expr(ast.Constant(str(text))):
+            return [_Part(node, "doc", text)]
+        case ast.Assign([ast.Name(name)], ast.Call(ast.Subscript(ast.Name("Table"), ast.Tuple([key, value])), [], [])):
+            return [_Part(node, "table", name, [_type(key), _type(value)])]
+        case ast.Assign([ast.Name(name)], value):
+            return [_Part(node, "constant", name, [_value(value)])]
+        case ast.ClassDef(name, [ast.Name("NamedTuple")], [], body, []):
+            return [_Part(node, "row", name, [*map(_field, body)])]
+        case ast.FunctionDef(
+            name, ast.arguments([], arguments, None, [], [], None, []), body, decorators, ast.expr() as returns
+        ):
+            if len(decorators) > 1 or (decorators and ast.unparse(decorators[0]) not in ("action", "admits", "holds")):
+                raise _Unsupported(
+                    decorators[0], "a function has one of the decorators @action, @admits and @holds, or none"
+                )
+            typed = [_Part(one, "typed", one.arg, [_type(one.annotation or one)]) for one in arguments]
+            return [
+                _Part(
+                    node,
+                    ast.unparse(decorators[0]) if decorators else "helper",
+                    name,
+                    [*typed, _type(returns), _block(body)],
+                )
+            ]
+        case ast.FunctionDef():
+            raise _Unsupported(
+                node, "a function needs a return type, and typed parameters without defaults, `*` or `/`"
+            )
+    raise _Unsupported(node)
+
+
+def _field(node: ast.stmt) -> _Part:
+    match node:
+        case ast.Expr(ast.Constant(str(text))):
+            return _Part(node, "doc", text)
+        case ast.AnnAssign(ast.Name(name), kind, None):
+            return _Part(node, "typed", name, [_type(kind)])
+    raise _Unsupported(node, "a row has fields with types, and nothing else")
+
+
+def _type(node: ast.AST) -> _Part:
+    match node:
+        case ast.Name(name):
+            return _Part(node, "type", name)
+        case ast.Constant(None):
+            return _Part(node, "type", "None")
+        case ast.Subscript(ast.Name("tuple"), ast.Tuple([item, ast.Constant(dots)])) if dots is ...:
+            return _Part(node, "many", None, [_type(item)])
+        case ast.Subscript(ast.Name("tuple"), ast.Tuple(parts)):
+            return _Part(node, "key", None, [*map(_type, parts)])
+    raise _Unsupported(node, "expected a type: int, bool, str, Id, Hash, tuple[one of these, ...], or a row")
+
+
+def _block(body: Sequence[ast.stmt]) -> _Part:
+    return _Part(body[0], "block", None, [*map(_statement, body)])
+
+
+def _statement(node: ast.stmt) -> _Part:
+    match node:
+        case ast.Expr(ast.Constant(str(text))):
+            return _Part(node, "doc", text)
+        case ast.Expr(ast.Call(ast.Name("require"), [test, ast.Constant(str(reason))], [])):
+            return _Part(node, "require", reason, [_value(test)])
+        case ast.Expr(ast.Call(ast.Name("require"))):
+            raise _Unsupported(node, 'write `require(condition, "a fixed reason")`')
+        case ast.Expr(ast.Call(ast.Name("emit"), [event], [])):
+            return _Part(node, "emit", None, [_value(event)])
+        case ast.Expr(ast.Call() as call):
+            return _value(call)
+        case ast.Assign([ast.Name(name)], value):
+            return _Part(node, "assign", name, [_value(value)])
+        case ast.AnnAssign(ast.Name(name), kind, ast.expr() as value):
+            return _Part(node, "assign", name, [_value(value), _type(kind)])
+        case ast.Assign([ast.Subscript(ast.Name(table), key)], value):
+            return _Part(node, "store", table, [_value(key), _value(value)])
+        case ast.Assign([ast.Attribute()]):
+            raise _Unsupported(node, "rows are immutable; make a new one with `_replace`")
+        case ast.AugAssign(target, operator, value):
+            return _statement(
+                ast.copy_location(
+                    ast.Assign([target], ast.copy_location(ast.BinOp(target, operator, value), node)), node
+                )
+            )
+        case ast.Delete([ast.Subscript(ast.Name(table), key)]):
+            return _Part(node, "delete", table, [_value(key)])
+        case ast.If(test, then, otherwise):
+            return _Part(node, "if", None, [_value(test), _block(then), *([_block(otherwise)] if otherwise else [])])
+        case ast.For(ast.Name(name), items, body, []):
+            return _Part(node, "for", name, [_value(items), _block(body)])
+        case ast.Return(value):
+            return _Part(node, "return", None, [] if value is None else [_value(value)])
+    raise _Unsupported(node)
+
+
+def _value(node: ast.expr) -> _Part:
+    match node:
+        case ast.Constant(bool(truth)):
+            return _Part(node, "bool", int(truth))
+        case ast.Constant(int(number)) | ast.UnaryOp(ast.USub(), ast.Constant(int(number))):
+            number = number if isinstance(node, ast.Constant) else -number
+            if not INT_MIN <= number <= INT_MAX:
+                raise _Unsupported(node, "this number does not fit in 64 bits")
+            return _Part(node, "int", number)
+        case ast.Constant(str(word)):
+            return _Part(node, "str", word)
+        case ast.Constant(float()):
+            raise _Unsupported(node, "there are no floats; count in a smaller unit")
+        case ast.Name(name):
+            return _Part(node, "name", name)
+        case ast.Attribute(row, name):
+            return _Part(node, "field", name, [_value(row)])
+        case ast.UnaryOp(ast.Not(), inner):
+            return _Part(node, "not", None, [_value(inner)])
+        case ast.UnaryOp(ast.USub(), inner):
+            return _Part(node, "-", None, [_Part(node, "int", 0), _value(inner)])
+        case ast.BinOp(left, operator, right):
+            return _binary(node, operator, _value(left), _value(right))
+        case ast.BoolOp(operator, values):
+            return _chained(node, _OPERATORS[type(operator)], [*map(_value, values)])
+        case ast.Compare(left, operators, rights):
+            pairs = pairwise(map(_value, [left, *rights]))
+            return _chained(
+                node, "and", [_binary(node, operator, *pair) for operator, pair in zip(operators, pairs, strict=True)]
+            )
+        case ast.IfExp(test, yes, no):
+            return _Part(node, "choice", None, [_value(test), _value(yes), _value(no)])
+        case ast.Tuple(items):
+            return _Part(node, "tuple", None, [*map(_value, items)])
+        case ast.Subscript(ast.Name(table), key):
+            return _Part(node, "load", table, [_value(key)])
+        case ast.Call():
+            return _call(node)
+    raise _Unsupported(node)
+
+
+def _call(node: ast.Call) -> _Part:
+    match node:
+        case ast.Call(
+            ast.Name("Id" | "Hash" as kind),
+            [ast.Call(ast.Attribute(ast.Name("bytes"), "fromhex"), [ast.Constant(str(digits))], [])],
+            [],
+        ):
+            return _Part(node, kind, digits)
+        case ast.Call(ast.Name("Id" | "Hash" as kind)):
+            raise _Unsupported(node, f'write a fixed value as `{kind}(bytes.fromhex("..."))`')
+        case ast.Call(ast.Attribute(ast.Name(table), "get"), [key, default], []):
+            return _Part(node, "load", table, [_value(key), _value(default)])
+        case ast.Call(ast.Attribute(row, "_replace"), [], named):
+            return _Part(node, "replace", None, [_value(row), *map(_named, named)])
+        case ast.Call(ast.Name(name), arguments, named):
+            return _Part(node, "call", name, [*map(_value, arguments), *map(_named, named)])
+    raise _Unsupported(node, "the only methods are `table.get(key, default)` and `row._replace(field=value)`")
+
+
+def _named(node: ast.keyword) -> _Part:
+    if node.arg is None:
+        raise _Unsupported(node, "there is no `**`; name each field")
+    return _Part(node, "named", node.arg, [_value(node.value)])
+
+
+def _binary(node: ast.expr, operator: ast.AST, left: _Part, right: _Part) -> _Part:
+    if isinstance(operator, ast.NotIn):
+        return _Part(node, "not", None, [_binary(node, ast.In(), left, right)])
+    if type(operator) not in _OPERATORS:
+        raise _Unsupported(node, what=operator)
+    return _Part(node, _OPERATORS[type(operator)], None, [left, right])
+
+
+def _chained(node: ast.expr, kind: str, parts: Sequence[_Part]) -> _Part:
+    return parts[0] if len(parts) == 1 else _Part(node, kind, None, [_chained(node, kind, parts[:-1]), parts[-1]])
