@@ -8,7 +8,6 @@ import gc
 import json
 import os
 import random
-import resource
 import sys
 import time
 from pathlib import Path
@@ -82,6 +81,7 @@ class Client:
 
     async def run(self) -> ClientReport:
         """Connect, wait for the start time, send the load, and wait for the last replies."""
+        spent_s = 0.0
         async with trio.open_nursery() as nursery:
             for session in set(self.sessions.values()):
                 nursery.start_soon(session.run)
@@ -92,16 +92,21 @@ class Client:
                 raise Unavailable(f"a server was not ready within {CONNECT_S_MAX:.0f} s; see its log")
             _say({"ready": len(self.timings.items)})
             await self._wait_for_start(nursery)
+            before_s = self._cpu_s()
             nursery.start_soon(self._show_progress)
             await (self._send_when_due() if self.plan.is_open else self._keep_full())
             with trio.move_on_after(self.plan.drain_s):
                 while self.in_flight:
                     self._idle = trio.Event()
                     await self._idle.wait()
+            spent_s = self._cpu_s() - before_s
             nursery.cancel_scope.cancel()
-        usage = resource.getrusage(resource.RUSAGE_SELF)
         lateness = quantile(sorted(self.lateness), 0.99) if self.lateness else 0.0
-        return ClientReport(usage.ru_utime + usage.ru_stime, lateness, self.ran_dry_s)
+        return ClientReport(spent_s, lateness, self.ran_dry_s)
+
+    def _cpu_s(self) -> float:
+        adapters = {session for session in self.sessions.values() if isinstance(session, AdapterSession)}
+        return time.process_time() + sum(adapter.cpu_s() for adapter in adapters)
 
     async def _wait_for_start(self, nursery: trio.Nursery) -> None:
         orders = trio.lowlevel.FdStream(os.dup(0))

@@ -155,6 +155,7 @@ class ClientReport:
     """The summary that a load process prints about itself when it finishes."""
 
     cpu_s: float
+    """The CPU time of the process and its adapter, from the start of the load to the last reply."""
     lateness_p99_s: float
     """In an open loop, the p99 delay between a transaction's due time and its handover to the session."""
     ran_dry_s: float

@@ -58,6 +58,7 @@ def figures(results: Results, environment: Mapping[str, object]) -> str:
         f"Started {environment['started']} at commit `{str(environment['commit'])[:12]}`{state}, on: {machine}.",
         "\n".join(notes),
         tables.markdown(tables.goals([one for one in judge_all(results.points) if one.value is not None])),
+        tables.markdown(tables.systems(results.points)) if any(not one.n for one in results.points) else "",
         tables.markdown(tables.peaks(results.points)),
     )
     return "\n" + "\n\n".join(block.rstrip() for block in blocks if block) + "\n\n"

@@ -74,6 +74,7 @@ def _measured_sections(points: Sequence[PointResult]) -> dict[str, str]:
         "Latency, ms": tables.latencies(points),
         "Resources of a validator": tables.resources(points),
         "CPU by phase, µs per transaction and validator": tables.phases(points),
+        "Whole systems": tables.systems(points),
         "Goals": tables.goals(judge_all(points)),
     }
     return {title: tables.markdown(table) for title, table in found.items()}

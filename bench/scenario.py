@@ -24,12 +24,15 @@ from p2pledger.sim.workload import load_workload
 SCENARIOS = Path(__file__).parent / "scenarios"
 
 Workload = Literal["minimal", "health"]
-Baseline = Literal["cometbft", "release", "pysyncobj", "etcd", "postgres"]
+Baseline = Literal["cometbft", "cometbft-latency", "release", "pysyncobj", "etcd", "postgres"]
 Positive = Annotated[float, Meta(gt=0)]
 NotNegative = Annotated[float, Meta(ge=0)]
 Count = Annotated[int, Meta(ge=1)]
 Sizes = Annotated[tuple[Annotated[int, Meta(ge=1, le=VALIDATORS_MAX)], ...], Meta(min_length=1)]
 Slug = Annotated[str, Meta(pattern=r"^[a-z0-9][a-z0-9-]{0,40}$")]
+Reference = Annotated[str, Meta(pattern=r"^([a-z0-9][a-z0-9-]{0,40}/)?[a-z0-9][a-z0-9-]{0,40}$")]
+COMETBFT_TUNINGS = {"cometbft": "throughput", "cometbft-latency": "latency"}
+"""The baselines that run CometBFT, and what each is tuned for."""
 
 
 class _Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -65,8 +68,10 @@ class Point(_Table, frozen=True):
     """The transactions per second of an open loop."""
     load: Positive | None = None
     """An alternative to `rate`: a multiple of the throughput of the point named by `of`."""
-    of: Slug | None = None
-    """The name of an earlier point in the stage. The default is the stage's first closed loop."""
+    of: Reference | None = None
+    """The name of an earlier point in the stage, `STAGE/POINT` for a point of an earlier stage, or `BASELINE/peak`.
+    The default is the stage's first closed loop.
+    """
     arrivals: Literal["even", "poisson"] = "poisson"
     warm_up_s: NotNegative = 3.0
     duration_s: Positive = 10.0
@@ -85,6 +90,11 @@ class Point(_Table, frozen=True):
     catch_up: bool = False
     """Whether to stop a backup before the load, start it afterwards, and measure how fast it catches up."""
     faults: tuple[Fault, ...] = ()
+
+    @property
+    def outside_reference(self) -> str:
+        """The value of `of` if it names a point outside this stage, or else an empty string."""
+        return self.of if self.load is not None and self.of and "/" in self.of else ""
 
 
 class Stage(_Table, frozen=True, kw_only=True):
@@ -140,7 +150,9 @@ class Scenario(_Table, frozen=True):
     baseline_n: Sizes = (4,)
     """The numbers of validators with which CometBFT runs."""
     baseline_loads: tuple[Annotated[float, Meta(gt=0, le=1)], ...] = (0.25,)
-    """The open loops that CometBFT runs after its closed loop, as shares of its peak."""
+    """The open loops that CometBFT runs after its closed loop, as shares of its peak. If both of its
+    configurations run, the peak of the first one sets the rates for both.
+    """
     wan: Wan | None = None
     """The network of the baselines, and of every stage that has no `wan` of its own."""
     rounds: Count = 1
@@ -228,6 +240,7 @@ def _check(scenario: Scenario, source: str) -> None:
     if not scenario.stages and not scenario.baselines:
         raise InvalidInput(f"{source}: a scenario needs at least one stage or baseline")
     _check_distinct([stage.name for stage in scenario.stages], f"{source}: stages")
+    outside = {f"{name}/peak" for name in scenario.baselines if name != "release"}
     for stage in scenario.stages:
         where = f"{source}: stage {stage.name}"
         _check_distinct([point.name for point in stage.points], f"{where}: points")
@@ -235,7 +248,13 @@ def _check(scenario: Scenario, source: str) -> None:
         earlier: dict[str, Point] = {}
         for point in stage.points:
             _check_point(point, earlier, f"{where}, point {point.name}", bool(stage.wan or stage.relays))
+            if point.outside_reference and point.of not in outside:
+                raise InvalidInput(
+                    f"{where}, point {point.name}: load is relative to {point.of}, which is neither a point of an "
+                    "earlier stage nor the peak of a baseline"
+                )
             earlier[point.name] = point
+        outside |= {f"{stage.name}/{name}" for name in earlier}
 
 
 def _check_distinct(names: list[str], what: str) -> None:
@@ -248,7 +267,7 @@ def _check_point(point: Point, earlier: dict[str, Point], where: str, has_relays
         raise InvalidInput(f"{where}: an open loop needs either rate or load, but has {point.rate} and {point.load}")
     if point.loop == "closed" and (point.rate or point.load):
         raise InvalidInput(f"{where}: a closed loop takes in_flight, not rate or load")
-    if point.load is not None:
+    if point.load is not None and not point.outside_reference:
         named = earlier.get(point.of) if point.of else next((p for p in earlier.values() if p.loop == "closed"), None)
         if named is None:
             raise InvalidInput(f"{where}: load is relative to {point.of or 'a closed loop'}, which must come earlier")
@@ -268,7 +287,7 @@ def offered_rate(stage: Stage, point: Point, throughputs: Mapping[str, float]) -
 
     Raise Unavailable if its reference point completed no transactions.
     """
-    if point.load is None:
+    if point.load is None or point.rate is not None:
         return point.rate
     reference = point.of or next(one.name for one in stage.points if one.loop == "closed")
     if not throughputs[reference]:

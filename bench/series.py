@@ -8,7 +8,7 @@ from typing import TypeVar
 from bench.confidence import Estimate, estimate
 from bench.summary import PointResult, mean_of
 
-_SERVERS = {"cometbft": 4, "etcd": 3}
+_SERVERS = {"cometbft": 4, "cometbft-latency": 4, "etcd": 3}
 """The default sizes of the baselines whose servers are separate processes."""
 T = TypeVar("T")
 Figure = Callable[[PointResult], float | None]
@@ -30,6 +30,12 @@ def cpu_us_per_tx(point: PointResult) -> float | None:
     if point.servers_us_per_tx is not None:
         return point.servers_us_per_tx / (point.servers or _SERVERS.get(point.stage, 1))
     return mean_of(point.validators, "cpu_us_per_tx")
+
+
+def total_cpu_us_per_tx(point: PointResult) -> float | None:
+    """Return the CPU time per transaction of all validators and all clients together."""
+    servers = point.servers_us_per_tx or sum(one.cpu_us_per_tx for one in point.validators if one)
+    return servers + (point.clients_us_per_tx or 0.0) if servers else None
 
 
 FIGURES: dict[str, Figure] = {
@@ -112,6 +118,8 @@ def load_of(point: PointResult) -> str:
     """Describe a point's load in a few words."""
     if point.loop == "closed":
         return "closed loop" if point.in_flight is None else f"{point.in_flight:,} in flight"
+    if point.load_of:
+        return f"{point.load:.0%} of {point.load_of}"
     return f"{point.wanted_rate or 0:,g} tx/s offered" if point.load is None else f"{point.load:.0%} load"
 
 

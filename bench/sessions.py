@@ -18,6 +18,7 @@ import trio
 
 from bench.load_plan import NEVER, TARGET_CODE, SessionPlan, TimingLog
 from bench.population import KINDS
+from bench.procfs import usage
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.consensus.anchor import Anchor, check_receipt
@@ -302,7 +303,13 @@ class AdapterSession:
         self._lines: dict[int, bytes] = {}
         self._out: list[bytes] = []
         self._wake = trio.Event()
+        self._pid: int | None = None
         self.connected = trio.Event()
+
+    def cpu_s(self) -> float:
+        """Return the CPU time of the adapter's process, or 0 if it is not running."""
+        seen = None if self._pid is None else usage(self._pid)
+        return 0.0 if seen is None else seen.cpu_s
 
     def prepare(self, place: int) -> None:
         """Encode a transaction's line before the load starts."""
@@ -322,6 +329,7 @@ class AdapterSession:
         process = await trio.lowlevel.open_process(
             self._command, stdin=-1, stdout=-1, start_new_session=True, env={**os.environ, "PYTHONUNBUFFERED": "1"}
         )
+        self._pid = process.pid
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._writer, process)
@@ -353,8 +361,8 @@ class AdapterSession:
 
     def _on_line(self, line: bytes, now_s: float) -> None:
         try:
-            answer = json.loads(line)
-        except ValueError as error:
+            answer = msgspec.json.decode(line)
+        except msgspec.DecodeError as error:
             raise InvalidInput(f"{self._command[0]} printed {line[:80]!r}, which is not JSON") from error
         if answer.get("ready"):
             self.connected.set()

@@ -26,6 +26,7 @@ from bench.summary import (
     PointResult,
     Window,
     client_figures,
+    clients_us_per_tx,
     doubt_about,
     setup_fields,
     validator_figures,
@@ -180,6 +181,7 @@ class StageRunner:
         return {
             "client_cpu_cores": sum(report.cpu_s for report in loaded.reports) / loaded.elapsed_s,
             "client_lateness_p99_s": max(report.lateness_p99_s for report in loaded.reports),
+            "clients_us_per_tx": clients_us_per_tx(loaded.reports, loaded.rows),
             "ran_dry": ran_dry,
             "executed_before": self._executed,
             **setup_fields(self.stage, self.n, point, planned),

@@ -145,6 +145,10 @@ class PointResult(msgspec.Struct, frozen=True, kw_only=True):
     """For a baseline whose size the scenario chose, the number of its nodes."""
     is_simulated: bool = False
     """Whether the figures come from `python -m bench simulate` and are in virtual time."""
+    load_of: str = ""
+    """The point to which `load` refers, as `STAGE/POINT`, if it belongs to another stage or system."""
+    clients_us_per_tx: float | None = None
+    """The CPU time of all load processes and their adapters per transaction."""
 
     @property
     def name(self) -> str:
@@ -250,6 +254,11 @@ def client_figures(
     }
 
 
+def clients_us_per_tx(reports: Sequence[ClientReport], rows: Sequence[Row]) -> float | None:
+    """Return the CPU time that the clients spent for each successful transaction."""
+    return ratio(1e6 * sum(report.cpu_s for report in reports), sum(row.is_done for row in rows))
+
+
 def _latency_by_second(rows: Sequence[Row], window: Window, is_open: bool) -> list[tuple[float, float]]:
     by_second: defaultdict[int, list[float]] = defaultdict(list)
     for row in rows:
@@ -267,6 +276,7 @@ def setup_fields(stage: Stage, n: int, point: Point, planned: Sequence[PlannedTr
         "operations": point.operations,
         "loop": point.loop,
         "load": point.load,
+        "load_of": point.outside_reference,
         "payload_bytes": point.payload_bytes,
         "transaction_bytes": ratio(sum(len(one.data) for one in planned), len(planned)),
         "in_flight": point.in_flight if point.loop == "closed" else None,

@@ -4,7 +4,8 @@ from collections.abc import Sequence
 
 from bench.confidence import Estimate
 from bench.goals import Verdict, floor_of, latency_unit_ms, outside_us
-from bench.series import series_of
+from bench.series import Figure, latency_ms, series_of, total_cpu_us_per_tx
+from bench.stats import median
 from bench.summary import PointResult, mean_of, mean_phases
 from p2pledger.sim.wan import Wan
 
@@ -145,6 +146,24 @@ def peaks(points: Sequence[PointResult]) -> Table:
         memory = number(None if own is None else own / 1024**2, 0)
         rows.append((row_name(one, points), number(one.throughput, 0), *times, cost, memory))
     return heads, rows
+
+
+def systems(points: Sequence[PointResult]) -> Table:
+    """Tabulate every system's absolute figures side by side, as medians over the rounds with their ranges."""
+    figures: dict[str, Figure] = {
+        "tx/s": lambda point: point.throughput,
+        "p50 ms": latency_ms("p50_s"),
+        "p99 ms": latency_ms("p99_s"),
+        "CPU µs/tx, all processes": total_cpu_us_per_tx,
+        "of which clients": lambda point: point.clients_us_per_tx,
+    }
+
+    def cell(values: Sequence[float]) -> str:
+        spread = f" ({min(values):,.0f} to {max(values):,.0f})" if len(values) > 1 else ""
+        return number(median(values) if values else None, 0) + spread
+
+    rows = [(one.first.name, *(cell(one.values(figure)) for figure in figures.values())) for one in series_of(points)]
+    return ("Median (range)", *figures), rows
 
 
 def phases(points: Sequence[PointResult]) -> Table:
