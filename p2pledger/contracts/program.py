@@ -45,6 +45,7 @@ class Function:
     depth: int
     writes: bool
     """Whether it can write a row or emit an event."""
+    emits: bool
     input_type: Type
     decode: Callable[[bytes], Any]
     words: set[str]

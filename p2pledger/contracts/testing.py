@@ -28,12 +28,12 @@ class Sandbox:
         function = self.program.actions[action]
         return self._run([function], call, encode_arguments(function, arguments, named))
 
-    def decide(self, access: Access, /, *settings: Any, **named: Any) -> Events:
+    def decide(self, access: Access, /, *settings: Any, **named: Any) -> None:
         """Run a policy's `admits` and `holds` for a new access. Raise Unmet with the reason if it denies."""
         hooks = [self.program.hooks[role] for role in ("admits", "holds") if role in self.program.hooks]
         if not hooks:
             raise InvalidInput("this program is not a policy: it has no @admits or @holds function")
-        return self._run(hooks, access, encode_arguments(hooks[0], settings, named))
+        self._run(hooks, access, encode_arguments(hooks[0], settings, named))
 
     def row(self, table: str, key: Any) -> Any:
         """Return the value under a key, as a dictionary if it has fields, or None if there is none."""

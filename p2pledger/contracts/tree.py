@@ -4,6 +4,7 @@ Nodes never parse Python, because what Python's parser accepts changes between i
 """
 
 import re
+from functools import lru_cache
 from typing import Annotated, Literal, NamedTuple
 
 from msgspec import Meta
@@ -94,6 +95,15 @@ class Tree(NamedTuple):
                 child.expect("doc", 0)
                 child.text(DOCSTRING_MAX)
         return [child for child in self.children if child.kind != "doc"]
+
+
+@lru_cache(64)  # A primary weighs the waiting transactions again whenever a batch arrives.
+def count_nodes(data: bytes) -> int:
+    """Return the number of nodes in an encoded program without checking them, or 0 if it cannot be decoded."""
+    try:
+        return len(decode(FlatTree, data, PROGRAM_BYTES_MAX).nodes)
+    except InvalidInput:
+        return 0
 
 
 def decode_tree(data: bytes) -> Tree:

@@ -126,10 +126,11 @@ class Periods:
         """Return the time from which nodes may report ready for a proposal, or None if it has too few votes."""
         if proposal.agreed_ms is None:
             return None
-        notice_ms = self._notice_ms(present) if proposals.needs_notice(proposal, present) else 0
+        notice_ms = self.notice_in(present) if proposals.needs_notice(proposal, present) else 0
         return Millis(proposal.agreed_ms + notice_ms)
 
-    def _notice_ms(self, present: NextEpochConfig) -> int:
+    def notice_in(self, present: NextEpochConfig) -> int:
+        """Return the notice period of an epoch, in milliseconds."""
         return present.parameters.extended.notice_ms if self.notice_ms == limits.PROPOSAL_NOTICE_MS else self.notice_ms
 
     def until_ms(self, proposal: Proposal, present: NextEpochConfig) -> Millis:
@@ -157,7 +158,7 @@ class Governance:
         or E_DUP.
         """
         present = epoch_configs.present(call.height, state)
-        organisation = self._voter(call, present, state)
+        organisation = self.voter(call, present, state)
         changed = Overlay(state)
         changed.apply(self._lapsed(present, call, state))
         others = list(proposals.open_proposals(changed))
@@ -187,7 +188,7 @@ class Governance:
         - E_DUP if the sender has already voted this way.
         """
         present = epoch_configs.present(call.height, state)
-        organisation = self._voter(call, present, state)
+        organisation = self.voter(call, present, state)
         proposal = self._open(operation.number, present, call, state)
         if organisation == proposal.organisation and not operation.agrees:
             return Outcome(self._ended(proposal, state), [encode(ProposalWithdrawn(proposal.number))])
@@ -244,7 +245,8 @@ class Governance:
 
     # Checks on senders and changes
 
-    def _voter(self, call: Call, present: NextEpochConfig, state: StateView) -> Bytes16:
+    def voter(self, call: Call, present: NextEpochConfig, state: StateView) -> Bytes16:
+        """Return the sender's organisation. Refuse with E_ROLE unless it is active and has a validator."""
         organisation = self.electorate.organisation_of(call.author, state)
         if organisation is None or not proposals.count_validators_of([organisation], present):
             raise Refused(Code.E_ROLE)

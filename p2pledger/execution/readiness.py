@@ -15,10 +15,15 @@ def owed(application: Application, call: Call, state: StateView, rules_known: in
 
     Skip upgrades to a protocol version that this release does not support.
     """
-    for proposal in proposals.open_proposals(state):
-        if isinstance(proposal.change, RulesChange) and proposal.change.rules > rules_known:
-            continue
-        word = Ready(proposal.number)
+    numbers = [
+        proposal.number
+        for proposal in proposals.open_proposals(state)
+        if not (isinstance(proposal.change, RulesChange) and proposal.change.rules > rules_known)
+    ]
+    if hasattr(application, "own_proposals"):  # An application need not inherit from `Application`.
+        numbers += application.own_proposals(state)
+    for number in numbers:
+        word = Ready(number)
         try:
             application.execute(word, call, state)
         except Refused:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from p2pledger.chain.genesis import Card, VerifiedGenesis
 from p2pledger.execution import keys as ledger_keys
 from p2pledger.health import parameters, state_keys
+from p2pledger.health.deployed import keys as deployed_keys
 from p2pledger.health.identity import directory
 from p2pledger.health.identity.directory import Organisation
 from p2pledger.health.records.batches import batch_of
@@ -19,6 +20,8 @@ from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView, Writes
 
 _ENDED = (
+    deployed_keys.PROPOSALS,
+    deployed_keys.PROPOSAL,
     state_keys.ORGANISATION_PROPOSALS,
     state_keys.ORGANISATION_PROPOSAL,
     state_keys.CEREMONY,

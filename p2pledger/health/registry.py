@@ -5,7 +5,7 @@ has. Each kind is identified by a number (`tag`) that never changes.
 
 No field can hold free text. There are only fixed-size byte strings, numbers, codes from closed lists, and the public
 names and host names of organisations. Anything that describes a person stays off the chain, and is referred to by a
-hash or a random handle.
+hash or a random handle. The one exception is the source and description of a program that a member proposes to deploy.
 """
 
 from collections.abc import Iterable
@@ -15,11 +15,14 @@ from typing import TypeAlias, get_args
 
 from p2pledger.execution import addresses, governance
 from p2pledger.execution.evidence import EquivocationRecorded, ValidatorEvidence
+from p2pledger.execution.steps import Metered
 from p2pledger.health import pruning, trials, vitals
 from p2pledger.health.access import break_glass, emergency, leases
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.consent import blocks, proxies
 from p2pledger.health.consent import contracts as consent_contracts
+from p2pledger.health.deployed import calls, changes
+from p2pledger.health.deployed import proposals as contract_proposals
 from p2pledger.health.enrolment import claims, desk_recovery, merges, paper
 from p2pledger.health.enrolment import contracts as enrolment_contracts
 from p2pledger.health.enrolment import policy as paper_policy
@@ -121,6 +124,9 @@ Operation: TypeAlias = (
     | trials.StudyAdvance
     | trials.DataCut
     | trials.AnalysisRun
+    | contract_proposals.ContractPropose
+    | contract_proposals.ContractAgree
+    | calls.ContractCall
 )
 AnyOperation: TypeAlias = Operation | ValidatorEvidence | governance.Operation | addresses.AddressesPublish
 """Every operation that a transaction can contain: the health application's and the ledger's own."""
@@ -187,6 +193,8 @@ Event: TypeAlias = (
     | medicines_contracts.LotRecalled
     | vitals.VitalsAnchored
     | trials.StudyChanged
+    | changes.ContractChanged
+    | calls.ContractEmitted
 )
 AnyEvent: TypeAlias = Event | EquivocationRecorded | governance.Event | addresses.AddressesPublished
 """Every event that a receipt can contain: the health application's and the ledger's own."""
@@ -234,6 +242,8 @@ def _check_together(operations: tuple[AnyOperation, ...]) -> None:
             f"the transaction has {len(operations)} operations, but a lease's close or an access request must be the "
             "only one",
         )
+    if len(operations) > 1 and any(isinstance(operation, Metered) for operation in operations):
+        raise Rejected(Code.E_ALONE, "a contract's call or proposal must be the only operation in its transaction")
 
 
 _ALL = OperationDecoder(get_args(AnyOperation))

@@ -99,6 +99,7 @@ def _function(tree: Tree, program: Program) -> Function:
         steps=steps,
         depth=scope.depth,
         writes=scope.writes,
+        emits=scope.emits,
         input_type=inputs,
         decode=decoder_of(inputs),
         words=program.words,
@@ -131,7 +132,7 @@ def _add_entry_point(tree: Tree, function: Function, program: Program) -> None:
     if role in program.hooks:
         raise tree.error(f"there is already an @{role} function")
     if role == "holds" and function.writes:
-        raise tree.error("@holds runs before every key release, so it cannot write or emit; do that in @admits")
+        raise tree.error("@holds runs before every key release, so it cannot write; do that in @admits")
     if any(list(other.inputs.items()) != list(function.inputs.items()) for other in program.hooks.values()):
         raise tree.error("@admits and @holds must have the same settings, in the same order")
     program.hooks[role] = function

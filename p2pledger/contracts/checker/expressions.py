@@ -236,6 +236,8 @@ def _helper_call(tree: Tree, scope: Scope) -> Compiled:
     pairs = zip(tree.children, helper.parameters.values(), strict=True)
     arguments = _sequence(NONE, [check_value(argument, scope, kind) for argument, kind in pairs])
     scope.reach(tree, helper.depth)
+    if helper.emits:
+        scope.emit(tree)
     scope.writes |= helper.writes
     run = interpreter.call(helper.body, arguments.run, helper.local_variables)
     return Compiled(helper.returns, run, arguments.steps + helper.steps)

@@ -23,6 +23,7 @@ class Scope:
     """Each loop's steps per round and position, so that an error can point at the most expensive one."""
     depth: int = 0
     writes: bool = False
+    emits: bool = False
 
     def assign(self, tree: Tree, kind: Type) -> int:
         """Record an assignment to the variable that `tree` names, and return the variable's index in the frame."""
@@ -38,6 +39,12 @@ class Scope:
             raise tree.error(f"{name} has the type {declared}, but this is {kind}")
         self.assigned.add(name)
         return slot
+
+    def emit(self, tree: Tree) -> None:
+        """Record that the function emits an event. Hooks cannot: older clients must understand an access's receipt."""
+        if self.role in ("admits", "holds"):
+            raise tree.error(f"@{self.role} cannot emit events; the access log records what a policy decides")
+        self.emits = True
 
     def reach(self, tree: Tree, helper_depth: int = 0) -> None:
         """Record how deeply a node is nested, including the helper that it calls."""

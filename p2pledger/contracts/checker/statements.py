@@ -45,6 +45,7 @@ def _statement(tree: Tree, scope: Scope) -> Compiled:
             table, key = check_key(tree, index, scope)
             return Compiled(NONE, interpreter.delete(key.run), key.steps + _record_write(table.key.size, scope))
         case "emit", [operand]:
+            scope.emit(tree)
             kind, run, steps = check_value(operand, scope)
             if not kind.fields:
                 raise operand.error(f"an event must be a row, but this is {kind}")

@@ -1,0 +1,175 @@
+"""The changes that members can propose to a deployment: when each is possible, and what it writes.
+
+The checks raise Rejected. A receipt keeps only its code, but clients run the same checks first and show its text.
+"""
+
+import re
+from typing import Annotated, TypeAlias
+
+from msgspec import Meta
+from msgspec.structs import replace
+
+from p2pledger.contracts.checker import check
+from p2pledger.contracts.limits import PROGRAM_BYTES_MAX
+from p2pledger.contracts.program import Program
+from p2pledger.contracts.values import INT
+from p2pledger.execution.contract import Outcome
+from p2pledger.health.deployed import catalogue, keys
+from p2pledger.health.deployed.catalogue import Deployment, Name, Outage, Sentences, Status, Use
+from p2pledger.primitives.codec import Record, encode
+from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
+from p2pledger.primitives.ids import U64, Bytes32
+from p2pledger.state.view import Values
+
+SETTINGS_MAX = 4
+"""The most numbers that a patient has to fill in for a template."""
+LANGUAGES_MAX = 16
+SENTENCE_BYTES_MAX = 600
+"""With the largest program, the sentences in all languages must fit in one state value."""
+
+_LANGUAGE = re.compile(r"[a-z]{2,3}(-[A-Za-z0-9]{2,8})?")
+_PLACEHOLDER = re.compile(r"\{([^{}]*)\}")
+_CONTROL = re.compile("[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
+"""Control characters and text direction overrides. `str.isprintable` would depend on Python's version of Unicode."""
+
+
+class Deploy(Record, frozen=True, tag=1):
+    """Deploy a new program, or the next version of one."""
+
+    use: Use
+    program: Annotated[bytes, Meta(max_length=PROGRAM_BYTES_MAX)]
+    bytes_max: U64
+    outage: Outage = "deny"
+    sentences: Sentences = ()
+
+
+class Close(Record, frozen=True, tag=2):
+    """Close a template to new consents. Existing consents keep working."""
+
+
+class Retire(Record, frozen=True, tag=3):
+    """End a deployment for good. Its rows stay. Consents that depend on a retired template permit nothing."""
+
+
+Change: TypeAlias = Deploy | Close | Retire
+
+
+class ContractChanged(Record, frozen=True, tag=112):
+    """A contract, policy or template has been deployed, upgraded, closed or retired."""
+
+    name: Name
+    version: U64
+    program: Bytes32
+    status: Status
+
+
+def check_change(name: str, change: Change, state: Values) -> tuple[str, ...]:
+    """Raise Rejected if a change is impossible. Otherwise return the names of the settings of its program, if any."""
+    before = catalogue.deployment_of(name, state)
+    if before is not None and before.status == "retired":
+        raise Rejected(Code.E_STATE, f"{name} is retired, which is final; deploy under a new name")
+    if isinstance(change, Deploy):
+        return _check_deploy(change, before, state)
+    if before is None:
+        raise Rejected(Code.E_NOT_FOUND, f"nothing is deployed under the name {name}")
+    if isinstance(change, Close) and (before.use, before.status) != ("template", "active"):
+        raise Rejected(Code.E_STATE, f"only an active template can be closed, and {name} is not one")
+    return ()
+
+
+def _check_deploy(change: Deploy, before: Deployment | None, state: Values) -> tuple[str, ...]:
+    try:
+        program = check(change.program)  # Not cached, or mere proposals could evict the programs that are in use.
+    except InvalidInput as error:
+        raise Rejected(Code.E_FORMAT, str(error)) from error
+    settings = _check_use(change, program)
+    if before is None:
+        return settings
+    if before.use == "template":
+        raise Rejected(Code.E_STATE, "a template cannot be upgraded, because patients chose it; use a new name")
+    if before.use != change.use:
+        raise Rejected(Code.E_STATE, f"a {before.use} cannot become a {change.use}; use a new name")
+    if _deployment(change, before.version, settings) == before:
+        raise Rejected(Code.E_DUP, f"this is already deployed, as version {before.version}")
+    for table, old in catalogue.program_of(before.program, state).tables.items():
+        new = program.tables.get(table)
+        if new is None or (new.key, new.value) != (old.key, old.value):
+            raise Rejected(Code.E_STATE, f"an upgrade must keep the table {table} with its types; add a new table")
+    return settings
+
+
+def _deployment(change: Deploy, version: int, settings: tuple[str, ...]) -> Deployment:
+    digest = catalogue.program_hash(change.program)
+    return Deployment(change.use, version, digest, change.bytes_max, change.outage, change.sentences, settings)
+
+
+def _check_use(change: Deploy, program: Program) -> tuple[str, ...]:
+    """Check that a program suits its use, and return the names of its settings."""
+    if change.use == "contract":
+        if program.hooks or not program.actions:
+            raise Rejected(Code.E_FORMAT, "a contract needs an @action, and only policies and templates have hooks")
+        if change.outage != "deny":
+            raise Rejected(Code.E_FORMAT, "only policies and templates have an outage behaviour")
+    elif not program.hooks:
+        raise Rejected(Code.E_FORMAT, f"a {change.use} needs an @admits or @holds function")
+    settings = next((hook.inputs for hook in program.hooks.values()), {})
+    if change.use == "template":
+        if len(settings) > SETTINGS_MAX or any(kind != INT for kind in settings.values()):
+            raise Rejected(Code.E_FORMAT, f"a template has at most {SETTINGS_MAX} settings, all of the type int")
+        _check_sentences(change.sentences, tuple(settings))
+    elif settings or change.sentences:
+        raise Rejected(Code.E_FORMAT, "only a template has sentences, or hooks with settings")
+    return tuple(settings)
+
+
+def _check_sentences(sentences: Sentences, settings: tuple[str, ...]) -> None:
+    languages = [language for language, _ in sentences]
+    if "en" not in languages:
+        raise Rejected(Code.E_FORMAT, "a template needs a sentence for patients, at least in English (en)")
+    if len(languages) > LANGUAGES_MAX or languages != sorted(set(languages)):
+        raise Rejected(Code.E_FORMAT, f"give one sentence per language, for at most {LANGUAGES_MAX}, in sorted order")
+    for language, text in sentences:
+        if not _LANGUAGE.fullmatch(language):
+            raise Rejected(Code.E_FORMAT, f"{language!a} is not a language code such as de or pt-BR")
+        if not text.strip(" ") or len(text.encode()) > SENTENCE_BYTES_MAX or _CONTROL.search(text):
+            raise Rejected(Code.E_FORMAT, f"the {language} sentence must be a line of 1 to {SENTENCE_BYTES_MAX} bytes")
+        if set(_PLACEHOLDER.findall(text)) != set(settings) or set(_PLACEHOLDER.sub("", text)) & set("{}"):
+            wanted = ", ".join(f"{{{name}}}" for name in settings) or "none"
+            raise Rejected(Code.E_FORMAT, f"the {language} sentence must have exactly these placeholders: {wanted}")
+
+
+def require_room(name: str, change: Change, state: Values) -> None:
+    """Raise Refused(E_QUOTA) if a change would exceed a limit on the number of deployments."""
+    if not isinstance(change, Deploy) or catalogue.deployment_of(name, state) is not None:
+        return
+    if (
+        (change.use == "policy" and len(catalogue.policies(state)) >= catalogue.POLICIES_MAX)
+        or len(catalogue.decode_names(state.get(keys.LIVE))) >= catalogue.LIVE_MAX
+        or len(catalogue.names(state)) >= catalogue.NAMES_MAX
+    ):
+        raise Refused(Code.E_QUOTA)
+
+
+def apply(name: str, change: Change, settings: tuple[str, ...], state: Values) -> Outcome:
+    """Return the writes and the event of an adopted change. `settings` is the result of `check_change`."""
+    before = catalogue.deployment_of(name, state)
+    writes: dict[bytes, bytes | None] = {}
+    if isinstance(change, Deploy):
+        after = _deployment(change, 1 if before is None else before.version + 1, settings)
+        writes[keys.program(after.program)] = change.program
+    else:
+        assert before is not None, "the change was checked"
+        after = replace(before, status="closed" if isinstance(change, Close) else "retired")
+    writes[keys.deployment(name)] = encode(after)
+    is_live = after.status != "retired"
+    for key, belongs in (
+        (keys.NAMES, True),
+        (keys.LIVE, is_live),
+        (keys.TEMPLATES, after.use == "template"),
+        (keys.POLICIES, after.use == "policy" and is_live),
+    ):
+        listed = set(catalogue.decode_names(state.get(key)))
+        if belongs != (name in listed):
+            listed ^= {name}
+            writes[key] = encode(sorted(listed)) if listed else None
+    return Outcome(writes, [encode(ContractChanged(name, after.version, after.program, after.status))])

@@ -1,0 +1,57 @@
+"""The state keys of deployed programs.
+
+| prefix | key                      | value                                     | readable by                      |
+|--------|--------------------------|-------------------------------------------|----------------------------------|
+| 0xC0   | name                     | Deployment                                | anybody                          |
+| 0xC1   | hash (32)                | the encoded program, which is kept always | anybody                          |
+| 0xC2   | name, 0, table, 0, key   | a row                                     | members, and the row's `owner`   |
+| 0xC3   | name                     | the bytes that its rows take (8, BE)      | members                          |
+| 0xC4   | number (8, BE)           | ContractProposal                          | members                          |
+| 0xC5   | –                        | the names of the policies in force        | anybody                          |
+| 0xC8   | all, live or templates   | a sorted list of deployments' names       | anybody                          |
+| 0xC9   | –                        | the numbers of the open proposals         | members                          |
+"""
+
+import re
+
+DEPLOYMENT = b"\xc0"
+PROGRAM = b"\xc1"
+ROW = b"\xc2"
+SIZE = b"\xc3"
+PROPOSAL = b"\xc4"
+POLICIES = b"\xc5"
+NAMES = b"\xc8all"
+LIVE = b"\xc8live"
+TEMPLATES = b"\xc8templates"
+PROPOSALS = b"\xc9"
+PUBLIC = (DEPLOYMENT, PROGRAM, POLICIES, NAMES, LIVE, TEMPLATES)
+
+_OWNED_ROW = re.compile(ROW + rb"[^\0]+\0[^\0]+\0[\x92-\x94]?\xc4\x10(.{16})", re.DOTALL)
+"""The contract, the table, a compound key's array header if there is one, and a MessagePack string of 16 bytes."""
+
+
+def deployment(name: str) -> bytes:
+    return DEPLOYMENT + name.encode()
+
+
+def program(digest: bytes) -> bytes:
+    return PROGRAM + digest
+
+
+def rows(name: str) -> bytes:
+    """Return the prefix of all rows of a contract."""
+    return ROW + name.encode() + b"\0"
+
+
+def size(name: str) -> bytes:
+    return SIZE + name.encode()
+
+
+def proposal(number: int) -> bytes:
+    return PROPOSAL + number.to_bytes(8, "big")
+
+
+def owner(key: bytes) -> bytes | None:
+    """Return the Id with which a row's key begins, or None. The person with that id may read the row."""
+    found = _OWNED_ROW.match(key)
+    return None if found is None else found[1]
