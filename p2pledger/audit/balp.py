@@ -66,13 +66,15 @@ def _decision(row: DescribedLine, chain: ChainId) -> Resource:
     event["subtype"] = [_coding("https://profiles.ihe.net/ITI/BALP/CodeSystem/AuthZsubType", "AuthZ-Consent")]
     if not row.is_allowed:
         event["outcome"] = _DENIED
-        event["outcomeDesc"] = _denial(row.line.decision)
+        event["outcomeDesc"] = "; ".join([_denial(row.line.decision), *map(str, row.line.policies)])
     event["agent"] = [
         {**_agent(_DCM, "110150", _reader(row), False), "network": _network(_reader(row))},
         {**_agent(_PARTICIPATION, "IRCP", _person(row), True), "purposeOfUse": [_purpose(row)]},
         _agent("http://terminology.hl7.org/CodeSystem/v3-RoleClass", "PROV", _organisation(row), False),
         _agent("http://terminology.hl7.org/CodeSystem/extra-security-role-type", "authserver", _ledger(chain), False),
     ]
+    if policies := row.line.policies:
+        event["agent"][1]["policy"] = [f"{_URN}policy:{one.name}:{one.version}" for one in policies]
     event["entity"] = [_patient(row), _consent(row)]
     return event
 

@@ -30,7 +30,7 @@ def disclosed(language: Language, line: LogLine, parts: tuple[str, ...], release
     others = [language.say("accounting.unnamed", count=unknown)] if unknown else []
     scope, count = ", ".join([*parts, *others]), line.n_records
     if is_opening(line):  # Its own count is only that of the first answer.
-        if not line.labels and len(line.compartments) in (0, WHOLE_CHART):
+        if not line.sensitive_labels and len(line.compartments) in (0, WHOLE_CHART):
             scope = language.say("leases.whole")
         if release is None or release.shown is None:
             return scope
@@ -75,3 +75,13 @@ def reported(language: Language, release: Release) -> str:
         enough=release.enough,
         when=instant(release.first_ms),
     )
+
+
+def policies(language: Language, line: LogLine) -> list[str]:
+    """Return a sentence for each policy in a log line. A policy's reason stays in its author's language."""
+    return [
+        language.say("policies.agreed", name=one.name)
+        if one.reason is None
+        else language.say("policies.refused", name=one.name, reason=one.reason)
+        for one in line.policies
+    ]

@@ -63,6 +63,7 @@ class Explainer:
         what = self._deed(line, release)
         if line.basis == "paper":
             what += f" {self.language.say('history.basis')}"
+        what = " ".join([what, *document_terms.policies(self.language, line)])
         return {"who": self._reader(line, name), "what": what, "why": self._purpose(line.purpose)}
 
     def roles(self, listed: str) -> str:
@@ -90,6 +91,8 @@ class Explainer:
         if release is not None and release.outage_ms is not None:
             shown = say("looked.outage", records=records, when=moment(release.outage_ms))
             return shown if line.decision == Code.OK else f"{shown} {say('looked.refusedLater')}"
+        if line.decision != Code.OK and line.policies:
+            return say("looked.refused")
         if line.decision != Code.OK:
             return f"{say('looked.refused')} {self._refusal(line.decision)}"
         if line.actor == line.organisation:

@@ -22,6 +22,7 @@ from p2pledger.health.access.contracts import AccessDecided
 from p2pledger.health.access.emergency import EmergencyAnchored
 from p2pledger.health.access.leases import CLOSE, is_close
 from p2pledger.health.access.log import LogLine
+from p2pledger.health.access.policy_notes import PolicyVerdict
 from p2pledger.health.consent.contracts import ActorOpening, Consent, ConsentGrant, ConsentGranted, ConsentRevoked
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.enrolment.claims import ClaimOffered, PatientClaimed
@@ -58,8 +59,10 @@ def purpose(code: Purpose) -> str:
     return document_terms.purpose(ENGLISH, code)
 
 
-def decision(code: int) -> str:
+def decision(code: int, policies: Sequence[PolicyVerdict] = ()) -> str:
     """Return a decision as `ALLOWED` or `DENIED(E_EXPIRED): the consent has expired`."""
+    if policies:
+        return f"{'ALLOWED' if code == Code.OK else f'DENIED({code_name(code)})'}: {'; '.join(map(str, policies))}"
     if code == Code.OK:
         return "ALLOWED"
     known = next((text for denial, text in DENIALS.items() if denial == code), None)
@@ -68,7 +71,7 @@ def decision(code: int) -> str:
 
 def answer(line: LogLine) -> str:
     """Return a log line's decision, or `CLOSED` for the end of a lease."""
-    return "CLOSED" if is_close(line) else decision(line.decision)
+    return "CLOSED" if is_close(line) else decision(line.decision, line.policies)
 
 
 def basis(kind: BasisKind, consent_id: bytes | None) -> str:

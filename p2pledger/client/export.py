@@ -41,6 +41,12 @@ LATER_LINE_FORMAT = "p2pledger/access-log-line/2"
 """Version 2 of the format for one exported access log entry. It adds epoch change proofs, for when the validators have
 changed since the genesis. Release 0.1.0 cannot read it.
 """
+POLICY_FORMAT = "p2pledger/access-log/3"
+POLICY_LINE_FORMAT = "p2pledger/access-log-line/3"
+"""Version 3 names the policies and the newer denial codes in the readable part. It is written only for lines that have
+them, because releases up to 0.2.0 cannot read it. Their own exports of such lines still verify.
+"""
+_NEWER_CODES = (Code.E_OBJECTION, Code.E_POLICY)
 _FILE_BYTES_MAX = 256 * 1024 * 1024
 """Enough for about 200,000 lines."""
 _PART_BYTES_MAX = 8 * 1024 * 1024
@@ -72,7 +78,11 @@ def export_from_reply(
 def write_export(export: Export, chain: ChainId) -> bytes:
     """Verify an access log export and return the contents of its file. Raises ProofError."""
     founding, log = _check(export, chain)
-    return _dump(export, founding, log)
+    return _dump(export, founding, log, is_third=any(map(_needs_third_format, log.lines)))
+
+
+def _needs_third_format(line: LogLine) -> bool:
+    return line.decision in _NEWER_CODES or bool(line.policies)
 
 
 def verify_export(data: bytes, chain: ChainId, known: EpochConfigs | None = None) -> VerifiedLog:
@@ -86,7 +96,8 @@ def verify_export(data: bytes, chain: ChainId, known: EpochConfigs | None = None
     """
     export = read_export(data)
     founding, log = _check(export, chain)
-    if _dump(export, founding, log) != data:
+    is_third = any(map(_needs_third_format, log.lines)) and _parts_of(data)["format"] == POLICY_FORMAT
+    if _dump(export, founding, log, is_third=is_third) != data:
         raise ProofError("text: the readable part of the file does not match the proven data")
     if known is not None:
         check_history(export.passages, known)
@@ -99,7 +110,7 @@ def read_export(data: bytes) -> Export:
         raise ProofError(f"text: the file has {len(data)} bytes, but the limit is {_FILE_BYTES_MAX}")
     try:
         parts = _parts_of(data)
-        _check_format(parts, FORMAT, LATER_FORMAT)
+        _check_format(parts, FORMAT, LATER_FORMAT, POLICY_FORMAT)
         proof = parts["proof"]
         head = proof["head"]
         return Export(
@@ -169,13 +180,13 @@ def verify_line(data: bytes, chain: ChainId, known: EpochConfigs | None = None) 
         raise ProofError(f"text: the file has {len(data)} bytes, but the limit is {2 * _PART_BYTES_MAX}")
     try:
         parts = _parts_of(data)
-        _check_format(parts, LINE_FORMAT, LATER_LINE_FORMAT)
+        _check_format(parts, LINE_FORMAT, LATER_LINE_FORMAT, POLICY_LINE_FORMAT)
         found = decode(_Line, bytes.fromhex(parts["proof"]), _PART_BYTES_MAX)
         passages = _read_passages(parts)
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError, InvalidInput) as error:
         raise ProofError(f"text: not an export of a line of an access log: {error}") from error
     founding = verify_genesis_for_chain(found.genesis, chain)
-    written, line = _dump_line(found, founding, passages)
+    written, line = _dump_line(found, founding, passages, may_be_third=parts["format"] == POLICY_LINE_FORMAT)
     if written != data:
         raise ProofError("text: the readable part of the file does not match the proven data")
     if known is not None:
@@ -216,21 +227,22 @@ def is_line(data: bytes) -> bool:
         parts = _parts_of(data)
     except (ValueError, InvalidInput):
         return False
-    return isinstance(parts, dict) and parts.get("format") in (LINE_FORMAT, LATER_LINE_FORMAT)
+    return isinstance(parts, dict) and parts.get("format") in (LINE_FORMAT, LATER_LINE_FORMAT, POLICY_LINE_FORMAT)
 
 
 def _dump_line(
-    found: _Line, founding: VerifiedGenesis, passages: tuple[EpochChangeProof, ...]
+    found: _Line, founding: VerifiedGenesis, passages: tuple[EpochChangeProof, ...], *, may_be_third: bool = True
 ) -> tuple[bytes, LogLine]:
     charters = check_epoch_proofs(passages, found.evidence.anchor, founding)
     line = check_line(charters, found.pid, found.sequence, found.line, found.evidence)
     names = {card.organisation: card.name for card in founding.genesis.cards}
+    is_third = may_be_third and _needs_third_format(line)
     document = {
-        "format": LATER_LINE_FORMAT if passages else LINE_FORMAT,
+        "format": POLICY_LINE_FORMAT if is_third else LATER_LINE_FORMAT if passages else LINE_FORMAT,
         "says": f"Line {line.sequence} of the access log of this patient. What other lines there are, it does not say.",
         "chain": founding.chain.hex(),
         "pid": found.pid.hex(),
-        "reads": _readable(line, names),
+        "reads": _readable(line, names, is_third=is_third),
         "proof": encode(found).hex(),
         **_dump_passages(passages),
     }
@@ -246,7 +258,7 @@ def _check(export: Export, chain: ChainId) -> tuple[VerifiedGenesis, VerifiedLog
     return founding, check_log(charters, export.pid, export.height, export.lines, *proven, export.releases)
 
 
-def _dump(export: Export, founding: VerifiedGenesis, log: VerifiedLog) -> bytes:
+def _dump(export: Export, founding: VerifiedGenesis, log: VerifiedLog, *, is_third: bool) -> bytes:
     """Write the file. Every release must write the same bytes, because verification compares them."""
     names = {card.organisation: card.name for card in founding.genesis.cards}
 
@@ -256,7 +268,7 @@ def _dump(export: Export, founding: VerifiedGenesis, log: VerifiedLog) -> bytes:
         return log.released.about(line.access_id).text if line.decision == Code.OK else "-"
 
     document = {
-        "format": LATER_FORMAT if export.passages else FORMAT,
+        "format": POLICY_FORMAT if is_third else LATER_FORMAT if export.passages else FORMAT,
         "says": (
             f"All {len(log.lines)} decisions about the records of this patient up to height {log.height}, "
             f"proven by a block of {_time(log.proven_ms)}."
@@ -265,7 +277,10 @@ def _dump(export: Export, founding: VerifiedGenesis, log: VerifiedLog) -> bytes:
         "pid": export.pid.hex(),
         "height": export.height,
         "lines": [
-            {"reads": {**_readable(line, names), "keys released": released(line)}, "bytes": data.hex()}
+            {
+                "reads": {**_readable(line, names, is_third=is_third), "keys released": released(line)},
+                "bytes": data.hex(),
+            }
             for line, data in zip(log.lines, export.lines, strict=True)
         ],
         "releases": [{"reads": _reported(data), "bytes": data.hex()} for data in export.releases],
@@ -280,8 +295,9 @@ def _dump(export: Export, founding: VerifiedGenesis, log: VerifiedLog) -> bytes:
     return json.dumps(document, indent=1, ensure_ascii=False).encode() + b"\n"
 
 
-def _readable(line: LogLine, names: Mapping[bytes, str]) -> dict[str, object]:
-    decision = "ALLOWED" if line.decision == Code.OK else f"DENIED ({code_name(line.decision)})"
+def _readable(line: LogLine, names: Mapping[bytes, str], *, is_third: bool) -> dict[str, object]:
+    code = code_name(line.decision) if is_third or line.decision not in _NEWER_CODES else line.decision
+    decision = "ALLOWED" if line.decision == Code.OK else f"DENIED ({code})"
     return {
         "number": line.sequence,
         "when": _time(line.time_ms),
@@ -289,6 +305,7 @@ def _readable(line: LogLine, names: Mapping[bytes, str]) -> dict[str, object]:
         "person": None if line.actor is None else line.actor.hex(),
         "purpose": line.purpose,
         "answer": decision,
+        **({"policies": [*map(str, line.policies)]} if is_third else {}),
         "basis": line.basis,
         "consent": None if line.consent_id is None else line.consent_id.hex(),
         "records": line.n_records,

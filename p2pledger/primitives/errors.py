@@ -186,6 +186,11 @@ class Code(IntEnum):
         56,
         "The patient has objected to this, on paper or under a merged identity. Ask the patient for a new consent.",
     )
+    E_POLICY = (
+        57,
+        "A policy of the consortium, or a condition of the patient's consent, does not allow this. The patient's "
+        "access log names the policy and its reason.",
+    )
     E_OFFLINE_UNANCHORED = (
         58,
         "An offline emergency access has not been recorded on the chain yet. Run `access emergency anchor`.",

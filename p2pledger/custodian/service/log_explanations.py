@@ -55,7 +55,7 @@ def classes_in(line: LogLine, custodian: Custodian) -> tuple[str, ...]:
     """
     if leases.is_opening(line):
         return ()
-    known = (*LABELS, *IMPLIED) if line.labels else ()
+    known = (*LABELS, *IMPLIED) if line.sensitive_labels else ()
     labels = sorted(one for one in known if label_handle(custodian, line.pid, one) in line.labels)
     label_sets = chain.from_iterable(combinations(labels, size) for size in range(len(labels) + 1))
     unnamed, found = set[bytes](line.compartments), set[str]()

@@ -11,12 +11,13 @@ node passes the view `Executor.with_lines` to the functions here that do.
 from collections.abc import Iterable, Iterator, Sequence
 
 from p2pledger.health import state_keys
+from p2pledger.health.access.policy_notes import PolicyVerdict, split_note
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.vocabulary import BasisKind, Compartments, Labels
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import Domain, tagged_hash
-from p2pledger.primitives.errors import InvalidInput, ProofError
+from p2pledger.primitives.errors import Code, InvalidInput, ProofError
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, Height, Millis, TransactionId
 from p2pledger.state.view import StateView
 
@@ -46,12 +47,25 @@ class LogLine(Record, frozen=True):
     consent_id: Bytes16 | None
     compartments: Compartments
     labels: Labels
-    """The sensitive labels of the requested records."""
+    """The sensitive labels of the requested records, followed by the policies' note if there is one."""
     n_records: U64
     scope_commit: Bytes32
     """Commitment to the list of requested records."""
     reason_commit: Bytes32 | None
     """Commitment to the written reason, if one was given."""
+
+    @property
+    def policies(self) -> tuple[PolicyVerdict, ...]:
+        """All policies that agreed to the access, or the one that refused it."""
+        if not self.labels or self.decision not in (Code.OK, Code.E_POLICY):
+            return ()
+        # Before protocol version 3, a reader could imitate a note, but not the code that goes with a reason.
+        return tuple(one for one in split_note(self.labels)[1] if (one.reason is None) == (self.decision == Code.OK))
+
+    @property
+    def sensitive_labels(self) -> Labels:
+        """The labels without the policies' note."""
+        return split_note(self.labels)[0]
 
 
 class LogHead(Record, frozen=True):
