@@ -31,7 +31,9 @@ LEASE, CLOSE = b"p2gl", b"p2gc"
 """How the ids of a lease and of its close begin. Their other 12 bytes are the same."""
 NO_SCOPE = Bytes32(bytes(32))
 WHOLE_CHART = 18
-"""The number of record classes. The log line of a lease on all of them does not list their compartments."""
+"""The number of record classes."""
+LISTED_COMPARTMENTS_MAX = 2
+"""The log line of a wider lease on normal records lists no compartments, and stands for all that its basis allows."""
 COUNTED_ANSWERS_MAX = 20
 """The most accesses that one lease counts for in the break-glass alarm, so that a false count cannot silence it."""
 
@@ -104,11 +106,13 @@ def is_held_by(lease: Access, account: bytes) -> bool:
 
 
 def request_access(operation: AccessRequest, call: Call, state: StateView) -> Outcome:
-    """Execute `AccessRequest`, but leave the compartments of a whole chart out of a lease's line, halving its size."""
-    if not is_lease(operation) or operation.labels or len(operation.compartments) < WHOLE_CHART:
+    """Execute `AccessRequest`, but leave the compartments out of a wide lease's line, which is kept for ever."""
+    if not is_lease(operation) or operation.labels or len(operation.compartments) <= LISTED_COMPARTMENTS_MAX:
         return decisions.request_access(operation, call, state)
     access_contracts.require_decidable(operation, call, state)
     decision = decisions.evaluate(operation, call.author, call.time_ms, state, call.cosigners)
+    if decision.code != Code.OK:
+        return access_contracts.decision_outcome(operation, decision, call, state)
     logged = access_contracts.decision_outcome(replace(operation, compartments=()), decision, call, state)
     code, basis = int(decision.code), decision.basis
     access = Access(operation, call.author, call.height, code, basis, decision.consent_id, call.cosigners)

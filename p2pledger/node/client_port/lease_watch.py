@@ -6,6 +6,7 @@ since it was opened. The node keeps nothing per gateway, and reports a change wh
 
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
+from math import inf
 
 import trio
 
@@ -13,7 +14,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.access import leases
 from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.enrolment.status import status_of
-from p2pledger.health.identity import directory
+from p2pledger.health.identity import credentials, directory
 from p2pledger.network.lease_api import GetLeases, LeaseQuery, LeasesChanged, LeasesReply, LeaseStatus, WatchLeases
 from p2pledger.node.client_port.feed import History
 from p2pledger.primitives.errors import Code, Rejected
@@ -45,6 +46,8 @@ class _Dependencies:
     opened: Height
     subjects: tuple[bytes, ...]
     read_at: Height
+    ends_ms: float
+    """When the first of the reader's credentials runs out, which no block would announce."""
 
 
 @dataclass(eq=False)
@@ -56,6 +59,7 @@ class LeaseWatch:
     is_fresh: Callable[[], bool]
     """Returns whether the node is recent enough to judge an access."""
     time_of: Callable[[Height], Millis | None]
+    now_ms: Callable[[], int]
     is_cut_off: Callable[[], bool] = lambda: False
     """Returns whether the node cannot reach a quorum, and so would not hear of a revocation."""
     _noted: int = -1
@@ -108,15 +112,16 @@ class LeaseWatch:
                     await self.next_block()
 
     async def _changes(self, account: AccountKey, request: WatchLeases) -> tuple[tuple[Bytes16, int | None], ...]:
-        changed = []
+        changed, until_ms = [], self.now_ms() + request.wait_ms
         for count, (access_id, known) in enumerate(request.leases, 1):
-            if (version := self._version(account, access_id)) != known:
+            if (version := self._version(account, access_id, until_ms)) != known:
                 changed.append((access_id, version))
             if count % _SLICE == 0:
                 await trio.lowlevel.checkpoint()
         return tuple(changed)
 
-    def _version(self, account: AccountKey, access_id: bytes) -> int | None:
+    def _version(self, account: AccountKey, access_id: bytes, until_ms: int) -> int | None:
+        """Return a lease's version, or None if the node cannot vouch for it until this time."""
         found = self._leases.get((account, access_id))
         if found is None or self._changed_at(found) > found.read_at:  # A merge adds subjects.
             found = self._dependencies(account, access_id)
@@ -125,6 +130,8 @@ class LeaseWatch:
             if len(self._leases) >= _REMEMBERED_MAX:
                 self._leases.clear()
             self._leases[account, access_id] = found
+        if found.ends_ms <= until_ms:
+            return None
         height = self._changed_at(found)
         return height if height >= found.opened else 0
 
@@ -139,7 +146,10 @@ class LeaseWatch:
         request, owner = lease.request, directory.key_owner(lease.author, state)
         reader = (lease.author[:16], request.organisation, *(() if owner is None else (owner.id,)))
         merged = (one.pid for one in status_of(request.pid, state).merged)
-        return _Dependencies(lease.height, (request.pid, *merged, *reader), self.history.executed)
+        held = () if owner is None else credentials.credentials_of(owner.id, state)
+        opened_ms = self.time_of(lease.height) or 0
+        ends_ms = min((one.valid_to_ms for one in held if one.valid_to_ms > opened_ms), default=inf)
+        return _Dependencies(lease.height, (request.pid, *merged, *reader), self.history.executed, ends_ms)
 
     def _status(self, account: AccountKey, access_id: bytes) -> LeaseStatus:
         state = self.history.state

@@ -51,12 +51,15 @@ class Server(LedgerServer):
             receipts.old_blocks.demand,
         )
         self.leases = LeaseWatch(
-            self.engine.executor, receipts.next_block, self._is_fresh, self._time_of, self._is_cut_off
+            self.engine.executor, receipts.next_block, self._is_fresh, self._time_of, self._now_ms, self._is_cut_off
         )
         self.engine.executor.on_written = self.leases.note
 
     def _is_fresh(self) -> bool:
         return self.releasing.is_fresh()
+
+    def _now_ms(self) -> int:
+        return self.releasing.now().wall_ms
 
     def _is_cut_off(self) -> bool:
         return any(one.kind == ProblemKind.QUORUM_MISSING for one in self.reports.own.watch.troubles)

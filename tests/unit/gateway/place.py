@@ -99,7 +99,11 @@ class StoppableNode(TownNode):
         self.release_rules = 3
         """The newest protocol version of the node's software."""
         self.leases = LeaseWatch(
-            chain, self.next_block, lambda: not self.is_stuck, lambda height: chain.headers[height - 1].time_ms
+            chain,
+            self.next_block,
+            lambda: not self.is_stuck,
+            lambda height: chain.headers[height - 1].time_ms,
+            lambda: chain.now_ms,
         )
         chain.on_written = self.leases.note
 

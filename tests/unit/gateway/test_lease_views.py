@@ -47,7 +47,7 @@ async def test_a_lease_is_one_access_everywhere_and_an_edited_list_fails(
 
         await audit("export", tmp_path / "log.csv", "--format", "csv")
         _, opening, close, _ = csv.reader((tmp_path / "log.csv").read_text().splitlines())
-        assert {"2 records: all kinds that are not sensitive", "Observation/pulse; Goal/walk"} <= set(opening)
+        assert {"2 records: all permitted kinds that are not sensitive", "Observation/pulse; Goal/walk"} <= set(opening)
         assert "use by the custodian itself" in set(opening) - set(close)
 
         events = (await place.get("AuditEvent?patient=ann", "audit")).json()["entry"]

@@ -13,6 +13,7 @@ from p2pledger.audit.leases import CheckedLease, check_leases
 from p2pledger.gateway.access.lease import Lease
 from p2pledger.gateway.access.lease_closer import GRACE_MS
 from p2pledger.health.access.leases import is_close, is_opening
+from p2pledger.health.identity.credentials import CredentialIssue, CredentialRevoke
 from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.wallet.consents import Scope, grant_consent
 from tests.unit.gateway.frozen_time import FrozenTime
@@ -113,6 +114,23 @@ async def test_the_node_pushes_a_revocation_or_suspension_without_any_delay(plac
     assert [(await place.get(path)).status_code for path in ("Observation/pulse", SEARCH)] == [404, 403]
     (checked,) = await closed(place)
     assert (checked.proof, len(checked.answers), place.running.journal.contradicted) == ("proven", 2, 0)
+
+
+async def test_a_lease_ends_with_its_readers_credential(place: Place, frozen_time: FrozenTime) -> None:
+    place.consent("ann")
+    await place.get(SEARCH)
+    (lease,), now_ms = open_leases(place), place.chain.now_ms
+    reader = place.log("ann")[0].actor
+    shorter = CredentialIssue(reader, "physician", bytes(32), now_ms - HOUR_MS, now_ms + 30_000)
+    await place.running.ledger.as_account(place.organisation.account).submit(
+        CredentialRevoke(reader, "physician"), shorter
+    )
+    await until(lambda: lease.version)
+    assert ids(await place.get(SEARCH)) == ["pulse"] and open_leases(place) == [lease]
+    place.chain.now_ms += 30_000
+    frozen_time.now_s += 0.75
+    await until(lambda: lease.is_over)
+    assert (await place.get(SEARCH)).status_code == 403
 
 
 async def test_beside_an_old_node_a_revocation_still_holds_after_a_second(

@@ -58,6 +58,23 @@ def test_a_close_adds_one_provable_line_and_no_row_even_after_the_reader_is_susp
     assert check_line(world.founding, PID, 2, reply.line, reply.evidence) == close
 
 
+@pytest.mark.parametrize(("count", "labels", "listed"), [(2, (), 2), (3, (), 0), (3, (id16("HIV"),), 3)])
+def test_a_line_lists_compartments_only_for_a_narrow_or_sensitive_lease(
+    count: int, labels: tuple[bytes, ...], listed: int
+) -> None:
+    world = with_gateway()
+    request = lease(world, compartments=WHOLE[:count], labels=labels)
+    assert world.decided(request).is_allowed
+    assert world.log()[0].compartments == WHOLE[:listed]
+    assert leases.lease_of(LEASE_ID, world.state).request == request
+
+
+def test_a_denied_lease_lists_what_it_asked_for() -> None:
+    world = with_gateway()
+    assert not world.decided(lease(world, purpose="HMARKT")).is_allowed
+    assert world.log()[0].compartments == WHOLE
+
+
 def test_only_the_named_gateway_closes_a_lease_and_only_once(world: Chain) -> None:
     assert [world.submit(other, CLOSING) for other in (DOCTOR, TAL)] == [Code.E_ROLE] * 2
     assert [world.submit(GATEWAY, CLOSING) for _ in range(2)] == [Code.OK] * 2
