@@ -40,6 +40,9 @@ SECTIONS = {
             "governance.proposals:proposal_group",
             "List proposals, vote on them and propose new parameters.",
         ),
+        TopLevelCommand(
+            "contract", "contracts.contract:contract", "Deploy and use the consortium's own contracts and policies."
+        ),
         TopLevelCommand("chain", "governance.chain:chain", "Inspect, upgrade, prune and recover the chain."),
         TopLevelCommand("tx", "governance.tx:tx", "Sign and submit transactions, and get their receipts."),
     ),

@@ -6,12 +6,13 @@ from dataclasses import dataclass, field, replace
 
 from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.validators import Validator, quorum
-from p2pledger.client import threshold_keys
+from p2pledger.client import contracts, threshold_keys
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.execution import epoch_configs, keys, proposals
 from p2pledger.execution.governance import Periods
 from p2pledger.execution.proposals import Change, Proposal, SeatsChange, following
 from p2pledger.health import state_keys as health_keys
+from p2pledger.health.deployed.proposals import ContractProposal
 from p2pledger.health.identity import organisation_proposals
 from p2pledger.health.identity.organisation_proposals import OrganisationProposal
 from p2pledger.health.key_release import deposit_usage, lost_shares
@@ -39,6 +40,8 @@ class Membership:
     """
     about_organisations: tuple[OrganisationProposal, ...] = ()
     """The open proposals to register, suspend, resume or rekey an organisation."""
+    about_contracts: tuple[ContractProposal, ...] = ()
+    """The open proposals to deploy, upgrade, close or retire a program."""
 
     def name(self, organisation: bytes) -> str:
         """Return an organisation's name, or its id in hexadecimal if the name is unknown."""
@@ -101,7 +104,12 @@ async def membership(ledger: LedgerClient) -> Membership:
             names |= {newcomer.organisation: newcomer.name for newcomer in proposal.change.coming}
     known = Membership(height, present, None if has_begun else adopted, tuple(found), names)
     lost = {one.number: await _lost_by(ledger, known, one) for one in found}
-    return replace(known, lost=lost, about_organisations=await _organisation_proposals(ledger))
+    return replace(
+        known,
+        lost=lost,
+        about_organisations=await _organisation_proposals(ledger),
+        about_contracts=await contracts.list_proposals(ledger),
+    )
 
 
 async def _organisation_proposals(ledger: LedgerClient) -> tuple[OrganisationProposal, ...]:

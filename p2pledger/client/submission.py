@@ -31,7 +31,7 @@ from p2pledger.network.tracing import call_span
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
-from p2pledger.primitives.errors import Code, ProofError, Refused, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, ProofError, Rejected, Unavailable, refusal_of
 from p2pledger.primitives.ids import Millis, Nonce, TransactionId
 
 _ID = 0
@@ -92,7 +92,7 @@ class Submitter(Asker):
         async with self._in_flight:
             receipt = await self._send_anew(operations, cosigners)
         if receipt.code != Code.OK:
-            raise Refused(Code(receipt.code) if receipt.code in Code.__members__.values() else Code.E_INTERNAL)
+            raise refusal_of(receipt.code)
         return receipt
 
     async def sign(self, *operations: Record, cosigners: Sequence[SigningKey] = ()) -> bytes:

@@ -9,6 +9,8 @@ from p2pledger.chain.block import Header, transaction_root, unsettled_after
 from p2pledger.chain.epoch_config import EpochConfig, NextEpochConfig
 from p2pledger.chain.transaction import Transaction
 from p2pledger.engine.executor import Executor
+from p2pledger.execution.contract import Application
+from p2pledger.execution.steps import steps_of
 from p2pledger.execution.windows import EMPTY, UsedNumbers
 from p2pledger.gossip import BatchPool, PooledBatch
 from p2pledger.primitives import limits
@@ -83,6 +85,10 @@ def judge(
     bad = structure_fault(header, parent, charter) or _contents(header, parent, bodies, windows, charter)
     if bad:
         return Judgement(Verdict.BAD, bad)
+    if len(bodies) > 1:  # Any one batch must be orderable, or it would wait for ever. Execution cuts it short.
+        steps = sum(steps_of(executor.application, transactions) for _, transactions in bodies)
+        if steps > limits.BLOCK_STEPS_MAX:
+            return Judgement(Verdict.BAD, f"{steps} steps are more than a block may hold")
     drift = charter.parameters.drift_ms
     if header.time_ms < max(parent.time_ms + 1, wall_ms - drift):
         return Judgement(
@@ -171,9 +177,15 @@ class Selection:
     batches: list[PooledBatch] = field(default_factory=list)
     transactions: int = 0
     bytes: int = 0
+    steps: int = 0
 
 
-def select(pool: BatchPool, windows: OriginWindows, target: int = limits.BLOCK_TRANSACTIONS_MAX) -> Selection:
+def select(
+    pool: BatchPool,
+    windows: OriginWindows,
+    target: int = limits.BLOCK_TRANSACTIONS_MAX,
+    application: Application | None = None,
+) -> Selection:
     """Choose waiting batches in order of arrival, up to `target` transactions and within the block limits."""
     chosen = Selection()
     for pooled in pool.batches.values():
@@ -184,7 +196,12 @@ def select(pool: BatchPool, windows: OriginWindows, target: int = limits.BLOCK_T
             break
         if len(chosen.batches) == limits.BLOCK_BATCHES_MAX or chosen.transactions >= target:
             break
+        # Weighed again, because the protocol version may have changed since the batch entered the pool.
+        steps = 0 if application is None else steps_of(application, pooled.transactions)
+        if chosen.batches and chosen.steps + steps > limits.BLOCK_STEPS_MAX:
+            break
         windows.use(pooled.batch)
+        chosen.steps += steps
         chosen.batches.append(pooled)
         chosen.transactions += count
         chosen.bytes += size

@@ -257,7 +257,8 @@ class Proposer:
             if windows is None:
                 return None
             is_last = ended_by(Height(parent.height + 1), self._executor) is not None
-            chosen = Selection() if is_last else select(self._batches.pool, windows, self._pace.transactions)
+            target, application = self._pace.transactions, self._executor.application
+            chosen = Selection() if is_last else select(self._batches.pool, windows, target, application)
             self._selected = made_from, chosen
         return self._selected[1]
 

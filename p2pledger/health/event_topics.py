@@ -12,6 +12,8 @@ from p2pledger.health.access.contracts import AccessDecided
 from p2pledger.health.access.emergency import EmergencyAnchored
 from p2pledger.health.consent.contracts import ConsentGranted, ConsentRevoked
 from p2pledger.health.consent.proxies import DeceasedMarked, ProxyGranted, ProxyRevoked
+from p2pledger.health.deployed.calls import ContractEmitted
+from p2pledger.health.deployed.changes import ContractChanged
 from p2pledger.health.enrolment.claims import ClaimOffered, PatientClaimed
 from p2pledger.health.enrolment.desk_recovery import DeskRecoveryChanged, RecoveryOffered
 from p2pledger.health.enrolment.merges import PatientsMerged, PatientsSeparated
@@ -26,7 +28,7 @@ from p2pledger.health.records.integrity import IntegrityAlerted
 from p2pledger.health.registry import AnyEvent
 from p2pledger.primitives.ids import Bytes16
 
-Topic = Literal["access", "consent", "break-glass", "recovery", "release", "erasure", "integrity"]
+Topic = Literal["access", "consent", "break-glass", "recovery", "release", "erasure", "integrity", "contract"]
 """What a feed subscriber can ask for.
 
 - `access`: every access decision, including emergency accesses.
@@ -36,6 +38,7 @@ Topic = Literal["access", "consent", "break-glass", "recovery", "release", "eras
 - `release`: a validator reports that it has released key shares for an allowed access.
 - `erasure`: erasure requests, the custodian's decisions, and the holders' certificates.
 - `integrity`: somebody received a record that does not match its commitment.
+- `contract`: the events of deployed contracts, and their deployments, upgrades and retirements. Only members get these.
 """
 
 _TOPICS: Mapping[type, frozenset[Topic]] = {
@@ -57,6 +60,8 @@ _TOPICS: Mapping[type, frozenset[Topic]] = {
     ErasureDecided: frozenset({"erasure"}),
     ErasureCertified: frozenset({"erasure"}),
     IntegrityAlerted: frozenset({"integrity"}),
+    ContractChanged: frozenset({"contract"}),
+    ContractEmitted: frozenset({"contract"}),
     KeyRotated: frozenset({"recovery"}),
     ClaimOffered: frozenset({"recovery"}),
     PatientClaimed: frozenset({"recovery"}),

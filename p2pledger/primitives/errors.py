@@ -267,6 +267,8 @@ class Code(IntEnum):
     E_EVIDENCE = 70, "The evidence does not prove that the validator signed conflicting messages. No action is needed."
     # Pruning
     E_HORIZON = 80, "The pruning horizon is too close to the newest block. Choose a lower `--horizon`."
+    # Deployed contracts. A receipt adds the number of the contract's reason, so every higher number is taken.
+    E_CONTRACT = 1000, "The contract refused the call, and nothing was changed. `contract show` prints its rules."
 
 
 class Refused(P2PLedgerError):
@@ -275,6 +277,22 @@ class Refused(P2PLedgerError):
     def __init__(self, code: Code) -> None:
         super().__init__(code.name)
         self.code = code
+
+
+class Declined(Refused):
+    """A deployed contract refuses a call. `reason` is an index into its program's reasons."""
+
+    def __init__(self, reason: int, text: str = "") -> None:
+        super().__init__(Code.E_CONTRACT)
+        self.args = (text or f"reason {reason} of the contract",)
+        self.reason = reason
+
+
+def refusal_of(number: int) -> Refused:
+    """Return the error for the code in a failed transaction's receipt."""
+    if number >= Code.E_CONTRACT:
+        return Declined(number - Code.E_CONTRACT)
+    return Refused(Code(number) if number in Code.__members__.values() else Code.E_INTERNAL)
 
 
 class Rejected(InvalidInput):

@@ -31,6 +31,14 @@ BLOCK_TRANSACTIONS_LEAST = 200
 BLOCK_BYTES_MAX = 2 * 1024 * 1024
 BLOCK_BATCHES_MAX = 1_000
 """The most transaction batches in a block, which keeps the batch ids in its header within 32 KB."""
+BLOCK_STEPS_MAX = 1_000_000
+"""The most steps of deployed programs in a block: a hundred of the most expensive calls, well within one timeout."""
+PENDING_STEPS_MAX = 500_000
+"""The steps of undecided transactions at which a node stops accepting metered ones. With the most expensive operation
+on top, they still fit in one block, so a correct node's batch always does.
+"""
+POOL_STEPS_MAX = 3 * BLOCK_STEPS_MAX
+"""The steps at which one origin's share of the batch pool is full. This bounds how long it can delay the others."""
 BLOCK_DELAY_MS = 100
 """The longest that batches wait for the previous block to execute, or for other batches to be verified."""
 QUIET_MS = 50

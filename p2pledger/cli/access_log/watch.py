@@ -75,8 +75,10 @@ def topics_of(text: str) -> "list[Topic]":
     """Parse a comma-separated list of event kinds. Raise InvalidInput for an unknown one."""
     from p2pledger.health.event_topics import Topic
 
-    known: tuple[Topic, ...] = get_args(Topic)
+    known: tuple[Topic, ...] = tuple(topic for topic in get_args(Topic) if topic != "contract")
     chosen = [name.strip() for name in text.split(",") if name.strip()]
+    if "contract" in chosen:
+        raise InvalidInput("follow a contract's events with 'p2pledger contract events NAME'")
     for name in chosen:
         if name not in known:
             raise InvalidInput(f"unknown event kind {name!r}; choose from {', '.join(known)}")

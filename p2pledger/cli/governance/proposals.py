@@ -42,7 +42,7 @@ _VOTE_ADVICE = {
 def proposal_group() -> None:
     """List proposals, vote on them and propose new parameters.
 
-    'chain upgrade propose' and the 'member' commands, such as 'admit' and 'suspend', also make proposals.
+    'chain upgrade propose', 'contract propose' and 'member' commands such as 'admit' also make proposals.
     """
 
 
@@ -254,10 +254,12 @@ def _deepens_tree(found: "Membership", change: "Change") -> bool:
 
 def open_proposals(found: "Membership", time_ms: int) -> list[dict[str, Any]]:
     """Return a row for each open proposal."""
+    from p2pledger.cli.contracts import display
     from p2pledger.cli.governance.organisation_proposals import proposal_row
 
     rows = [_row(found, proposal, time_ms) for proposal in found.open]
     rows += [proposal_row(found, proposal, time_ms) for proposal in found.about_organisations]
+    rows += [display.proposal_row(found, proposal, time_ms) for proposal in found.about_contracts]
     return sorted(rows, key=lambda row: row["number"])
 
 

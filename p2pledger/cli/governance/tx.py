@@ -11,7 +11,7 @@ from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.client.time_display import moment
-from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable, refusal_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -163,7 +163,7 @@ def show_receipt(connection: Connection, executed: "Executed") -> None:
     row = receipt_row(executed, connection.session.form)
     connection.session.show({**row, "proven": True})
     if receipt.code != Code.OK:
-        raise Refused(Code(receipt.code) if receipt.code in Code.__members__.values() else Code.E_INTERNAL)
+        raise refusal_of(receipt.code)
     _exit_if_access_denied(executed)
 
 

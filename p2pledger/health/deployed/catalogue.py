@@ -1,5 +1,6 @@
 """Look up what is deployed, and load its programs."""
 
+import re
 from functools import lru_cache
 from typing import Annotated, Literal, TypeAlias
 
@@ -12,6 +13,7 @@ from p2pledger.health.deployed import keys
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape, decode_cached
 from p2pledger.primitives.crypto import Domain, tagged_hash
+from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import U64, Bytes32
 from p2pledger.state.view import Values
 
@@ -53,6 +55,12 @@ class Deployment(Record, frozen=True):
 
 
 _NAMES: Shape[tuple[str, ...]] = Shape(tuple[Name, ...])
+
+
+def check_name(name: str) -> None:
+    """Raise InvalidInput unless a deployment can have this name."""
+    if not re.match(NAME_PATTERN, name):
+        raise InvalidInput(f"{name!r} is not a name: use up to 32 of a-z, 0-9 and -, starting with a letter")
 
 
 def program_hash(data: bytes) -> Bytes32:

@@ -60,7 +60,7 @@ class ContractPropose(Metered, frozen=True, tag=112):
 
 
 class ContractAgree(Record, frozen=True, tag=113):
-    """Vote for a proposal like `CastVote`, but refuse with E_COMMIT_MISMATCH unless it has the reviewed hash."""
+    """Vote for a proposal like `CastVote`, but refuse with E_STATE unless it has the reviewed hash."""
 
     number: U64
     digest: Bytes32
@@ -141,12 +141,12 @@ class ContractVoting:
         )
 
     def agree(self, operation: ContractAgree, call: Call, state: StateView) -> Outcome:
-        """Execute `ContractAgree`. Refuse with E_NOT_FOUND, E_COMMIT_MISMATCH or the codes of `vote`."""
+        """Execute `ContractAgree`. Refuse with E_NOT_FOUND, E_STATE or the codes of `vote`."""
         proposal = self._open(operation.number, call, state)
         if proposal is None:
             raise Refused(Code.E_NOT_FOUND)
         if proposal.digest != operation.digest:
-            raise Refused(Code.E_COMMIT_MISMATCH)
+            raise Refused(Code.E_STATE)
         return self.vote(CastVote(operation.number, True), call, state)
 
     def vote(self, operation: CastVote, call: Call, state: StateView) -> Outcome:

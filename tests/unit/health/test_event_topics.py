@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from p2pledger.health.access.contracts import AccessDecided
 from p2pledger.health.consent.contracts import ConsentRevoked
+from p2pledger.health.deployed.calls import ContractEmitted
 from p2pledger.health.event_topics import Topic, person_of, topics_of
 from p2pledger.health.identity.credentials import CredentialIssued
 from p2pledger.health.identity.directory import KeyRotated
@@ -18,6 +19,7 @@ from tests.unit.health.world import PID, account
 
 DECIDED = AccessDecided(id16("access"), PID, 0, "policy", None, "TREAT", 1, hash32("line"))
 CASES = [
+    (ContractEmitted("cases", bytes(32), "Asked", b""), {"contract"}, None),
     (DECIDED, {"access"}, PID),
     (replace(DECIDED, purpose="BTG"), {"access", "break-glass"}, PID),
     (ConsentRevoked(id16("consent"), PID, "withdrawn"), {"consent"}, PID),

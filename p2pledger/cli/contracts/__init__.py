@@ -1,0 +1,1 @@
+"""Commands for the contracts, policies and templates that a consortium deploys."""

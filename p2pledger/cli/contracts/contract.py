@@ -1,0 +1,174 @@
+"""`p2pledger contract`: the command group, and the commands that use what is deployed."""
+
+from contextlib import aclosing
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from p2pledger.cli.common.connection import Connection, with_connection
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import say
+from p2pledger.cli.common.values import CursorValue
+from p2pledger.cli.contracts import deployment
+from p2pledger.primitives.errors import Code, InvalidInput
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient
+    from p2pledger.contracts.program import Function
+    from p2pledger.network.feed_api import Cursor
+
+_CALL_ADVICE = {
+    Code.E_STATE: "the contract has just been upgraded or retired; see 'contract show' before you call it again",
+    Code.E_QUOTA: "if the contract's rows are full, the members can raise its quota with 'contract upgrade --mib'",
+}
+_ROW_ADVICE = {Code.E_ROLE: "members can read every row, and people only the rows whose key begins with their own id"}
+
+
+@click.group(cls=CommandGroup, commands=deployment.COMMANDS)
+def contract() -> None:
+    """Deploy and use the consortium's own contracts and policies."""
+
+
+@contract.command("list")
+@with_connection
+def list_contracts(connection: Connection) -> None:
+    """List the deployed contracts, policies and templates."""
+    from p2pledger.client.contracts import list_deployments
+
+    rows = [
+        {"name": name, "use": one.use, "version": one.version, "status": one.status, "program": one.program}
+        for name, one in connection.ask(connection.anybody(), list_deployments).items()
+    ]
+    connection.session.show_all(rows, ["name", "use", "version", "status"])
+
+
+@contract.command()
+@click.argument("name")
+@with_connection
+def show(connection: Connection, name: str) -> None:
+    """Print the source that runs under NAME, and its terms."""
+    from p2pledger.cli.contracts.display import show_source, terms
+    from p2pledger.client.contracts import fetch_encoded_program, open_contract
+    from p2pledger.contracts.printer import to_source
+    from p2pledger.health.deployed import keys
+
+    async def work(ledger: "LedgerClient") -> None:
+        found = (await open_contract(ledger, name)).deployment
+        facts = {"name": name, "version": found.version, "status": found.status, **terms(found)}
+        if (await ledger.whoami()).role == "organisation":
+            facts["bytes used"] = int.from_bytes((await ledger.state(keys.size(name)))[1] or b"", "big")
+        show_source(connection.session, facts, to_source(await fetch_encoded_program(ledger, found.program)))
+
+    connection.ask(connection.anybody(), work)
+
+
+@contract.command()
+@click.argument("name")
+@click.argument("action")
+@click.argument("pairs", nargs=-1, metavar="[PARAMETER=VALUE]...")
+@with_connection
+def call(connection: Connection, name: str, action: str, pairs: tuple[str, ...]) -> None:
+    """Call ACTION of the contract NAME, and show its events.
+
+    Write an Id in hexadecimal or as a member's name, and a Hash in hexadecimal. Separate the items of a tuple with
+    commas, and the fields of a row with semicolons.
+    """
+    from p2pledger.cli.contracts.display import describe_event, with_advice
+    from p2pledger.client.contracts import EventDecoder, open_contract
+    from p2pledger.health.deployed.calls import ContractEmitted
+    from p2pledger.wallet.consents import events_of
+
+    async def work(ledger: "LedgerClient") -> dict[str, Any]:
+        opened, decoder = await open_contract(ledger, name), EventDecoder(ledger)
+        with with_advice(_CALL_ADVICE):
+            executed = (await opened.call(action, **_arguments(connection, opened.action(action), pairs))).executed
+        emitted = [event for event in events_of(executed) if isinstance(event, ContractEmitted)]
+        rows = [{"event": event.row, "fields": await decoder.fields(event)} for event in emitted]
+        shown = list(map(describe_event, rows)) if connection.session.form == "table" else rows
+        return {"transaction": executed.receipt.transaction, "height": executed.receipt.height, "events": shown}
+
+    connection.session.show({**connection.ask(connection.signer(), work), "proven": True})
+
+
+def _arguments(connection: Connection, action: "Function", pairs: tuple[str, ...]) -> dict[str, Any]:
+    from p2pledger.contracts.arguments import parse_value, signature
+
+    texts = dict(pair.split("=", 1) for pair in pairs if "=" in pair)
+    if len(texts) != len(pairs) or texts.keys() != action.inputs.keys():
+        raise InvalidInput(f"this action takes {signature(action)}")
+    values = {}
+    for name, kind in action.inputs.items():
+        try:
+            values[name] = parse_value(texts[name], kind, connection.organisation_id)
+        except InvalidInput as error:
+            raise InvalidInput(f"{name}: {error}") from error
+    return values
+
+
+@contract.command()
+@click.argument("name")
+@click.argument("table")
+@click.argument("key")
+@with_connection
+def row(connection: Connection, name: str, table: str, key: str) -> None:
+    """Show a row of a contract's table, or its absence, proven.
+
+    Separate the parts of a compound KEY with commas. Members can read every row, and people the rows whose key begins
+    with their own id.
+    """
+    from p2pledger.cli.contracts.display import with_advice
+    from p2pledger.client.contracts import open_contract
+    from p2pledger.contracts.arguments import parse_value
+
+    async def work(ledger: "LedgerClient") -> tuple[int, Any]:
+        opened = await open_contract(ledger, name)
+        with with_advice(_ROW_ADVICE):
+            return await opened.row(table, parse_value(key, opened.table(table).key, connection.organisation_id))
+
+    height, value = connection.ask(connection.signer(), work)
+    shown = {"row": value}
+    if isinstance(value, dict) and connection.session.form == "table":
+        shown = {f"row.{field}": item for field, item in value.items()}
+    connection.session.show({"exists": value is not None, **shown, "proven at": height})
+
+
+@contract.command()
+@click.argument("name")
+@click.option(
+    "--from",
+    "start",
+    type=CursorValue(),
+    metavar="HEIGHT:INDEX",
+    help="The position to start from: 1:0, or the first column of an earlier run. [default: now]",
+)
+@click.option("--count", type=click.IntRange(1), help="Stop after this many events. [default: never]")
+@with_connection
+def events(connection: Connection, name: str, start: "Cursor | None", count: int | None) -> None:
+    """Follow a contract's events and changes, each one proven.
+
+    Only members can follow events. Each line starts with the position after its transaction. Pass that to --from to
+    resume later, at any node.
+    """
+    from p2pledger.cli.contracts.display import describe_event
+    from p2pledger.client.contracts import follow_events, open_contract
+    from p2pledger.client.feed import open_feed
+    from p2pledger.network.feed_api import Cursor
+    from p2pledger.primitives.ids import Height
+
+    founding, nodes, signer = connection.founding(), connection.nodes(), connection.signer()
+
+    async def work(ledger: "LedgerClient") -> None:
+        await open_contract(ledger, name)  # A misspelt name should fail instead of waiting for ever.
+        begin, shown = start or Cursor(Height((await ledger.status()).height + 1), 0), 0
+        async with (
+            open_feed(founding, nodes, signer, ["contract"], begin, told=say, epochs=ledger.epochs) as notices,
+            aclosing(follow_events(ledger, name, notices)) as followed,
+        ):
+            async for notice, event, fields in followed:
+                line = {"next": str(notice.next), "transaction": notice.transaction, "event": event, "fields": fields}
+                connection.session.show_line({**line, "says": describe_event(line)}, ["next", "says"])
+                shown += 1
+                if shown == count:
+                    return
+
+    connection.ask(signer, work)

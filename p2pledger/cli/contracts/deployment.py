@@ -1,0 +1,257 @@
+"""The `p2pledger contract` commands that take a program from its author's file through the vote to retirement."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.output import CommandContext, say, with_session
+from p2pledger.cli.common.values import Hex
+from p2pledger.primitives.errors import Code, InvalidInput
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient, Receipt
+    from p2pledger.health.deployed.catalogue import Deployment, Outage, Use
+    from p2pledger.health.deployed.changes import Change
+
+_NAME = click.argument("name")
+_FILE = click.argument("file", type=FILE)
+_NUMBER = click.argument("number", type=click.IntRange(1, 2**63 - 1))
+_MIB = click.IntRange(0, 2**20)
+_OUTAGE = click.Choice(["deny", "journal"])
+_OUTAGE_HELP = "What a gateway does with an access when it cannot evaluate this policy or template."
+_NO_VALIDATOR = "only members that run a validator can propose and vote"
+_PROPOSE_ADVICE = {
+    Code.E_ROLE: _NO_VALIDATOR,
+    Code.E_DUP: "you have already proposed this; see 'proposal list'",
+    Code.E_QUOTA: "you have too many open proposals ('proposal list'), or too much is deployed ('contract list')",
+}
+_AGREE_ADVICE = {
+    Code.E_ROLE: _NO_VALIDATOR,
+    Code.E_DUP: "you have already agreed; 'proposal list' shows what the proposal is waiting for",
+    Code.E_NOT_FOUND: "no open proposal about a contract has this number; it may be adopted already ('contract list')",
+    Code.E_EXPIRED: "the proposal has expired; its member can propose it again",
+    Code.E_STATE: "the proposal has a different hash, so your vote was not counted; run 'contract review' again",
+    Code.E_QUOTA: "too much is deployed to adopt this; retire something first ('contract list')",
+}
+
+
+@click.command()
+@_FILE
+@with_session
+def check(session: CommandContext, file: Path) -> None:
+    """Check FILE as the nodes will, and show each function's cost.
+
+    The cost is the most steps that a call can take. This command needs no chain, and does not run the file.
+    """
+    from p2pledger.contracts import checker
+    from p2pledger.contracts.limits import STEPS_MAX
+
+    program = checker.check(_translate(file))
+    if not program.actions and not program.hooks:
+        raise InvalidInput(f"{file} has no @action, @admits or @holds function, so there is nothing to deploy")
+    rows = [
+        {"function": name, "kind": one.role, "steps": one.steps, "limit": STEPS_MAX[one.role]}
+        for name, one in program.functions.items()
+    ]
+    session.show_all(rows, ["function", "kind", "steps", "limit"])
+
+
+@click.command()
+@_NAME
+@_FILE
+@click.option(
+    "--as",
+    "use",
+    type=click.Choice(["contract", "policy", "template"]),
+    default="contract",
+    show_default=True,
+    help="A policy applies to the whole consortium, and a template where a patient attaches it to a consent.",
+)
+@click.option("--mib", type=_MIB, default=64, show_default=True, help="The quota for its rows, in MiB.")
+@click.option("--outage", type=_OUTAGE, default="deny", show_default=True, help=_OUTAGE_HELP)
+@click.option(
+    "--sentence",
+    "sentences",
+    multiple=True,
+    metavar="LANGUAGE=TEXT",
+    help="What a template means to a patient, with {name} for each setting. Repeat it per language; en is required.",
+)
+@with_connection
+def propose(
+    connection: Connection, name: str, file: Path, use: "Use", mib: int, outage: "Outage", sentences: tuple[str, ...]
+) -> None:
+    """Propose to deploy FILE under a new NAME.
+
+    It takes effect at once if all validators' members agree, or after the notice period if a quorum does.
+
+    \b
+    Example:
+      p2pledger contract propose authorisations authorisations.py
+    """
+    from p2pledger.health.deployed.changes import Deploy
+
+    change = Deploy(use, _translate(file), mib << 20, outage, tuple(sorted(map(_sentence, sentences))))
+    if _deployed(connection, name) is not None:
+        raise InvalidInput(f"the name {name} is taken; choose another, or propose a version with 'contract upgrade'")
+    _propose(connection, name, change)
+
+
+@click.command()
+@_NAME
+@_FILE
+@click.option("--mib", type=_MIB, help="The quota for its rows, in MiB. [default: unchanged]")
+@click.option("--outage", type=_OUTAGE, help=f"{_OUTAGE_HELP} [default: unchanged]")
+@with_connection
+def upgrade(connection: Connection, name: str, file: Path, mib: int | None, outage: "Outage | None") -> None:
+    """Propose FILE as the next version of a contract or policy.
+
+    The new version must keep every table with its types, and may add tables. Templates cannot be upgraded.
+    """
+    from p2pledger.health.deployed.changes import Deploy
+
+    program, before = _translate(file), _deployed(connection, name)
+    if before is None:
+        raise InvalidInput(f"nothing is deployed under the name {name}; deploy it with 'contract propose'")
+    bytes_max = before.bytes_max if mib is None else mib << 20
+    _propose(connection, name, Deploy(before.use, program, bytes_max, outage or before.outage, before.sentences))
+
+
+@click.command()
+@_NAME
+@with_connection
+def close(connection: Connection, name: str) -> None:
+    """Propose to close a template to new consents.
+
+    The consents that already have the template keep working.
+    """
+    from p2pledger.health.deployed.changes import Close
+
+    _propose(connection, name, Close())
+
+
+@click.command()
+@_NAME
+@with_connection
+def retire(connection: Connection, name: str) -> None:
+    """Propose to end a contract, policy or template for good.
+
+    It takes effect as soon as a quorum agrees, and the rows stay readable. Consents that have a retired template permit
+    nothing, so consider 'contract close' for a template.
+    """
+    from p2pledger.health.deployed.changes import Retire
+
+    _propose(connection, name, Retire())
+
+
+@click.command()
+@_NUMBER
+@click.option("--diff", "as_diff", is_flag=True, help="Print only what differs from the deployed version.")
+@with_connection
+def review(connection: Connection, number: int, as_diff: bool) -> None:
+    """Print proposal NUMBER, with the source that would run.
+
+    The source is printed from the proven program on the chain. It has the author's docstrings, but no comments.
+    """
+    from difflib import unified_diff
+
+    from p2pledger.cli.contracts.display import describe_change, show_source, terms
+    from p2pledger.client.contracts import fetch_deployment, fetch_encoded_program, fetch_proposal
+    from p2pledger.contracts.printer import to_source
+    from p2pledger.health.deployed.changes import Deploy
+
+    async def work(ledger: "LedgerClient") -> None:
+        proposal = await fetch_proposal(ledger, number)
+        if proposal is None:
+            raise InvalidInput(f"no open proposal about a contract has the number {number}; see 'proposal list'")
+        operation, source = proposal.operation, ""
+        before = await fetch_deployment(ledger, operation.name)
+        proposer, _ = (await ledger.organisations())[proposal.proposer]
+        facts = {"proposal": number, "change": describe_change(operation), "by": proposer}
+        if before is not None:
+            facts["deployed now"] = f"{before.use}, version {before.version}"
+        if isinstance(operation.change, Deploy):
+            facts |= terms(operation.change)
+            source = to_source(operation.change.program)
+            if as_diff and before is not None:
+                old = to_source(await fetch_encoded_program(ledger, before.program))
+                source = "".join(unified_diff(old.splitlines(True), source.splitlines(True), "deployed", "proposed"))
+        show_source(connection.session, {**facts, "hash": operation.digest.hex()}, source)
+        say(f"next: 'contract agree {number} {operation.digest.hex()}', or 'proposal reject {number}'")
+
+    connection.ask(connection.organisation().account, work)
+
+
+@click.command()
+@_NUMBER
+@click.argument("digest", type=Hex(32), metavar="HASH")
+@with_connection
+def agree(connection: Connection, number: int, digest: bytes) -> None:
+    """Vote for proposal NUMBER, if it has the reviewed HASH.
+
+    'contract review' prints the hash. Use 'proposal reject' to vote against a proposal, or to withdraw your own.
+    """
+    from p2pledger.cli.contracts.display import with_advice
+    from p2pledger.health.deployed.proposals import ContractAgree
+
+    vote = ContractAgree(number, digest)
+    with with_advice(_AGREE_ADVICE):
+        receipt = connection.ask(connection.organisation().account, lambda ledger: ledger.submit(vote))
+    connection.session.show({"proposal": number, "adopted": _is_adopted(receipt)})
+    if not _is_adopted(receipt):
+        say("your vote is counted; 'proposal list' shows what the proposal is waiting for")
+
+
+def _translate(file: Path) -> bytes:
+    from p2pledger.contracts.parser import SOURCE_LENGTH_MAX, translate
+    from p2pledger.primitives.text import text_of
+
+    try:
+        with file.open("rb") as source:
+            data = source.read(SOURCE_LENGTH_MAX + 1)
+    except OSError as error:
+        raise InvalidInput(f"cannot read {file}: {error.strerror}") from error
+    if len(data) > SOURCE_LENGTH_MAX:
+        raise InvalidInput(f"{file} is larger than the limit of {SOURCE_LENGTH_MAX:,} bytes")
+    return translate(text_of(data, str(file), SOURCE_LENGTH_MAX), str(file))
+
+
+def _sentence(option: str) -> tuple[str, str]:
+    language, separator, text = option.partition("=")
+    if not separator:
+        raise InvalidInput('write --sentence as LANGUAGE=TEXT, for example en="Only for {hours} hours."')
+    return language, text
+
+
+def _deployed(connection: Connection, name: str) -> "Deployment | None":
+    from p2pledger.client.contracts import fetch_deployment
+
+    return connection.ask(connection.organisation().account, lambda ledger: fetch_deployment(ledger, name))
+
+
+def _propose(connection: Connection, name: str, change: "Change") -> None:
+    from p2pledger.cli.contracts.display import with_advice
+    from p2pledger.client import contracts
+    from p2pledger.execution.governance import ProposalMade
+    from p2pledger.health.deployed.proposals import ContractPropose
+    from p2pledger.wallet.consents import events_of
+
+    account = connection.organisation().account
+    with with_advice(_PROPOSE_ADVICE):
+        receipt = connection.ask(account, lambda ledger: contracts.propose(ledger, name, change))
+    number = next(event.number for event in events_of(receipt.executed) if isinstance(event, ProposalMade))
+    digest = ContractPropose(name, change).digest
+    connection.session.show({"proposal": number, "hash": digest, "adopted": _is_adopted(receipt)})
+    if not _is_adopted(receipt):
+        say(f"next: the other members read it with 'contract review {number}', and vote with 'contract agree'")
+
+
+def _is_adopted(receipt: "Receipt") -> bool:
+    from p2pledger.health.deployed.changes import ContractChanged
+    from p2pledger.wallet.consents import events_of
+
+    return any(isinstance(event, ContractChanged) for event in events_of(receipt.executed))
+
+
+COMMANDS = (check, propose, review, agree, upgrade, close, retire)
