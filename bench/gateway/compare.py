@@ -74,7 +74,7 @@ class Contender:
 
     async def rest(self, seconds: float) -> None:
         """Wait until no node has written to its stores for this long."""
-        files, before = list(self.folder.rglob("data.mdb")), None
+        files, before = [*self.folder.rglob("data.mdb"), *self.folder.rglob("wal")], None
         while before != (before := [path.stat().st_mtime_ns for path in files]):
             await trio.sleep(seconds)
 

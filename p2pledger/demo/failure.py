@@ -9,7 +9,7 @@ from p2pledger.client.plurals import counted
 from p2pledger.demo.load import Load, quantile_ms
 from p2pledger.demo.narrator import DemoFailed
 from p2pledger.demo.participants import AGENCY, A, B, DemoStage
-from p2pledger.demo.store_inspection import open_stopped_node, watching
+from p2pledger.demo.store_inspection import freeze_if_prepared, open_stopped_node
 
 IN_FLIGHT = 500
 EACH = 1_000
@@ -30,10 +30,10 @@ async def kill_the_primary(stage: DemoStage) -> int:
             survivor = next(name for name in cluster.names if name != status.primary)
             while await _pending(stage, survivor) < IN_FLIGHT and not load.is_done:
                 await trio.sleep(0.005)
-            with watching(cluster.homes[status.primary]) as is_prepared:
-                while not (is_prepared() or load.is_done):
-                    await trio.sleep(0)
-                cluster.kill(status.primary)
+            home, pid = cluster.homes[status.primary], cluster.pids()[status.primary]
+            while not (load.is_done or freeze_if_prepared(home, pid)):
+                await trio.sleep(0.001)
+            cluster.kill(status.primary)
             in_flight = await _pending(stage, survivor)
             with open_stopped_node(cluster.homes[status.primary]) as remains:
                 prepared, tip = remains.prepared(), remains.tip

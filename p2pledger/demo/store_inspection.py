@@ -1,6 +1,8 @@
 """Inspect a node's vote journal, blocks and state without changing them."""
 
-from collections.abc import Callable, Iterator
+import os
+import signal
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from hashlib import sha256
 from pathlib import Path
@@ -23,9 +25,10 @@ from p2pledger.primitives.ids import BlockHash, Height, View
 from p2pledger.primitives.merkle import root_of_hashes
 from p2pledger.state.view import StateView
 from p2pledger.storage.home_lock import exclusive_lock
-from p2pledger.storage.ledger import BLOCKS, JOURNAL, LmdbLedgerStore
+from p2pledger.storage.ledger import BLOCKS, JOURNAL, LmdbLedgerStore, last_height
 from p2pledger.storage.memory import MemoryStateStore
 from p2pledger.storage.state_store import LmdbStateStore
+from p2pledger.storage.write_ahead_log import reading_with_log
 
 
 class StoppedNodeStores:
@@ -145,22 +148,31 @@ def open_stopped_node(home: Path) -> Iterator[StoppedNodeStores]:
         yield remains
 
 
-@contextmanager
-def watching(home: Path) -> Iterator[Callable[[], bool]]:
-    """Yield a function that tells whether a running node's journal has a prepared but uncommitted height."""
-    vote, height = Struct(">cBQQQ"), Struct(">Q")
-    with lmdb.open(str(home / "data" / "ledger"), readonly=True, max_dbs=8) as environment:
-        journal = environment.open_db(JOURNAL.encode(), create=False)
-        blocks = environment.open_db(BLOCKS.encode(), create=False)
+def freeze_if_prepared(home: Path, pid: int) -> bool:
+    """Freeze a node, which is our child process, if its journal has a prepared but uncommitted height.
 
-        def is_prepared() -> bool:
-            with environment.begin() as txn:
-                cursor = txn.cursor(db=blocks)
-                tip = height.unpack(cursor.key())[0] if cursor.last() else 0
-                votes = [vote.unpack(key) for key, _ in txn.cursor(db=journal) if len(key) == vote.size]
-            return any(mark == b"s" and kind == 3 and at > tip for mark, kind, _, _, at in votes)
+    That state lasts less time than reading the journal takes, so the node is frozen first and resumed otherwise.
+    """
+    os.kill(pid, signal.SIGSTOP)
+    is_prepared = False
+    try:
+        os.waitpid(pid, os.WUNTRACED)
+        is_prepared = _is_prepared(home)
+    finally:
+        if not is_prepared:
+            os.kill(pid, signal.SIGCONT)
+    return is_prepared
 
-        yield is_prepared
+
+def _is_prepared(home: Path) -> bool:
+    vote = Struct(">cBQQQ")
+    # Without locking, because the frozen node may hold the lock.
+    with lmdb.open(str(home / "data" / "ledger"), readonly=True, lock=False, max_dbs=8) as environment:
+        journal, blocks = (environment.open_db(name.encode(), create=False) for name in (JOURNAL, BLOCKS))
+        with reading_with_log(environment) as (txn, logged):
+            tip = last_height(txn, blocks, logged)
+            votes = [vote.unpack(key) for key in logged.table(txn, JOURNAL, journal) if len(key) == vote.size]
+    return any(mark == b"s" and kind == 3 and at > tip for mark, kind, _, _, at in votes)
 
 
 def _execute(executor: Executor, ledger: LmdbLedgerStore, height: Height) -> None:

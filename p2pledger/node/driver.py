@@ -62,6 +62,7 @@ from p2pledger.node.verifier import Submission, Verifier
 from p2pledger.primitives.crypto import Ed25519Signer
 from p2pledger.primitives.errors import Divergence, P2PLedgerError, Rejected, StateTaken
 from p2pledger.primitives.ids import ChainId, NodeId, Signature
+from p2pledger.storage.ledger import LmdbLedgerStore
 from p2pledger.storage.sign_floor import SignFloor
 
 RIDE_ALONG_MS = 25
@@ -314,7 +315,10 @@ class Driver:
 
     async def _write(self, writes: list[LedgerWrite]) -> None:
         started = time.perf_counter()
-        await self._disk("store", partial(self.ledger.apply, writes))
+        if self.environment.has_real_disk and isinstance(self.ledger, LmdbLedgerStore) and self.ledger.is_quick(writes):
+            self._timed("store", partial(self.ledger.apply, writes))  # A thread would cost more than the write.
+        else:
+            await self._disk("store", partial(self.ledger.apply, writes))
         self.metrics.store_commits.inc()
         self.metrics.store_commit_seconds.observe(time.perf_counter() - started)
         if any(isinstance(write, AppendBlock) for write in writes):
@@ -327,12 +331,12 @@ class Driver:
                 await self.environment.disk(partial(self.floor.raise_to, tip, replica.view, replica.epoch))
 
     async def _disk(self, phase: str, write: Callable[[], None]) -> None:
-        def timed() -> None:
-            began_s = time.thread_time()
-            write()
-            self.cpu_s[phase] += time.thread_time() - began_s  # each phase has one writer, so there is no race
+        await self.environment.disk(partial(self._timed, phase, write))
 
-        await self.environment.disk(timed)
+    def _timed(self, phase: str, write: Callable[[], None]) -> None:
+        began_s = time.thread_time()
+        write()
+        self.cpu_s[phase] += time.thread_time() - began_s  # each phase has one writer, so there is no race
 
     def _perform_one(self, effect: EngineEffect) -> Iterable[EngineEffect]:
         match effect:

@@ -26,8 +26,8 @@ def machine_time() -> Now:
 async def in_a_thread(write: Callable[[], None]) -> None:
     """Run a write in a worker thread. Cancellation waits for it, so a commit finishes before the process exits.
 
-    Every vote waits for such a write. This avoids `trio.to_thread`, which costs an extra turn of the event loop and
-    renames the thread twice.
+    On a slow disk every vote waits for such a write. This avoids `trio.to_thread`, which costs an extra turn of the
+    event loop and renames the thread twice.
     """
     await trio.lowlevel.checkpoint_if_cancelled()
     task, token = trio.lowlevel.current_task(), trio.lowlevel.current_trio_token()
@@ -52,3 +52,8 @@ class NodeEnvironment:
     transport: Transport = TLS_OVER_TCP
     observers: Transport = TLS_TO_OBSERVERS
     """The transport for links to this node's observers and to the nodes that it follows."""
+
+    @property
+    def has_real_disk(self) -> bool:
+        """Whether a quick write may bypass `disk`. A simulated disk must see every write, to delay it or to crash."""
+        return self.disk is in_a_thread

@@ -10,8 +10,9 @@ from p2pledger.chain.batch import Batch, batch_id, parse_batch
 from p2pledger.chain.block import Header
 from p2pledger.primitives.ids import Height
 from p2pledger.storage.block_tables import OLD_CERTIFIED, OLD_HEADERS, BlockTables, committed_record, height_key
-from p2pledger.storage.ledger import BLOCKS, BODIES
+from p2pledger.storage.ledger import BLOCKS, BODIES, last_height
 from p2pledger.storage.sizes import opened
+from p2pledger.storage.write_ahead_log import reading_with_log
 
 
 class BlockReader:
@@ -25,6 +26,13 @@ class BlockReader:
         with suppress(lmdb.NotFoundError):  # Only an earlier release has opened this store.
             old = [environment.open_db(name.encode(), create=False) for name in (OLD_HEADERS, OLD_CERTIFIED)]
             self._tables = BlockTables(self._blocks, *old)
+        self._refresh()
+
+    def _refresh(self) -> Height:
+        """Read the blocks that are only in the write-ahead log, and return the last height."""
+        with reading_with_log(self._environment) as (txn, logged):
+            self._logged = logged.rows
+            return last_height(txn, self._blocks, logged)
 
     def headers(self, from_ms: int, until_ms: int) -> Iterator[Header]:
         """Yield the headers with a block time from `from_ms` up to `until_ms`, in order. Raises UnusableStore."""
@@ -44,14 +52,15 @@ class BlockReader:
     def batches(self, header: Header) -> Iterator[Batch | None]:
         """Yield the batches of a block, with None for each one that was pruned or archived."""
         with self._environment.begin() as txn:
-            found = [(name, txn.get(name, db=self._bodies)) for name in header.batches]
+            found = [
+                (name, txn.get(name, db=self._bodies) or self._logged.get((BODIES, name))) for name in header.batches
+            ]
         for name, data in found:
             yield None if data is None or batch_id(data) != name else parse_batch(data)
 
     def _first(self, from_ms: int) -> int:
         """Return the first height with a block time of at least `from_ms`, by binary search."""
-        with self._environment.begin() as txn, txn.cursor(db=self._blocks) as cursor:
-            low, high = 1, int.from_bytes(cursor.key(), "big") + 1 if cursor.last() else 1
+        low, high = 1, self._refresh() + 1
         while low < high:
             middle = (low + high) // 2
             header = self._header(middle)
@@ -63,7 +72,7 @@ class BlockReader:
 
     def _header(self, height: int) -> Header | None:
         with self._environment.begin() as txn:
-            value = txn.get(height_key(height), db=self._blocks)
+            value = txn.get(height_key(height), db=self._blocks) or self._logged.get((BLOCKS, height_key(height)))
             if value is not None:
                 return committed_record(Height(height), value).header
             record = None if self._tables is None else self._tables.read(txn, height)

@@ -80,7 +80,7 @@ def sealed_record(value: object) -> bytes:
     return seal(encode(value))
 
 
-def failed(what: str, error: lmdb.Error) -> StoreError:
+def failed(what: str, error: lmdb.Error | OSError) -> StoreError:
     """Convert an LMDB error: to UnusableStore for damage, which needs an operator, else to StoreError."""
     kind = UnusableStore if isinstance(error, _DAMAGE) else StoreError
     return kind(f"{what} failed: {error}")
@@ -257,22 +257,33 @@ class Environment:
 
     @contextmanager
     def writing(self) -> Iterator["lmdb.Transaction[bytes]"]:
-        """Open a write transaction, which is committed durably on exit and rolled back on an exception.
+        """Open a write transaction, which is committed durably on exit and rolled back on an exception."""
+        with self.guarded():
+            self._env.reader_check()  # The snapshot of a killed backup would keep LMDB from ever reusing a page.
+            with self._env.begin(write=True) as txn:
+                yield txn
+        self._fill_length()
 
-        After one LMDB failure all later writes are refused, because a retried fsync can falsely report success.
-        """
+    @contextmanager
+    def guarded(self) -> Iterator[None]:
+        """Turn a failed write into StoreError, and refuse all later ones: a retried fsync can falsely succeed."""
         if self._failure is not None:
             raise StoreError(
                 f"{self.path} accepts no more writes until the node restarts, because one failed: {self._failure}"
             )
         try:
-            self._env.reader_check()  # The snapshot of a killed backup would keep LMDB from ever reusing a page.
-            with self._env.begin(write=True) as txn:
-                yield txn
-        except lmdb.Error as error:
+            yield
+        except (lmdb.Error, OSError) as error:
             self._failure = str(error)
             raise failed(f"writing {self.path}", error) from error
-        self._fill_length()
+
+    @contextmanager
+    def handle(self) -> Iterator[lmdb.Environment]:
+        """Lend LMDB's own object for reading, and convert its errors."""
+        try:
+            yield self._env
+        except lmdb.Error as error:
+            raise failed(f"reading {self.path}", error) from error
 
     def meta(self, name: str) -> bytes | None:
         """Return a value from the store's metadata table."""

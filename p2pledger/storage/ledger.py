@@ -1,6 +1,8 @@
 """The ledger store in LMDB: blocks, certificates, batch bodies and the vote journal (P19).
 
-They share one environment so that a single transaction, with a single sync, makes a whole turn of the driver durable.
+They share one store so that a single write makes a whole turn of the driver durable. In a running node, most turns go
+to the log of `write_ahead_log.py` first.
+
 Only one thread may call `apply`. Any thread may call the other methods, and sees what was durable at that moment.
 
 Integers in keys are big-endian. *Sealed* means SHA-256 ‖ canonical bytes.
@@ -22,23 +24,48 @@ Thinning sets format 7, and moves old blocks from `blocks` to two more tables. `
 `header_packs.py`, each under its last height. `old certificates` has the rows of the blocks that keep a certificate.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import count
 from pathlib import Path
 from secrets import token_bytes
+from typing import TYPE_CHECKING
+
+import lmdb
 
 from p2pledger.chain.batch import batch_id
 from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.pruned import PrunedBatch
 from p2pledger.consensus.journal import CommittedRecord, JournalRecord, VoteRecord
-from p2pledger.engine.ports import LedgerWrite
+from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutBody, PutJournal
 from p2pledger.moved import names_of
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import StoreError, UnusableStore
 from p2pledger.primitives.ids import BatchId, BlockHash, ChainId, Height, NodeId
-from p2pledger.storage.block_tables import OLD_CERTIFIED, OLD_HEADERS, BlockTables, height_key
-from p2pledger.storage.environment import MAP_SIZE, META, Environment, decoded, sealed_record, unseal
-from p2pledger.storage.rules import FORMAT, PROMISED_FORMAT, THINNED_FORMAT, LedgerChanges, StoreFacts
+from p2pledger.storage.block_tables import OLD_CERTIFIED, OLD_HEADERS, BlockTables, committed_record, height_key
+from p2pledger.storage.environment import (
+    MAP_SIZE,
+    META,
+    Environment,
+    address_space,
+    copied,
+    decoded,
+    failed,
+    sealed_record,
+    unseal,
+)
+from p2pledger.storage.rules import FORMAT, LOGGED_FORMAT, PROMISED_FORMAT, THINNED_FORMAT, LedgerChanges, StoreFacts
+from p2pledger.storage.sizes import opened
+from p2pledger.storage.write_ahead_log import (
+    LogContents,
+    Rows,
+    WriteAheadLog,
+    complete_copy,
+    put_rows,
+    reading_with_log,
+)
+
+if TYPE_CHECKING:
+    from lmdb import Transaction, _Database
 
 BLOCKS, BODIES, LOOSE, JOURNAL = "blocks", "bodies", "loose", "journal"
 RESERVED = "relay serial"
@@ -47,7 +74,9 @@ GONE = "gone"
 """The metadata key of the height up to which batches may have been dropped. Setting it also raises the store's format
 number, because release 0.1.0 cannot handle missing batches.
 """
-_FORMATS = (str(FORMAT).encode(), str(PROMISED_FORMAT).encode(), str(THINNED_FORMAT).encode())
+_FORMATS = tuple(b"%d" % number for number in (FORMAT, PROMISED_FORMAT, THINNED_FORMAT, LOGGED_FORMAT))
+_ROW_BYTES = 1_000
+"""About what a vote, a header or a small certificate takes in the log."""
 TAIL = 100
 """How many of the last blocks have their hash chain checked at each start. It takes 0.1 s even if they are full."""
 
@@ -96,51 +125,81 @@ class LmdbLedgerStore:
             self._environment.close()
             raise
 
+    def start_log(self) -> None:
+        """Send small writes to a write-ahead log until the store is closed. Raises StoreError."""
+        self._log.start()
+
+    def settle(self) -> None:
+        """Move the write-ahead log into LMDB and remove it. Raises StoreError."""
+        self._log.settle()
+
+    def is_quick(self, writes: Sequence[LedgerWrite]) -> bool:
+        """Estimate whether `apply` would only append to the log, on a disk that syncs within a millisecond."""
+        size = sum(_ROW_BYTES + (len(write.data) if isinstance(write, PutBody) else 0) for write in writes)
+        return self._log.is_fast and self._log.takes(size) and _may_be_logged(writes)
+
     def apply(self, writes: Sequence[LedgerWrite]) -> None:
         """Apply `writes` in order, atomically and durably. Raises StoreError."""
-        table = self._environment.tables
-        with self._environment.writing() as txn:
-            turn = LedgerChanges(self._facts, self, self._chain, writes)
-            after = turn.after
-            for key in turn.retaken:
-                txn.delete(key, db=table[JOURNAL])
-            for key, record in turn.changed.items():
-                if record is None:
-                    txn.delete(key, db=table[JOURNAL])
-                elif not txn.put(key, sealed_record(record), overwrite=not _is_vote(record), db=table[JOURNAL]):
-                    # `LedgerChanges` saw no vote under this key, so another process is writing to this journal.
-                    raise StoreError(
-                        f"the journal holds a vote at {key.hex()} that this process has not written; is a second node "
-                        "using the same stores?"
-                    )
-            for batch, data in turn.bodies.items():
-                txn.put(batch, data, db=table[BODIES])
-            for batch, left in turn.pruned.items():
-                txn.put(batch, sealed_record(left), db=table[BODIES])
-            for batch in turn.dropped:
-                txn.delete(batch, db=table[BODIES])
-            for batch in after.loose - self._facts.loose:
-                txn.put(batch, b"", db=table[LOOSE])
-            for batch in self._facts.loose - after.loose:
-                txn.delete(batch, db=table[LOOSE])
-            for block in turn.blocks:
-                key = height_key(block.header.height)
-                if not txn.put(key, sealed_record(block), overwrite=False, db=table[BLOCKS]):
-                    raise StoreError(f"block {block.header.height} is already in the store")
-            for certificate in turn.certificates.values():
-                self._blocks.certify(txn, certificate)
-            for heights in turn.packs:
-                self._blocks.thin(txn, heights)
-                txn.put(b"format", self._later_format(after), db=table[META])
-            for charter in after.charters[len(self._facts.charters) :]:
-                txn.put(_charter_name(charter.epoch).encode(), sealed_record(charter), db=table[META])
-                txn.put(b"format", self._later_format(after), db=table[META])
-            if after.reserved != self._facts.reserved:
-                txn.put(RESERVED.encode(), after.reserved.to_bytes(8, "big"), db=table[META])
-            if after.gone != self._facts.gone:
-                txn.put(GONE.encode(), after.gone.to_bytes(8, "big"), db=table[META])
-                txn.put(b"format", self._later_format(after), db=table[META])
+        turn = LedgerChanges(self._facts, self, self._chain, writes)
+        after = turn.after
+        if self._log.is_started and _may_be_logged(writes):
+            self._check_new(turn)
+            self._log.write(self._rows(turn, after))
+        else:
+            with self._log.transaction() as txn:
+                self._check_new(turn)
+                put_rows(txn, self._environment.tables, self._rows(turn, after))
+                self._put_rest(txn, turn, after)
         self._facts = after
+
+    def _check_new(self, turn: LedgerChanges) -> None:
+        """Refuse to overwrite a vote or block. `LedgerChanges` saw none, so another process must have written it."""
+        for key, record in turn.changed.items():
+            if isinstance(record, VoteRecord) and key not in turn.retaken and self._get(JOURNAL, key) is not None:
+                raise StoreError(
+                    f"the journal holds a vote at {key.hex()} that this process has not written; is a second node "
+                    "using the same stores?"
+                )
+        for block in turn.blocks:
+            if self._get(BLOCKS, height_key(block.header.height)) is not None:
+                raise StoreError(f"block {block.header.height} is already in the store")
+
+    def _rows(self, turn: LedgerChanges, after: StoreFacts) -> Rows:
+        rows: Rows = {(JOURNAL, key): None if one is None else sealed_record(one) for key, one in turn.changed.items()}
+        for batch, data in turn.bodies.items():
+            rows[BODIES, batch] = data
+        for batch, left in turn.pruned.items():
+            rows[BODIES, batch] = sealed_record(left)
+        for batch in turn.dropped:
+            rows[BODIES, batch] = None
+        for batch in after.loose ^ self._facts.loose:
+            rows[LOOSE, batch] = b"" if batch in after.loose else None
+        for block in turn.blocks:
+            rows[BLOCKS, height_key(block.header.height)] = sealed_record(block)
+        return rows
+
+    def _put_rest(self, txn: "Transaction[bytes]", turn: LedgerChanges, after: StoreFacts) -> None:
+        """Make the rare changes, which never go to the log."""
+        meta = self._environment.tables[META]
+        for certificate in turn.certificates.values():
+            self._blocks.certify(txn, certificate)
+        for heights in turn.packs:
+            self._blocks.thin(txn, heights)
+            txn.put(b"format", self._later_format(after), db=meta)
+        for charter in after.charters[len(self._facts.charters) :]:
+            txn.put(_charter_name(charter.epoch).encode(), sealed_record(charter), db=meta)
+            txn.put(b"format", self._later_format(after), db=meta)
+        if after.reserved != self._facts.reserved:
+            txn.put(RESERVED.encode(), after.reserved.to_bytes(8, "big"), db=meta)
+        if after.gone != self._facts.gone:
+            txn.put(GONE.encode(), after.gone.to_bytes(8, "big"), db=meta)
+            txn.put(b"format", self._later_format(after), db=meta)
+
+    def _get(self, table: str, key: bytes) -> bytes | None:
+        if (table, key) in (logged := self._log.rows):
+            return logged[table, key]
+        with self._environment.reading() as txn:
+            return txn.get(key, db=self._environment.tables[table])
 
     def _later_format(self, facts: StoreFacts) -> bytes:
         """Return the format of a store that release 0.1.0 must not open."""
@@ -158,6 +217,8 @@ class LmdbLedgerStore:
         return self._committed(height, tip) if self._base < height <= tip else None
 
     def _committed(self, height: Height, tip: Height) -> CommittedRecord:
+        if logged := self._log.rows.get((BLOCKS, height_key(height))):
+            return committed_record(height, logged)
         with self._environment.reading() as txn:
             record = self._blocks.read(txn, height)
         if record is None:
@@ -179,7 +240,7 @@ class LmdbLedgerStore:
 
     def body(self, batch: BatchId) -> bytes | None:
         """Return a batch's bytes, or None if it is absent or pruned. Raises UnusableStore if it is damaged."""
-        data = self._kept(batch)
+        data = self._get(BODIES, batch)
         if data is not None and batch_id(data) != batch:
             self._left(batch, data)  # raises unless it is a valid pruned batch
             return None
@@ -187,12 +248,8 @@ class LmdbLedgerStore:
 
     def pruned(self, batch: BatchId) -> PrunedBatch | None:
         """Return what remains of a pruned batch, or None. Raises UnusableStore if it is damaged."""
-        data = self._kept(batch)
+        data = self._get(BODIES, batch)
         return None if data is None or batch_id(data) == batch else self._left(batch, data)
-
-    def _kept(self, batch: BatchId) -> bytes | None:
-        with self._environment.reading() as txn:
-            return txn.get(batch, db=self._environment.tables[BODIES])
 
     @staticmethod
     def _left(batch: BatchId, data: bytes) -> PrunedBatch:
@@ -211,13 +268,13 @@ class LmdbLedgerStore:
 
     def promise(self) -> None:
         """Mark the store durably so that release 0.1.0 can never vote with this journal again (A2)."""
-        with self._environment.writing() as txn:
+        with self._log.transaction() as txn:
             txn.put(b"format", self._later_format(self._facts), db=self._environment.tables[META])
 
     @property
     def has_promised(self) -> bool:
         """Whether the store is marked so that release 0.1.0 refuses to open it, and so cannot vote with its journal."""
-        return self._environment.meta("format") != _FORMATS[0]
+        return self._log.format != _FORMATS[0]
 
     def reserved_serial(self) -> int:
         """Return the highest serial number that this node may have used for a relayed message, or 0 if none."""
@@ -237,8 +294,7 @@ class LmdbLedgerStore:
 
     def has_body(self, batch: BatchId) -> bool:
         """Return whether the store has a batch, whole or pruned."""
-        with self._environment.reading() as txn:
-            return txn.get(batch, db=self._environment.tables[BODIES]) is not None
+        return self._get(BODIES, batch) is not None
 
     def committed_hash(self, height: Height) -> BlockHash:
         """Return the hash of the committed block, or of the genesis header, at a height."""
@@ -252,17 +308,24 @@ class LmdbLedgerStore:
 
     def close(self) -> None:
         """Close the store."""
+        self._log.close()
         self._environment.close()
+
+    def abandon(self) -> None:
+        """Close the store as a crash would, leaving its write-ahead log behind."""
+        self._log.abandon()
+        self.close()
 
     def _load(self) -> StoreFacts:
         table = self._environment.tables
-        with self._environment.reading() as txn:
-            records = {key: journal_record(key, value) for key, value in txn.cursor(db=table[JOURNAL])}
-            loose = {BatchId(key) for key, _ in txn.cursor(db=table[LOOSE])}
-            cursor = txn.cursor(db=table[BLOCKS])
-            tip = Height(int.from_bytes(cursor.key(), "big")) if cursor.last() else self._base
+        with self._environment.handle() as handle, reading_with_log(handle) as (txn, logged):
+            journal = logged.table(txn, JOURNAL, table[JOURNAL])
+            records = {key: journal_record(key, value) for key, value in journal.items()}
+            loose = set(map(BatchId, logged.table(txn, LOOSE, table[LOOSE])))
+            tip = last_height(txn, table[BLOCKS], logged) or self._base
             thinned = max(self._base, self._blocks.thinned(txn))
-            blocks = txn.stat(db=table[BLOCKS])["entries"] + thinned - self._base
+            blocks = txn.stat(db=table[BLOCKS])["entries"] + len(logged.of(BLOCKS)) + thinned - self._base
+        self._log = WriteAheadLog(self._environment, logged)
         if blocks != tip - self._base:
             path = self._environment.path
             raise UnusableStore(f"{path} is damaged: it has {blocks} blocks, but its last one is {tip}")
@@ -294,8 +357,26 @@ class LmdbLedgerStore:
         return self._genesis if parent is None else parent
 
 
-def _is_vote(record: JournalRecord) -> bool:
-    return isinstance(record, VoteRecord)
+def last_height(txn: "Transaction[bytes]", blocks: "_Database", logged: LogContents) -> Height:
+    """Return the height of the last block in the table or the log, or 0."""
+    with txn.cursor(db=blocks) as cursor:
+        return Height(int.from_bytes(max([cursor.key() if cursor.last() else b"", *logged.of(BLOCKS)]), "big"))
+
+
+def copy_ledger(path: Path, target: Path, pace: Callable[[int], None]) -> None:
+    """Copy the ledger store of another process, which may be writing. The copy has a new identity and no log."""
+    with opened(path) as original, reading_with_log(original) as (_, logged):
+        pass
+    copied(path, target, pace, "identity")
+    try:
+        with lmdb.open(str(target), address_space(target, MAP_SIZE), max_dbs=5) as copy:
+            complete_copy(copy, logged)
+    except lmdb.Error as error:
+        raise failed(f"writing {target}", error) from error
+
+
+def _may_be_logged(writes: Sequence[LedgerWrite]) -> bool:
+    return all(isinstance(write, (PutJournal, PutBody, AppendBlock)) for write in writes)
 
 
 def _charter_name(epoch: int) -> str:

@@ -76,6 +76,8 @@ PROMISED_FORMAT = 6
 """The format of a ledger store that release 0.1.0 must not vote with again, and therefore refuses (A2)."""
 THINNED_FORMAT = 7
 """The format of a ledger store with packed headers, which releases 0.1.0 and 0.2.0 cannot read."""
+LOGGED_FORMAT = 8
+"""The format of a ledger store while it has a write-ahead log: as long as its node runs, and after a crash."""
 
 VIEW_KEY = b"view"
 HALT_KEY = b"halt"

@@ -65,14 +65,19 @@ Store: TypeAlias = LmdbLedgerStore | MemoryLedgerStore
 Reopen: TypeAlias = Callable[[Store], Store]
 
 
-@pytest.fixture(params=["lmdb", "memory"])
+@pytest.fixture(params=["lmdb", "logged", "memory"])
 def kind(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 
 
 @pytest.fixture
 def store(kind: str, tmp_path: Path) -> Store:
-    return LmdbLedgerStore(tmp_path, CHAIN, NODE, GENESIS) if kind == "lmdb" else MemoryLedgerStore(CHAIN, GENESIS)
+    if kind == "memory":
+        return MemoryLedgerStore(CHAIN, GENESIS)
+    opened = LmdbLedgerStore(tmp_path, CHAIN, NODE, GENESIS)
+    if kind == "logged":
+        opened.start_log()
+    return opened
 
 
 @pytest.fixture
@@ -80,7 +85,7 @@ def reopen(tmp_path: Path) -> Reopen:
     def again(store: Store) -> Store:
         if isinstance(store, MemoryLedgerStore):
             return store.reopened()
-        store.close()
+        store.abandon()
         return LmdbLedgerStore(tmp_path, CHAIN, NODE, GENESIS)
 
     return again

@@ -57,6 +57,7 @@ class LedgerStores(RuleBasedStateMachine):
     def start(self) -> None:
         self.folder = TemporaryDirectory()
         self.lmdb = LmdbLedgerStore(Path(self.folder.name), CHAIN, NODE, GENESIS)
+        self.lmdb.start_log()
         self.memory = MemoryLedgerStore(CHAIN, GENESIS)
         self.committed: list[Header] = []
 
@@ -127,10 +128,12 @@ class LedgerStores(RuleBasedStateMachine):
         self.memory.apply(writes)
         self.committed.append(block)
 
-    @rule()
-    def restart(self) -> None:
-        self.lmdb.close()
+    @rule(has_crashed=st.booleans(), has_log=st.booleans())
+    def restart(self, has_crashed: bool, has_log: bool) -> None:
+        (self.lmdb.abandon if has_crashed else self.lmdb.close)()
         self.lmdb = LmdbLedgerStore(Path(self.folder.name), CHAIN, NODE, GENESIS)
+        if has_log:
+            self.lmdb.start_log()
         self.memory = self.memory.reopened()
 
     @invariant()

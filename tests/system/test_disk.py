@@ -46,12 +46,15 @@ def fill_up(store: LmdbLedgerStore, blocks: list[tuple[Header, list[bytes]]]) ->
     raise AssertionError("the disk never became full")
 
 
-def test_a_full_disk_fails_closed_and_keeps_what_was_acknowledged(small_disk: Path) -> None:
+@pytest.mark.parametrize("has_log", [False, True])
+def test_a_full_disk_fails_closed_and_keeps_what_was_acknowledged(small_disk: Path, has_log: bool) -> None:
     """No write after the first failure, though space came back; after reopening everything acknowledged is there."""
     ballast = small_disk / "ballast"
     ballast.write_bytes(bytes(3_000_000))
     blocks = blocks_with_bodies(100)
     store = opened(small_disk)
+    if has_log:
+        store.start_log()
     acknowledged = fill_up(store, blocks)
     assert acknowledged > 10
     ballast.unlink()

@@ -21,6 +21,7 @@ from p2pledger.node.maintenance.resync import Progress, VerifiedState, stopped
 from p2pledger.primitives.errors import InvalidInput, StoreError
 from p2pledger.storage.environment import copied
 from p2pledger.storage.files import make_folder, sync_folder
+from p2pledger.storage.ledger import copy_ledger
 
 KEPT = (
     *("keys", "deposits", "labels", "emergency", "erasures", "guardian-cards"),
@@ -101,7 +102,7 @@ def _check_room(home: Home, folder: Path) -> None:
 
 def _copy(home: Home, target: Path, pace: Callable[[int], None]) -> int:
     copied(home.state, target / "data" / "state", pace)
-    copied(home.ledger, target / "data" / "ledger", pace, "identity")
+    copy_ledger(home.ledger, target / "data" / "ledger", pace)
     if home.releases.exists():
         copied(home.releases, target / "data" / "releases", pace)
     root = home.layout.root

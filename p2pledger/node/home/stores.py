@@ -81,6 +81,7 @@ def _open_stores(home: Home, accept_resign_risk: bool, stack: ExitStack) -> Stor
     _check_not_closed(closing_mark(ledger) is not None)
     export_fork_evidence(home, ledger)
     _check_not_halted(home, ledger)
+    ledger.start_log()  # First: a killed process may have left a last entry that is readable but not yet durable.
     finish_replacing(home.state)
     state = _state(home)
     stack.callback(state.close)

@@ -3,16 +3,19 @@
 Nothing may write meanwhile, so a running node closes its stores, compacts them and starts again.
 """
 
+from contextlib import closing
 from typing import NamedTuple
 
 import structlog
 
 from p2pledger.node.home.disk_space import free_bytes
 from p2pledger.node.home.home import Home
+from p2pledger.node.home.ledger import open_ledger
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.storage.environment import compacted
 from p2pledger.storage.home_lock import exclusive_lock
 from p2pledger.storage.sizes import FREE, table_sizes
+from p2pledger.storage.write_ahead_log import LOG_NAME
 
 log = structlog.get_logger()
 
@@ -54,4 +57,7 @@ def compact_stores(home: Home) -> list[CompactedStore]:
     Raises ConfigError or StoreError, after which each store is either unchanged or fully compacted.
     """
     require_room_to_compact(home)
+    if (home.ledger / LOG_NAME).exists():  # The log of a crashed node may still hold pruned operations.
+        with closing(open_ledger(home)) as ledger:
+            ledger.settle()
     return [CompactedStore(path.name, *compacted(path)) for path in (home.ledger, home.state)]

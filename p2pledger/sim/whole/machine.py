@@ -34,6 +34,7 @@ from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.whole.memory_network import TICK_S, MemoryNetwork, MemoryTransport
 from p2pledger.sim.whole.trace import RunRecorder, kind_of
 from p2pledger.state.view import Writes
+from p2pledger.storage.ledger import LmdbLedgerStore
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,6 +189,8 @@ class Machine:
                 self._testimony.observer.crashed(self.index)
                 self._network.unplug(self.name)
                 node.engine.executor.close()
+                if isinstance(stores.ledger, LmdbLedgerStore):
+                    stores.ledger.abandon()
         if not (self.is_dead or self._has_failed):
             raise InvariantBroken(f"I12: {self.name} exited although it was not killed")
 

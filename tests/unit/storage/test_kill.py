@@ -22,9 +22,9 @@ SEED = 28
 
 
 @contextmanager
-def writer(home: Path) -> Iterator["subprocess.Popen[str]"]:
+def writer(home: Path, kind: str = "lmdb") -> Iterator["subprocess.Popen[str]"]:
     process = subprocess.Popen(
-        [sys.executable, "-m", "tests.unit.storage.writer", str(home)],
+        [sys.executable, "-m", "tests.unit.storage.writer", str(home), kind],
         cwd=Path(__file__).parents[3],
         stdout=subprocess.PIPE,
         text=True,
@@ -36,9 +36,9 @@ def writer(home: Path) -> Iterator["subprocess.Popen[str]"]:
         process.communicate()
 
 
-def killed_after(home: Path, acknowledgements: int) -> tuple[str, int]:
+def killed_after(home: Path, acknowledgements: int, kind: str) -> tuple[str, int]:
     """The last acknowledgement of a writer that was killed while it worked on the turns after these many."""
-    with writer(home) as process:
+    with writer(home, kind) as process:
         assert process.stdout is not None
         lines = [process.stdout.readline() for _ in range(acknowledgements)]
         process.kill()
@@ -74,12 +74,13 @@ def check_store(store: LmdbLedgerStore, step: str, height: int) -> None:
 
 
 @pytest.mark.slow
-def test_what_was_acknowledged_outlives_the_process(tmp_path: Path) -> None:
+@pytest.mark.parametrize("kind", ["lmdb", "logged"])
+def test_what_was_acknowledged_outlives_the_process(tmp_path: Path, kind: str) -> None:
     """Twenty times: votes and blocks without end, SIGKILL, reopen, look at everything."""
     chance = random.Random(SEED)
     reached, tip = ("open", 0), 0
     for _ in range(CYCLES):
-        reached = killed_after(tmp_path, chance.randrange(1, 60))
+        reached = killed_after(tmp_path, chance.randrange(1, 60), kind)
         with exclusive_lock(tmp_path / "lock"):
             store = LmdbLedgerStore(tmp_path / "ledger", CHAIN, NODE, GENESIS)
             check_store(store, *reached)

@@ -63,9 +63,9 @@ def test_a_store_of_another_chain_or_node_is_refused(tmp_path: Path) -> None:
 
 def test_a_store_of_another_format_or_kind_is_refused(tmp_path: Path) -> None:
     """Never guessed at, never converted in passing."""
-    later = {"kind": b"ledger", "format": b"8", "chain": CHAIN, "node": NODE}
+    later = {"kind": b"ledger", "format": b"9", "chain": CHAIN, "node": NODE}
     Environment(tmp_path / "later", later, ["blocks"], {}, 1 << 20).close()
-    with pytest.raises(ConfigError, match=f"has format 8, not {FORMAT} or {PROMISED_FORMAT}"):
+    with pytest.raises(ConfigError, match=f"has format 9, not {FORMAT} or {PROMISED_FORMAT}"):
         opened(tmp_path / "later")
     LmdbStateStore(tmp_path / "state", CHAIN, map_size=1 << 20).close()
     with pytest.raises(ConfigError, match="has kind state, not ledger"):

@@ -36,9 +36,11 @@ def turns(block: Header) -> list[list[LedgerWrite]]:
     ]
 
 
-def main(home: Path) -> None:
+def main(home: Path, kind: str) -> None:
     with exclusive_lock(home / "lock"):
         store = LmdbLedgerStore(home / "ledger", CHAIN, NODE, GENESIS)
+        if kind == "logged":
+            store.start_log()
         os.write(1, b"open 0\n")
         while True:
             height = Height(store.tip() + 1)
@@ -48,4 +50,4 @@ def main(home: Path) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    main(Path(sys.argv[1]), sys.argv[2])
