@@ -5,8 +5,9 @@
 //! The cofactored rule requires 8 times the rest to be the identity.
 
 use std::collections::HashMap;
+use std::sync::LazyLock;
 
-use curve25519_dalek::constants::ED25519_BASEPOINT_POINT;
+use curve25519_dalek::constants::{ED25519_BASEPOINT_POINT, EIGHT_TORSION};
 use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
 use curve25519_dalek::scalar::Scalar;
 use curve25519_dalek::traits::{IsIdentity, VartimeMultiscalarMul};
@@ -30,13 +31,21 @@ struct Check {
     h: Scalar,
 }
 
+/// The y coordinates of the points of small order. Comparing with them is cheaper than multiplying a point by 8.
+static SMALL: LazyLock<[[u8; 32]; 8]> = LazyLock::new(|| EIGHT_TORSION.map(|point| y_of(point.compress().0)));
+
+fn y_of(mut encoded: [u8; 32]) -> [u8; 32] {
+    encoded[31] &= 0x7f;
+    encoded
+}
+
 /// Decodes a point. Returns `None` if it is not canonically encoded, is not on the curve, or has small order.
 fn point(bytes: &[u8; 32]) -> Option<EdwardsPoint> {
     // Ignoring the sign bit, reject the nineteen values that are not below 2^255 - 19.
     if bytes[0] >= 0xed && bytes[1..31].iter().all(|b| *b == 0xff) && bytes[31] & 0x7f == 0x7f {
         return None;
     }
-    CompressedEdwardsY(*bytes).decompress().filter(|p| !p.is_small_order())
+    CompressedEdwardsY(*bytes).decompress().filter(|_| !SMALL.contains(&y_of(*bytes)))
 }
 
 impl Check {

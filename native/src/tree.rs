@@ -5,8 +5,11 @@ use std::ops::Range;
 
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
+use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::{PyBytes, PyDict};
 use sha2::{Digest, Sha256};
+
+use crate::gil::release_if_many;
 
 type Hash = [u8; 32];
 /// A key's hash with its new value's hash, or with `None` if the key is deleted.
@@ -204,13 +207,9 @@ impl InnerNodes {
         read: &Bound<'py, PyAny>,
     ) -> PyResult<(Bound<'py, PyBytes>, Bound<'py, PyDict>)> {
         let noted = std::mem::replace(&mut self.noted, PyDict::new(py).unbind());
-        let mut pairs = Vec::new();
-        for (key, value) in noted.bind(py) {
-            let key = Sha256::new_with_prefix(&self.key_prefix).chain_update(key.extract::<&[u8]>()?);
-            let value = value.extract::<Option<&[u8]>>()?.map(|value| Sha256::digest(value).into());
-            pairs.push((Hash::from(key.finalize()), value));
-        }
-        pairs.sort_unstable();
+        let rows = noted.bind(py).iter().map(|(key, value)| Ok((key.extract()?, value.extract()?)));
+        let rows = rows.collect::<PyResult<Vec<_>>>()?;
+        let pairs = release_if_many(py, rows.len(), || self.hash_rows(&rows));
         let writes = PyDict::new(py);
         let before = Shape::parse(&record(read, SHAPE_RECORD)?)?;
         let mut shape = before;
@@ -231,7 +230,8 @@ impl InnerNodes {
             let (key, depth) = (bucket_key(bucket), shape.depth_of(bucket));
             let mut writer = BucketWriter { read, depth, empty: self.empty[0], writes: Vec::new() };
             let hash = if depth == before.depth_of(bucket) {
-                writer.write(key.into(), LEVELS, record(read, key)?, changes)?
+                let stored = if self.hashes[0][bucket] == self.empty[0] { Vec::new() } else { record(read, key)? };
+                writer.write(key.into(), LEVELS, stored, changes)?
             } else {
                 writer.deepen(key.into(), changes)?
             };
@@ -243,7 +243,7 @@ impl InnerNodes {
             }
         }
         for level in 1..LEVELS {
-            changed = self.rise(level, &changed);
+            changed = release_if_many(py, changed.len(), || self.rise(level, &changed));
             if level % 2 == 1 {
                 for row in above(&changed, ROW) {
                     let nodes = &self.hashes[level][ROW * row..][..ROW.min(BUCKETS >> (3 * level))];
@@ -277,6 +277,16 @@ impl InnerNodes {
             changed = self.rise(level, &changed);
         }
         Ok(())
+    }
+
+    /// Hashes state keys and their new values, and sorts them by the key's hash.
+    fn hash_rows(&self, rows: &[(PyBackedBytes, Option<PyBackedBytes>)]) -> Vec<Change> {
+        let mut changes = Vec::from_iter(rows.iter().map(|(key, value)| {
+            let key = Sha256::new_with_prefix(&self.key_prefix).chain_update(key).finalize();
+            (key.into(), value.as_ref().map(|value| Sha256::digest(value).into()))
+        }));
+        changes.sort_unstable();
+        changes
     }
 
     /// Sets a hash, and returns whether it changed.

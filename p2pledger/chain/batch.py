@@ -6,7 +6,7 @@ number. The chain contains each (origin, sequence) at most once.
 
 from collections.abc import Callable, Iterable, Sequence
 
-from p2pledger.chain.transaction import Transaction, parse, refusals
+from p2pledger.chain.transaction import Transaction, parse_all, refusals
 from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
@@ -84,7 +84,7 @@ def check_batch(
     if not verify(batch.origin, statement, batch.signature):
         raise InvalidInput(f"batch {batch.sequence} is not signed by its origin {batch.origin.hex()}")
     try:
-        transactions = [parse(data) for data in batch.transactions]
+        transactions = parse_all(batch.transactions)
         for transaction in transactions:
             if transaction.body.chain != chain:
                 raise InvalidInput(

@@ -4,7 +4,8 @@ A receipt contains only the hash of its events. The events are stored beside it,
 """
 
 from collections.abc import Mapping, Sequence
-from hashlib import sha256 as hashed  # in loops over transactions, without a call for each
+from itertools import count, repeat
+from operator import itemgetter
 
 from p2pledger.chain.block import Header
 from p2pledger.primitives import merkle
@@ -48,7 +49,6 @@ class Executed(Record, frozen=True):
         return Executed(self.receipt, None)
 
 
-_NO_EVENTS = sha256(encode(()))
 _RECEIPT = merkle.LEAF + b"r"
 
 
@@ -61,11 +61,11 @@ def all_executed(
     height: Height, outcomes: Sequence[tuple[TransactionId, int, tuple[bytes, ...]]], first: int = 0
 ) -> list[Executed]:
     """Build a block's receipts from each (transaction, code, events), numbering them from `first`."""
-    hashes = [hashed(encode(events)).digest() if events else _NO_EVENTS for _, _, events in outcomes]
-    return [
-        Executed(ChainReceipt(height, index, transaction, code, events_hash), events)
-        for index, ((transaction, code, events), events_hash) in enumerate(zip(outcomes, hashes, strict=True), first)
-    ]
+    if not outcomes:
+        return []
+    transactions, codes, events = zip(*outcomes, strict=True)
+    hashes = merkle.hash_each(b"", [*map(encode, events)])
+    return [*map(Executed, map(ChainReceipt, repeat(height), count(first), transactions, codes, hashes), events)]
 
 
 def effects_leaves(receipts: Sequence[ChainReceipt], writes: Mapping[bytes, bytes | None]) -> list[bytes]:
@@ -73,9 +73,9 @@ def effects_leaves(receipts: Sequence[ChainReceipt], writes: Mapping[bytes, byte
 
     The writes share one leaf because nobody needs to prove a single write; the state tree proves values.
     """
-    leaves = [hashed(_RECEIPT + encode(receipt)).digest() for receipt in receipts]
+    leaves = merkle.hash_each(_RECEIPT, [*map(encode, receipts)])
     if writes:
-        leaves.append(merkle.leaf_hash(b"w" + encode(sorted(writes.items()))))
+        leaves.append(merkle.leaf_hash(b"w" + encode(sorted(writes.items(), key=itemgetter(0)))))
     return leaves
 
 

@@ -17,6 +17,7 @@ from p2pledger.primitives.codec import Record, Value, decode, encode
 from p2pledger.primitives.crypto import Ed25519Signer, SigningKey, sha256, verify
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes32, ChainId, Millis, Nonce, Signature, TransactionId
+from p2pledger.primitives.native import native_or
 from p2pledger.primitives.signatures import Check, SignatureRule, exact
 
 _TAG: Literal["p2pl/tx/1"] = "p2pl/tx/1"
@@ -108,6 +109,31 @@ def parse(data: bytes) -> Transaction:
         )
     _check_cosigners(body, envelope)
     return Transaction(TransactionId(sha256(envelope.body)), body, envelope, data)
+
+
+def parse_each(items: Sequence[bytes]) -> list[Transaction | None]:
+    """Parse many transactions at once. An item that `parse` would reject gives None; call `parse` for the reason."""
+    return _fastest_parse(items, *_schema())
+
+
+def parse_all(items: Sequence[bytes]) -> list[Transaction]:
+    """Parse many transactions at once. Raise Rejected for the first that `parse` rejects."""
+    return [parsed or parse(data) for parsed, data in zip(parse_each(items), items, strict=True)]
+
+
+def _schema() -> tuple[tuple[type, type, type], int, int]:
+    """Return the classes and limits that the native parser needs."""
+    return (Transaction, Body, Envelope), limits.TRANSACTION_BYTES_MAX, limits.COSIGNERS_MAX
+
+
+def _parse_each(items: Sequence[bytes], *_: object) -> list[Transaction | None]:
+    parsed: list[Transaction | None] = []
+    for data in items:
+        try:
+            parsed.append(parse(data))
+        except Rejected:
+            parsed.append(None)
+    return parsed
 
 
 def _check_cosigners(body: Body, envelope: Envelope) -> None:
@@ -218,3 +244,7 @@ def sign(
         [AccountKey(key.public) for key in ordered],
     )
     return assemble(body, operations_bytes, [key.sign(body) for key in (sender, *ordered)])
+
+
+_SAMPLE = encode(([b"s" * 64], encode((_TAG, b"c" * 32, b"a" * 32, 1, 2**40, (), sha256(b"o"))), b"o"))
+_fastest_parse = native_or(_parse_each, "parse_transactions", [_SAMPLE, _SAMPLE + b"\0"], *_schema())

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from hashlib import sha256
 
 from p2pledger.primitives.errors import ProofError
+from p2pledger.primitives.native import native_or
 
 LEAF = b"\x00"
 """The prefix with which a leaf is hashed."""
@@ -29,12 +30,24 @@ def root(entries: Sequence[bytes]) -> bytes:
 
 
 def leaf_hashes(entries: Sequence[bytes]) -> list[bytes]:
-    """Return the `leaf_hash` of each entry. The hash is inlined because there are several per transaction."""
-    return [sha256(b"\x00" + entry).digest() for entry in entries]
+    """Return the `leaf_hash` of each entry."""
+    return hash_each(LEAF, entries)
+
+
+def _hash_each(prefix: bytes, items: Sequence[bytes]) -> list[bytes]:
+    return [sha256(prefix + item).digest() for item in items]
+
+
+hash_each = native_or(_hash_each, "hash_each", LEAF, [b"", b"entry"])
+"""Return SHA-256(prefix ‖ item) for each item."""
 
 
 def root_of_hashes(leaves: Sequence[bytes]) -> bytes:
     """Return the root over leaf hashes. On each level, an odd last node moves up unchanged (RFC 9162 2.1.1)."""
+    return _fastest_root(leaves)
+
+
+def _root_of_hashes(leaves: Sequence[bytes]) -> bytes:
     level = leaves
     while len(level) > 1:
         level = _level_above(level)
@@ -46,6 +59,9 @@ def _level_above(level: Sequence[bytes]) -> list[bytes]:
     if len(level) % 2:
         paired.append(level[-1])
     return paired
+
+
+_fastest_root = native_or(_root_of_hashes, "root_of_hashes", [bytes([number]) * 32 for number in range(5)])
 
 
 def inclusion_path(leaves: Sequence[bytes], index: int) -> tuple[bytes, ...]:

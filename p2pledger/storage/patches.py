@@ -11,6 +11,8 @@ from functools import lru_cache
 from itertools import compress, count
 from operator import ne
 
+from p2pledger.primitives.native import native_or
+
 CELL = 32
 PATCHED_MIN = 8 * CELL
 """A stored row shorter than this is rewritten in full, because reading and patching it would cost more."""
@@ -28,13 +30,19 @@ class Patch(bytes):
 
     def applied(self, row: bytes) -> bytes:
         """Return the row with this patch applied."""
-        changed, at = bytearray(row), 0
-        while at < len(self):
-            place, going, coming = _SPLICE.unpack_from(self, at)
-            start = at + _SPLICE.size
-            at = start + coming * CELL
-            changed[place * CELL : (place + going) * CELL] = self[start:at]
-        return bytes(changed)
+        return _fastest_apply(self, row)
+
+
+def _apply_patch(patch: bytes, row: bytes) -> bytes:
+    changed, at = bytearray(row), 0
+    while at + _SPLICE.size <= len(patch):
+        place, going, coming = _SPLICE.unpack_from(patch, at)
+        start = at + _SPLICE.size
+        at = start + coming * CELL
+        changed[place * CELL : (place + going) * CELL] = patch[start:at]
+    if at != len(patch):
+        raise ValueError("the patch is truncated")
+    return bytes(changed)
 
 
 def patch_between(old: bytes, new: bytes) -> bytes | None:
@@ -42,6 +50,10 @@ def patch_between(old: bytes, new: bytes) -> bytes | None:
 
     Cells are inserted or removed at the first difference, and any that still differ are then overwritten.
     """
+    return _fastest_between(old, new)
+
+
+def _patch_between(old: bytes, new: bytes) -> bytes | None:
     if len(old) % CELL or len(new) % CELL or max(len(old), len(new)) > _PATCHED_MAX:
         return None
     first = b""
@@ -62,3 +74,7 @@ def patch_between(old: bytes, new: bytes) -> bytes | None:
 @lru_cache(32)
 def _cutter(cells: int) -> struct.Struct:
     return struct.Struct(f"{CELL}s" * cells)
+
+
+_fastest_apply = native_or(_apply_patch, "apply_patch", _ONE.pack(1, 1, 1, b"cell"), bytes(3 * CELL))
+_fastest_between = native_or(_patch_between, "patch_between", bytes(2 * CELL), bytes(range(3 * CELL)))
