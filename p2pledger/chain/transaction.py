@@ -181,13 +181,21 @@ def refusals(
     The signatures inside their operations are verified at the same time. The valid ones are cached on the transaction,
     so that the contracts need not verify them again.
     """
-    found = [(one, _checks(one), proofs_in(one)) for one in transactions]
-    verdicts = iter(judge([check for _, checks, proofs in found for check in (*checks, *proofs)]))
-    for one, checks, proofs in found:
-        wrong = None
-        for signer, _, _ in checks:
+    checks: list[Check] = []
+    inner = [*map(proofs_in, transactions)]
+    for one, proofs in zip(transactions, inner, strict=True):
+        envelope = one.envelope
+        if one.body.cosigners or len(envelope.signatures) != 1:
+            checks += _checks(one)
+        else:
+            checks.append((one.body.sender, envelope.body, envelope.signatures[0]))
+        checks += proofs
+    verdicts = iter(judge(checks))
+    for one, proofs in zip(transactions, inner, strict=True):
+        wrong = None if next(verdicts) else one.body.sender
+        for cosigner in one.body.cosigners:
             if not next(verdicts) and wrong is None:
-                wrong = signer
+                wrong = cosigner
         if proofs:
             force_setattr(one, "proofs", frozenset(compress(proofs, verdicts)))
             force_setattr(one, "judged_by", judge)
@@ -197,8 +205,6 @@ def refusals(
 def _checks(transaction: Transaction) -> Sequence[Check]:
     """Return the signatures over a transaction's body, ready for verification."""
     body, signatures = transaction.envelope.body, transaction.envelope.signatures
-    if len(signatures) == 1 and not transaction.body.cosigners:
-        return ((transaction.body.sender, body, signatures[0]),)
     return [(signer, body, signature) for signer, signature in zip(_signers(transaction), signatures, strict=True)]
 
 

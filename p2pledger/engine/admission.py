@@ -4,14 +4,15 @@ The cheap checks come first, in `preview`. The driver then verifies the signatur
 `admit`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import Body, Transaction
 from p2pledger.engine.events import Answer, Now, Submitted
 from p2pledger.engine.executor import Executor
 from p2pledger.execution import keys, validator_set
-from p2pledger.execution.contract import Call, Duty
+from p2pledger.execution.contract import Application, Call, Duty
 from p2pledger.execution.windows import UsedNumbers
 from p2pledger.mempool import Mempool
 from p2pledger.primitives import limits
@@ -34,6 +35,15 @@ class _Sender(Value, frozen=True):
     may_send: bool
 
 
+class _NextBlock(Value, frozen=True):
+    """The rules, time and state with which the next block is expected to run."""
+
+    application: Application
+    decode: Callable[[bytes], Sequence[Record]]
+    time_ms: Millis
+    state: StateView
+
+
 class Admission:
     """Checks submitted transactions against the current state, and adds the valid ones to the mempool."""
 
@@ -52,8 +62,20 @@ class Admission:
 
         Raise Rejected if a check fails, with E_BUSY if the mempool has no room.
         """
+        self.previewer(now)(transaction)
+
+    def previewer(self, now: Now) -> Callable[[Transaction], None]:
+        """Return `preview` for many transactions that arrive together. It is valid until the engine's next event."""
+        return partial(self._preview, self._next_block(now))
+
+    def _next_block(self, now: Now) -> _NextBlock:
+        executor = self._executor
+        application, time_ms = executor.application, Millis(max(now.wall_ms, executor.last.time_ms))  # P3
+        return _NextBlock(application, application.decode, time_ms, executor.state)
+
+    def _preview(self, block: _NextBlock, transaction: Transaction) -> None:
         self.mempool.demand_room()
-        self.precheck(transaction, now)
+        self._precheck(block, transaction)
         if len(self._previewed) >= PREVIEWED_MAX:  # left over from invalid signatures
             self._previewed.clear()
         self._previewed.add(transaction.id)
@@ -63,21 +85,22 @@ class Admission:
 
         Raise Rejected if a check fails.
         """
-        body = transaction.body
+        self._precheck(self._next_block(now), transaction)
+
+    def _precheck(self, block: _NextBlock, transaction: Transaction) -> None:
+        body, time_ms, state = transaction.body, block.time_ms, block.state
         if body.chain != self._chain:
             raise Rejected(
                 Code.E_CHAIN,
                 f"transaction is for chain {body.chain.hex()}, but this node is on chain {self._chain.hex()}",
             )
-        time_ms = Millis(max(now.wall_ms, self._executor.last.time_ms))  # as in the next block (P3)
         if body.expires_ms < time_ms:
             raise Rejected(
                 Code.E_TX_EXPIRED, f"transaction expired at {body.expires_ms}, and the time is now {time_ms}"
             )
         if body.expires_ms > time_ms + limits.EXPIRY_AHEAD_MS_MAX:
             raise Rejected(Code.E_TX_EXPIRED, f"expiry {body.expires_ms} is more than a day ahead of {time_ms}")
-        operations = transaction.operations_by(self._executor.application.decode)
-        state = self._executor.state
+        operations = transaction.operations_by(block.decode)
         sender = self._sender(body.sender)
         if sender is None:
             height = Height(self._executor.executed + 1)
@@ -86,7 +109,7 @@ class Admission:
             return
         self._check_nonce(body, sender)
         self._check_sender(body.sender, operations, sender)
-        if not self._executor.application.has_quota(operations, body.sender, time_ms, state):
+        if not block.application.has_quota(operations, body.sender, time_ms, state):
             raise Rejected(Code.E_QUOTA, f"key {body.sender.hex()} has had too many refusals recently; try again later")
 
     def _sender(self, account: AccountKey) -> "_Sender | None":
@@ -107,7 +130,7 @@ class Admission:
         return known
 
     def _check_nonce(self, body: Body, sender: "_Sender") -> None:
-        if sender.window.use(body.nonce) is None:
+        if not sender.window.allows(body.nonce):
             raise Rejected(Code.E_NONCE, f"nonce {body.nonce} is used or outside the window of this sender")
 
     def _check_stranger(self, operations: Sequence[Record], call: Call, state: StateView) -> None:
@@ -121,7 +144,9 @@ class Admission:
             raise Rejected(Code.E_UNKNOWN_SENDER, f"key {call.author.hex()} has no account on this chain")
 
     def _check_sender(self, account: AccountKey, operations: Sequence[Record], sender: "_Sender") -> None:
-        duties = sum([isinstance(operation, Duty) for operation in operations])
+        duties = 0
+        for operation in operations:
+            duties += isinstance(operation, Duty)
         if duties != (len(operations) if sender.is_validator else 0):
             raise Rejected(
                 Code.E_ROLE,

@@ -9,10 +9,11 @@ request is called its place.
 from collections import Counter
 from collections.abc import Sequence
 from functools import partial
+from itertools import zip_longest
 from typing import TYPE_CHECKING
 
 from p2pledger.chain.receipt import Executed
-from p2pledger.chain.transaction import Transaction, parse
+from p2pledger.chain.transaction import Transaction, parse, parse_each
 from p2pledger.engine.engine import Engine
 from p2pledger.network import ledger_api
 from p2pledger.network.clients import STRANGER, Decided, Session
@@ -80,8 +81,13 @@ class _Bulk:
 
     def tell(self, found: list[tuple[int, Executed]]) -> None:
         """Send the receipts that one block has for this request, in one reply."""
-        for place, executed in found:
-            self.settle(place, executed)
+        if self.sees_all:
+            self.receipts += found
+            for place, _ in found:
+                del self.open[place]
+        else:
+            for place, executed in found:
+                self.settle(place, executed)
         self.intake.send(self)
 
     def expire(self) -> None:
@@ -180,17 +186,17 @@ class SubmissionHandler:
 
         Each of the others is refused, duplicates an earlier place, or is already in a block.
         """
-        room, now, preview = self._room(bulk.session), self._driver.now, self._engine.admission.preview
+        room, preview = self._room(bulk.session), self._engine.admission.previewer(self._driver.now)
         fresh: dict[int, Transaction] = {}
         first: dict[bytes, int] = {}
-        for place, data in enumerate(transactions):
+        for place, (data, parsed) in enumerate(zip_longest(transactions, parse_each(transactions[: max(0, room)]))):
             if len(bulk.open) >= room:  # refuse the rest before spending any work on it
                 self._refuse_rest(bulk, range(place, len(transactions)), _too_many(room))
                 break
             transaction = None
             try:
-                transaction = parse(data)
-                preview(transaction, now)
+                transaction = parsed or parse(data)
+                preview(transaction)
             except Rejected as refusal:
                 self._refuse(bulk, place, transaction, refusal)
                 continue
