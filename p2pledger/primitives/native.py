@@ -13,7 +13,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def native_or(reference: F, name: str, *sample: Any) -> F:
-    """Return the extension's function `name` if it agrees with `reference` on the sample arguments, else `reference`."""
+    """Return the extension's function `name` if it agrees with `reference` on the `sample` call, else `reference`."""
     if not USES_NATIVE:
         return reference
     try:
