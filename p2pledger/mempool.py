@@ -29,6 +29,9 @@ class Mempool:
         self._taken: dict[tuple[AccountKey, Nonce], TransactionId] = {}
         """The transactions that are waiting or batched here and not yet committed, by sender and nonce."""
         self._bytes = 0
+        self._metered: dict[tuple[AccountKey, Nonce], int] = {}
+        """The steps of the metered transactions in `_taken`."""
+        self._steps = 0
         self._decided = 0
         """The number of our transactions committed since the throughput was last measured."""
         self._rate_at_ms = 0
@@ -47,7 +50,7 @@ class Mempool:
     def bytes_waiting(self) -> int:
         return self._bytes
 
-    def add(self, transaction: Transaction, now_ms: int) -> bool:
+    def add(self, transaction: Transaction, now_ms: int, steps: int = 0) -> bool:
         """Add a validated transaction. Return False if the same transaction is already pending.
 
         Raise Rejected with E_BUSY if the mempool is full, or E_NONCE if another pending transaction has the same sender
@@ -66,6 +69,11 @@ class Mempool:
             raise Rejected(Code.E_BUSY, f"{len(self._waiting)} transactions are already waiting; try again later")
         if len(self._taken) >= self._undecided_max:
             raise Rejected(Code.E_BUSY, f"{len(self._taken)} transactions are undecided; try again later")
+        if steps:
+            if self._steps >= limits.PENDING_STEPS_MAX:  # Ordinary transactions must not queue behind contracts.
+                raise Rejected(Code.E_BUSY, f"contract calls of {self._steps} steps are undecided; try again later")
+            self._metered[key] = steps
+            self._steps += steps
         if not self._waiting:
             self.oldest_ms = now_ms
         self._waiting.append(transaction)
@@ -109,6 +117,8 @@ class Mempool:
         """Stop tracking a sender's nonce, because the chain has committed a transaction with it."""
         if self._taken.pop((sender, nonce), None) is not None:
             self._decided += 1
+            if self._metered:
+                self._steps -= self._metered.pop((sender, nonce), 0)
 
     def block_decided(self, now_ms: int) -> None:
         """Update the measured throughput after a block, which determines how many transactions may be pending."""
@@ -122,7 +132,8 @@ class Mempool:
         """Drop everything, because peers do not accept this node's batches. Clients must submit to another node."""
         self._waiting.clear()
         self._taken.clear()
-        self._bytes = 0
+        self._metered.clear()
+        self._bytes = self._steps = 0
 
     def put_back(self, transactions: list[Transaction]) -> None:
         """Requeue first the transactions of a batch that can no longer be ordered, except any committed since."""

@@ -13,6 +13,7 @@ from p2pledger.engine.events import Answer, Now, Submitted
 from p2pledger.engine.executor import Executor
 from p2pledger.execution import keys, validator_set
 from p2pledger.execution.contract import Application, Call, Duty
+from p2pledger.execution.steps import steps_of
 from p2pledger.execution.windows import UsedNumbers
 from p2pledger.mempool import Mempool
 from p2pledger.primitives import limits
@@ -164,7 +165,7 @@ class Admission:
         else:
             self._previewed.remove(transaction.id)
             self._check_nonce(transaction.body, sender)  # Execution catches any other change since the preview.
-        self.mempool.add(transaction, now.monotonic_ms)
+        self.mempool.add(transaction, now.monotonic_ms, steps_of(self._executor.application, (transaction,)))
 
     def answer(self, event: Submitted, now: Now) -> Answer:
         """Try to admit each submitted transaction, and return the results."""

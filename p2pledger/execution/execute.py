@@ -17,10 +17,11 @@ from p2pledger.execution import evidence, keys, validator_set
 from p2pledger.execution.contract import Application, Call, Duty, Outcome
 from p2pledger.execution.evidence import ValidatorEvidence
 from p2pledger.execution.logs import log_format_of
+from p2pledger.execution.steps import Metered
 from p2pledger.execution.windows import EMPTY, UsedNumbers
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
-from p2pledger.primitives.errors import Code, Refused, Rejected
+from p2pledger.primitives.errors import Code, Declined, Refused, Rejected
 from p2pledger.primitives.ids import ChainId, TransactionId
 from p2pledger.primitives.signatures import SignatureRule, signature_rule_of
 from p2pledger.state.memory import StateCache
@@ -92,6 +93,7 @@ class _Run:
     windows: dict[int, UsedNumbers] = field(default_factory=dict)
     """The senders' nonce windows. Contracts never read them, so they are written once, at the end of the block."""
     lines: dict[bytes, bytes] = field(default_factory=dict)
+    steps_left: int = limits.BLOCK_STEPS_MAX
 
     def use_sequence(self, batch: Batch) -> None:
         """Mark a batch's sequence number as used. Validators refuse to prepare a block that would reuse one."""
@@ -163,6 +165,8 @@ class _Run:
             return int(Code.E_TX_EXPIRED), ()
         try:
             return _OK, self._operate(transaction, is_validator, is_unregistered)
+        except Declined as declined:
+            return declined.code + declined.reason, ()
         except (Refused, Rejected) as refusal:
             return int(refusal.code), ()
         except (MemoryError, RecursionError, OSError):
@@ -212,9 +216,17 @@ class _Run:
             return evidence.record(operation, call, self.state)
         if isinstance(operation, Duty) != is_validator:
             raise Refused(Code.E_ROLE)
+        if isinstance(operation, Metered):
+            self._spend(operation.cost())
         outcome = self.application.execute(operation, call, self.state)
         _check_writes(outcome.writes)
         return outcome
+
+    def _spend(self, steps: int) -> None:
+        """Take steps from the block's budget. It runs out only if a faulty node has overfilled a single batch."""
+        if steps > self.steps_left:
+            raise Refused(Code.E_BUSY)
+        self.steps_left -= steps
 
     def _call(self, transaction: Transaction) -> Call:
         body, header = transaction.body, self.header

@@ -3,6 +3,7 @@
 from functools import cache
 from pathlib import Path
 
+from tests.fuzz.contracts import contract_decoders
 from tests.fuzz.health_records import health_record_decoders
 from tests.fuzz.judging import Decoder
 from tests.fuzz.papers import paper_decoders
@@ -15,7 +16,7 @@ FOUND = Path(__file__).parent / "found"
 @cache
 def decoders() -> dict[str, Decoder]:
     """Each has a name of its own."""
-    every = [*wire_decoders(), *paper_decoders(), *health_record_decoders()]
+    every = [*wire_decoders(), *paper_decoders(), *health_record_decoders(), *contract_decoders()]
     found = {decoder.name: decoder for decoder in every}
     assert len(found) == len(every), "two decoders have one name"
     return found

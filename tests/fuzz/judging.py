@@ -42,6 +42,8 @@ class Decoder:
     write: Callable[[Any], bytes] | None = None
     is_exact: bool = False
     """Its bytes are signed or hashed, so a value has one spelling."""
+    runs: int = 4_000
+    """How many inputs the short search tries."""
 
 
 class Unsound(AssertionError):

@@ -6,7 +6,6 @@ from tests.fuzz.decoders import FOUND, decoders, found_for
 from tests.fuzz.judging import Decoder, Unsound, judge
 from tests.fuzz.search import search
 
-RUNS = 4_000
 SEED = 1
 
 
@@ -19,7 +18,7 @@ def test_no_input_breaks_a_decoder(name: str) -> None:
         assert judge(decoder, data) == (), "the sample is refused"
     for data in found_for(name):
         judge(decoder, data)
-    assert search(decoder, RUNS, SEED) > bool(decoder.refusal), "nothing is ever refused"
+    assert search(decoder, decoder.runs, SEED) > bool(decoder.refusal), "nothing is ever refused"
 
 
 def test_every_old_find_has_its_decoder() -> None:

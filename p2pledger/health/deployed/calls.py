@@ -13,12 +13,9 @@ from p2pledger.health.deployed import catalogue, keys
 from p2pledger.health.deployed.catalogue import Arguments, Identifier, Name
 from p2pledger.health.identity import credentials, directory, guardian_state
 from p2pledger.primitives.codec import Record, encode
-from p2pledger.primitives.errors import Code, InvalidInput, Refused
+from p2pledger.primitives.errors import Code, Declined, InvalidInput, Refused
 from p2pledger.primitives.ids import Bytes32
 from p2pledger.state.view import StateView, Values, Writes
-
-FIRST_REASON = 1_000
-"""If a contract refuses a call, the receipt's code is this plus the index of the reason in `Program.reasons`."""
 
 
 class ContractCall(Metered, frozen=True, tag=114):
@@ -26,7 +23,7 @@ class ContractCall(Metered, frozen=True, tag=114):
 
     Sent by an active organisation or identity. Refused with E_NOT_FOUND (no such contract or action), E_STATE (retired,
     or upgraded meanwhile), E_FORMAT (wrong steps or arguments), E_SUSPENDED, E_FROZEN, E_QUOTA (the contract's rows are
-    full), or 1000 plus the number of the contract's own reason.
+    full), or E_CONTRACT plus the number of the contract's own reason.
     """
 
     name: Name
@@ -48,14 +45,6 @@ class ContractEmitted(Record, frozen=True, tag=114):
     program: Bytes32
     row: Identifier
     fields: bytes
-
-
-class Declined(Refused):
-    """A contract refuses a call for a reason of its own."""
-
-    def __init__(self, reason: int) -> None:
-        Exception.__init__(self, f"reason {reason} of the contract")
-        self.code = FIRST_REASON + reason  # type: ignore[assignment]
 
 
 def call_action(operation: ContractCall, call: Call, state: StateView) -> Outcome:

@@ -7,7 +7,7 @@ from p2pledger.chain.genesis import Parameters
 from p2pledger.contracts.parser import translate
 from p2pledger.execution.governance import CastVote, ProposalMade
 from p2pledger.health.deployed import catalogue
-from p2pledger.health.deployed.calls import FIRST_REASON, ContractCall
+from p2pledger.health.deployed.calls import ContractCall
 from p2pledger.health.deployed.catalogue import Deployment, Use
 from p2pledger.health.deployed.changes import Change, Deploy
 from p2pledger.health.deployed.proposals import ContractPropose, open_numbers
@@ -17,6 +17,14 @@ from p2pledger.primitives.errors import Code
 from tests.unit.health.world import BERG, SEE, TAL, WALD, World
 
 AUTHORISATIONS = Path(__file__).parents[3] / "examples" / "contracts" / "authorisations.py"
+EXPENSIVE = """
+@action
+def work(call: Call, items: tuple[int, ...]) -> None:
+    for a in items:
+        for b in items:
+            c = a * b == 0
+"""
+"""An action that is priced near the limit."""
 
 
 class Chain(World):
@@ -54,4 +62,4 @@ class Chain(World):
         assert not effects.alarms
         code = effects.receipts[0].receipt.code
         reasons = catalogue.program_of(operation.program, self.state).reasons
-        return Code(code) if code < FIRST_REASON else reasons[code - FIRST_REASON]
+        return Code(code) if code < Code.E_CONTRACT else reasons[code - Code.E_CONTRACT]
