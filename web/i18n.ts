@@ -7,17 +7,19 @@ export interface Sentences { [key: string]: string | Sentences }
 export const LANGUAGES = ['en', 'de', 'fr', 'it', 'es']
 const CATALOGUE = new URL('../p2pledger/i18n/', import.meta.url)
 const MODULES = new URL('src/words/', import.meta.url)
-/** Areas that only commands and documents use. */
-const NOT_IN_PAGES = ['accounting', 'terms', 'wallet']
+/** Areas that the patient's screens do not use. */
+const NOT_IN_PAGES = ['accounting', 'staff', 'terms', 'wallet']
 const PLACEHOLDER = /\{(\w+)\}/g
 const NOTE = '// Written by web/i18n.ts from p2pledger/i18n. Change the sentences there.\n'
 
-/** By area; the sentences of `common` stand at the top. */
+const readArea = (area: string, language: string): Sentences => JSON.parse(readFileSync(new URL(`${area}/${language}.json`, CATALOGUE), 'utf8'))
+const staffSentencesIn = (language: string): Sentences => ({ ...readArea('staff', language), terms: readArea('terms', language) })
+
+/** Return the patient's sentences by area, with those of `common` at the top level. */
 export function sentencesIn(language: string): Sentences {
-  const file = (area: string) => new URL(`${area}/${language}.json`, CATALOGUE)
   const isArea = (name: string) => existsSync(new URL(`${name}/en.json`, CATALOGUE)) && !NOT_IN_PAGES.includes(name)
   const areas = readdirSync(CATALOGUE).filter(isArea).sort()
-  const { common, ...others } = Object.fromEntries(areas.map((area) => [area, JSON.parse(readFileSync(file(area), 'utf8'))]))
+  const { common, ...others } = Object.fromEntries(areas.map((area) => [area, readArea(area, language)]))
   return { ...common, ...others }
 }
 
@@ -65,16 +67,19 @@ function firstOf(language: string): Sentences {
   return { translated, working, title, lead, ways, away, browser, again } as Sentences
 }
 
-export function writeModules(): void {
-  mkdirSync(MODULES, { recursive: true })
-  const english = sentencesIn('en')
+/** Write a module for each language, and return the source of their loaders. */
+function writeLanguages(prefix: string, read: (language: string) => Sentences): string {
   for (const language of LANGUAGES) {
     const plurals = `const plurals = new Intl.PluralRules('${language}')\n`
-    const words = compiled(english, sentencesIn(language), language)
-    writeFileSync(new URL(`${language}.ts`, MODULES), `${NOTE}${plurals}export default ${words}\n`)
+    const words = compiled(read('en'), read(language), prefix + language)
+    writeFileSync(new URL(`${prefix}${language}.ts`, MODULES), `${NOTE}${plurals}export default ${words}\n`)
   }
+  return `export const loaders = { ${LANGUAGES.map((language) => `${language}: () => import('./${prefix}${language}')`).join(', ')} }\n`
+}
+
+export function writeModules(): void {
+  mkdirSync(MODULES, { recursive: true })
   const first = Object.fromEntries(LANGUAGES.map((language) => [language, firstOf(language)]))
-  const loaders = LANGUAGES.map((language) => `${language}: () => import('./${language}')`)
-  const index = `export const first = ${JSON.stringify(first, null, 2)}\nexport const loaders = { ${loaders.join(', ')} }\n`
-  writeFileSync(new URL('index.ts', MODULES), NOTE + index)
+  writeFileSync(new URL('index.ts', MODULES), `${NOTE}export const first = ${JSON.stringify(first, null, 2)}\n${writeLanguages('', sentencesIn)}`)
+  writeFileSync(new URL('staff.ts', MODULES), NOTE + writeLanguages('staff-', staffSentencesIn))
 }

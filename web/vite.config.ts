@@ -73,7 +73,7 @@ export default defineConfig({
       output: {
         // A patient loads all of these modules anyway, and they compress better as two files than as a dozen.
         codeSplitting: { groups: [{ name: 'first', tags: ['$initial'], priority: 1 }, { name: 'patient', test: /src\/screens\.ts$/ }] },
-        chunkFileNames: ({ name }) => `assets/${LANGUAGES.includes(name) ? 'words/' : LIBRARIES.includes(name) ? 'libraries/' : ''}[name]-[hash].js`,
+        chunkFileNames: ({ name }) => `assets/${LANGUAGES.includes(name) ? 'words/' : name.startsWith('staff-') ? 'words/staff/' : LIBRARIES.includes(name) ? 'libraries/' : ''}[name]-[hash].js`,
       },
     },
   },

@@ -57,7 +57,8 @@ def test_all_screens_have_175_kb_of_scripts_and_the_viewers_750_kb() -> None:
     sizes = {script: script.with_suffix(".js.br").stat().st_size for script in ASSETS.rglob("*.js")}
     languages = [size for script, size in sizes.items() if script.parent.name == "words"]
     viewers = sum(size for script, size in sizes.items() if script.parent.name in ("libraries", "pdf"))
-    screens = sum(sizes.values()) - viewers - sum(languages) + max(languages)
+    for_staff = [size for script, size in sizes.items() if script.parent.name == "staff"]
+    screens = sum(sizes.values()) - viewers - sum(languages + for_staff) + max(languages) + max(for_staff)
     print(f"all screens with the largest language: {screens} bytes; viewers: {viewers} bytes")
     assert 0 < screens <= 175_000
     assert 0 < viewers <= 750_000

@@ -125,13 +125,13 @@ def at_provider(visitor: Visitor, subject: str, *, second_factor: bool = False) 
 def approves(operator: Visitor, person: Visitor) -> None:
     person.can_use("This device is new")
     person.press("Ask for approval")
-    person.can_use("This device waits for approval")
+    person.can_use("This device is waiting for approval")
     operator.go("Devices")
     operator.press("Check again")
     operator.can_use(person.page.locator(".sentence").inner_text())
     operator.press("Approve")
     operator.sees("is approved.")
-    person.misses("waits for approval")
+    person.misses("is waiting for approval")
 
 
 def asks(doctor: Visitor, patient: str = PATIENT_NUMBER, button: str = "Find the patient") -> None:
@@ -184,13 +184,13 @@ def test_a_doctor_reads_breaks_the_glass_is_reviewed_and_loses_the_device(houses
     assert key_setting(houses.world.stage, B).endswith(houses.world.types("staff", "key", at=B)["key"])
 
     operator.page.get_by_text("Lost or replaced?").click()
-    operator.press("End this device")
-    operator.can_use("is ended.")
+    operator.press("Revoke this device")
+    operator.can_use("is revoked.")
     doctor.press("More records")
     doctor.press("Load")
     doctor.sees("You are not signed in.")
     doctor.page.get_by_role("link", name="Sign in", exact=True).click()
-    doctor.can_use("This device was ended")
+    doctor.can_use("This device was revoked")
 
 
 def accounts(houses: Houses, officer: Visitor) -> None:
@@ -267,7 +267,7 @@ def test_a_code_serves_neither_another_state_nor_another_browser(houses: Houses,
 def test_a_page_of_another_origin_cannot_act_with_the_cookie(houses: Houses, sign_in: SignIn) -> None:
     """Another port is the same site, so the browser does send the cookie."""
     operator = sign_in(A, OPERATOR)
-    operator.sees("The chain moves")
+    operator.sees("The ledger is running")
     other = operator.page.context.new_page()
     with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=operator.folder)) as server:
         Thread(target=server.serve_forever, daemon=True).start()
@@ -280,4 +280,4 @@ def test_a_page_of_another_origin_cannot_act_with_the_cookie(houses: Houses, sig
     socket = f"new WebSocket('{houses.base(A).replace('http', 'ws')}/staff/ask')"
     assert "only pages of" in other.evaluate(f"new Promise(done => {socket}.onmessage = one => done(one.data.text()))")
     operator.page.reload()
-    operator.sees("The chain moves")
+    operator.sees("The ledger is running")

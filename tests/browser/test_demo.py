@@ -123,7 +123,7 @@ def test_an_emergency_is_named_reported_reviewed_answered_and_exported(demo: Dem
 
 def reviews(officer: Visitor, doctor: str) -> None:
     review = item(officer, WRITTEN)
-    for fact in ("Fidel Bins (1001)", doctor, f"physician, {B}"):
+    for fact in ("Fidel Bins (1001)", doctor, f"Physician, {B}"):
         expect(review).to_contain_text(fact)
     item(officer, DOCTOR).get_by_text("List the records").click()
     can_use_anywhere(officer, "Medication request, 1977-11-01")
@@ -210,7 +210,7 @@ def test_a_waiting_device_moves_on_when_the_operator_approves_it(demo: Demo) -> 
     nurse.press("Sign in")
     nurse.go(PEOPLE[NURSE])
     nurse.press("Ask for approval")
-    nurse.sees("waits for approval")
+    nurse.sees("is waiting for approval")
     operator = demo.staff("Operator")
     operator.go("Devices")
     operator.press("Approve")

@@ -2,13 +2,13 @@ import { mount } from 'svelte'
 import '@fontsource-variable/source-sans-3/wght.css'
 import './style.css'
 import Welcome from './Welcome.svelte'
-import { language, loadWords, patientLanguage } from './language'
+import { language, loadWords } from './language'
 
 declare const trustedTypes: { createPolicy<P>(name: string, policy: P): P } | undefined
 
 /** Where a browser has no workers, the pages work online. */
 function keepForOffline(): void {
-  const own = { createScriptURL: (_: string) => `./worker.js?language=${patientLanguage}` }
+  const own = { createScriptURL: (_: string) => `./worker.js?language=${language}` }
   const policy = typeof trustedTypes === 'undefined' ? own : trustedTypes.createPolicy('own-worker', own)
   navigator.serviceWorker?.register(policy.createScriptURL('')).catch(console.warn)
 }

@@ -13,10 +13,11 @@
   import { words } from '../words'
   import { Declined, type Me, SIGNED_OUT } from './server'
   import { type Found, type Located, findPatient, sourceOf } from './sources'
+  import { told } from './words'
 
   /** With `patient`, a number or id, that chart opens at once. */
   const { me, ledger, persona, isEmergency, patient, onclose }: { me: Me; ledger: Ledger; persona: Persona; isEmergency: boolean; patient?: string; onclose?: () => void } = $props()
-  const PURPOSES = Object.entries({ TREAT: 'Treatment', ETREAT: 'Emergency treatment, with consent', HPAYMT: 'Payment', HRESCH: 'Research' })
+  const PURPOSES = Object.entries(told.charts.purposes)
   const task = new Task()
   const signInAgain = $derived(`./staff/sign-in?again&as=${encodeURIComponent(me.subject)}`)
 
@@ -56,7 +57,7 @@
   {#if error instanceof Declined}
     <p class="note error" role="alert">
       {error.message}
-      {#if error.status === SIGNED_OUT}<a href="./staff/sign-in">Sign in</a>{:else if isEmergency && opened}<a href={signInAgain} target="_blank">Sign in again in a new tab</a>{/if}
+      {#if error.status === SIGNED_OUT}<a href="./staff/sign-in">{told.session.signIn}</a>{:else if isEmergency && opened}<a href={signInAgain} target="_blank">{told.charts.againInTab}</a>{/if}
     </p>
   {:else}
     <Trouble {error} />
@@ -67,39 +68,39 @@
   {@const { chart, who, id } = opened}
   {@const failure = !chart.entries.length && !chart.isLoading && chart.feeds[0]?.trouble}
   <div class="row">
-    <Title text="Chart at {who.hospital}" />
-    {#if isEmergency}<span class="badge danger">Emergency access</span>{/if}
-    <button class="close" onclick={close}>Close the chart</button>
+    <Title text={told.charts.at(who.hospital)} />
+    {#if isEmergency}<span class="badge danger">{told.fields.emergency}</span>{/if}
+    <button class="close" onclick={close}>{told.charts.close}</button>
   </div>
   {#if failure}
     {@render explain(failure)}
-    <p class="lead">Nothing is shown. This does not mean that the patient has no records.</p>
+    <p class="lead">{told.charts.nothing}</p>
     <p class="actions"><button onclick={chart.retry}>{words.errors.again}</button></p>
   {:else}
     {#if !who.patient && !chart.of('patient').length && !chart.status('patient').isLoading}
-      <p class="note warning">The patient's name is not available to you. Check the number with the patient before you rely on this chart.</p>
+      <p class="note warning">{told.charts.nameless}</p>
     {/if}
     <Summary {chart} known={{ patient: who.patient, number: who.number, id }} {explain} />
   {/if}
 {:else}
   {#if isEmergency}
-    <Title text="In an emergency" lead="The chart opens without consent. The patient and a privacy officer will read your reason." />
-    <p class="note {me.hasFreshFactor ? 'info' : 'warning'} narrow">This works only within five minutes of your second factor. <a href={signInAgain}>Sign in again</a></p>
+    <Title text={told.nav.emergency} lead={told.charts.emergencyLead} />
+    <p class="note {me.hasFreshFactor ? 'info' : 'warning'} narrow">{told.charts.factor} <a href={signInAgain}>{told.charts.again}</a></p>
   {:else}
-    <Title text="Open a chart" lead="Patients see who has asked for their records, and what was opened." />
+    <Title text={told.charts.title} lead={told.charts.lead} />
   {/if}
   {#if !isEmergency || me.hasFreshFactor}
     <form class="card narrow" {onsubmit}>
-      <label class="field">Patient's number or name <input required autocomplete="off" spellcheck="false" maxlength="512" aria-describedby="search-hint" bind:value={text} /></label>
-      <p id="search-hint" class="soft small">A number opens the chart. A name lists the matches; add a date of birth, such as 1956-03-04, to narrow them.</p>
+      <label class="field">{told.charts.query} <input required autocomplete="off" spellcheck="false" maxlength="512" aria-describedby="search-hint" bind:value={text} /></label>
+      <p id="search-hint" class="soft small">{told.charts.hint}</p>
       {#if isEmergency}
-        <label class="field">Written reason <textarea required rows="3" maxlength="1000" spellcheck="false" bind:value={reason}></textarea></label>
+        <label class="field">{told.charts.reason} <textarea required rows="3" maxlength="1000" spellcheck="false" bind:value={reason}></textarea></label>
       {:else}
-        <label class="field">Purpose <select bind:value={purpose}>{#each PURPOSES as [value, name] (value)}<option {value}>{name}</option>{/each}</select></label>
+        <label class="field">{told.fields.purpose} <select bind:value={purpose}>{#each PURPOSES as [value, name] (value)}<option {value}>{name}</option>{/each}</select></label>
       {/if}
       <p class="actions">
-        <button class="solid" class:danger={isEmergency} aria-disabled={task.isBusy}>{isEmergency ? 'Break the glass' : 'Find the patient'}</button>
-        <span role="status">{task.isBusy ? words.working : found ? `Matches: ${found.matches.length}` : ''}</span>
+        <button class="solid" class:danger={isEmergency} aria-disabled={task.isBusy}>{isEmergency ? told.charts.breakGlass : told.charts.find}</button>
+        <span role="status">{task.isBusy ? words.working : found ? told.charts.matches(found.matches.length) : ''}</span>
       </p>
       {#if task.trouble}{@render explain(task.trouble)}{/if}
     </form>
@@ -107,22 +108,22 @@
   {#if found}
     <div class="card narrow">
       {#if found.matches.length}
-        <Table label="Matching patients" columns={['Name', 'Date of birth', 'Number', 'Chart']}>
+        <Table label={told.charts.matching} columns={[told.fields.name, told.fields.birthDate, told.fields.number, told.fields.chart]}>
           {#each found.matches as match (match.key)}
             {@const { name, birthDate, gender } = identityOf(match.patient)}
             <tr>
-              <th scope="row">{name} <span class="soft small">{gender}</span></th>
+              <th scope="row">{name} <span class="soft small">{(words.chart.genders as Record<string, string>)[gender ?? ''] ?? gender}</span></th>
               <td class="number">{birthDate && dateText(birthDate)}</td>
               <td>{match.number}</td>
-              <td><button class="quiet" class:danger={isEmergency} aria-label="Open the chart of {name}" onclick={() => find(match.key)}>Open</button></td>
+              <td><button class="quiet" class:danger={isEmergency} aria-label={told.charts.openOf(name)} onclick={() => find(match.key)}>{told.charts.open}</button></td>
             </tr>
           {/each}
         </Table>
       {:else}
-        <p><strong>No patient was found.</strong></p>
+        <p><strong>{told.charts.nobody}</strong></p>
       {/if}
-      {#if !found.isComplete}<p class="note warning">This list may be incomplete. Add a first name or the date of birth, or use the patient's number.</p>{/if}
-      <p class="empty small">A name finds only your own hospital's patients, and may leave out those who have given you no permission. For anybody else, enter the number.</p>
+      {#if !found.isComplete}<p class="note warning">{told.charts.incomplete}</p>{/if}
+      <p class="empty small">{told.charts.limits}</p>
     </div>
   {/if}
 {/if}

@@ -1,9 +1,11 @@
-<!-- The consortium as one: what `p2pledger doctor` says, which is the nodes' own word and has no proof. -->
+<!-- The report of `p2pledger doctor`. It comes from the nodes, without proofs. -->
 <script lang="ts">
   import { onMount } from 'svelte'
   import Table from '../parts/Table.svelte'
   import Title from '../parts/Title.svelte'
+  import { words } from '../words'
   import { Declined } from './server'
+  import { told } from './words'
 
   interface Ailment { member: string | null; reason: string; remedy: string }
   type Cell = string | number | boolean | null
@@ -21,7 +23,7 @@
   const { examine }: { examine: () => Promise<Report> } = $props()
   const EVERY_MS = 5_000
   const COLUMNS = Object.entries({
-    answers: 'Answers', votes: 'Votes', height: 'Height', pending: 'Pending', clock_offset_s: 'Clock, s', used_mib: 'Used, MiB', free_mib: 'Free, MiB', version: 'Version',
+    answers: told.consortium.answers, votes: told.consortium.votes, height: told.consortium.height, pending: told.consortium.pending, clock_offset_s: told.consortium.clock, used_mib: told.consortium.used, free_mib: told.consortium.free, version: told.consortium.version,
   })
 
   let report = $state.raw<Report>()
@@ -35,7 +37,7 @@
       report = await examine()
     } catch (error) {
       report = undefined
-      failure = error instanceof Declined ? error.message : "The server of this page does not answer. Run 'p2pledger doctor'."
+      failure = error instanceof Declined ? error.message : told.consortium.noServer
     }
     askedAt = new Date().toLocaleTimeString()
     setTimeout(ask, EVERY_MS)
@@ -46,27 +48,27 @@
     return () => (isShown = false)
   })
 
-  const cell = (value: Cell | undefined) => (value === true ? 'yes' : value === false ? 'no' : (value ?? '–'))
+  const cell = (value: Cell | undefined) => (value === true ? words.chart.yes : value === false ? words.chart.no : (value ?? '–'))
   const summary = ({ chain, spare }: Report) =>
-    chain === 'nobody answers' ? 'No node answers.' : `The chain ${chain}.` + (chain !== 'moves' ? '' : spare ? ` Members that may still fail: ${spare}.` : ' If one more member stops, it stops.')
+    chain === 'nobody answers' ? told.consortium.noNode : chain !== 'moves' ? told.consortium.stalled : `${told.consortium.running} ${spare ? told.consortium.spare(spare) : told.consortium.noSpare}`
 </script>
 
 {#snippet item(title: Cell | undefined, reason: string, remedy: string, tone: string)}
   <div class="note {tone}">
-    <h3>{title ?? 'Everybody'}</h3>
+    <h3>{title ?? told.consortium.everybody}</h3>
     <p>{reason}</p>
-    <p><strong>To do:</strong> {remedy}</p>
+    <p><strong>{told.consortium.remedy}</strong> {remedy}</p>
   </div>
 {/snippet}
 
-<Title text="Consortium" />
-<p class={!report && failure ? 'note error' : 'lead'} role="status">{report ? summary(report) : failure || 'Asking the nodes…'}</p>
+<Title text={told.nav.consortium} />
+<p class={!report && failure ? 'note error' : 'lead'} role="status">{report ? summary(report) : failure || told.consortium.asking}</p>
 {#if report}
-  <h2>Faults</h2>
-  {#each report.findings as one}{@render item(one.member, one.reason, one.remedy, 'alarm')}{:else}<p class="note success">Nothing is wrong.</p>{/each}
+  <h2>{told.consortium.faults}</h2>
+  {#each report.findings as one}{@render item(one.member, one.reason, one.remedy, 'alarm')}{:else}<p class="note success">{told.consortium.healthy}</p>{/each}
   <section class="card">
-    <h2>Nodes</h2>
-    <Table label="Members" columns={['Member', ...COLUMNS.map(([, name]) => name)]}>
+    <h2>{told.consortium.nodes}</h2>
+    <Table label={told.consortium.members} columns={[told.consortium.member, ...COLUMNS.map(([, name]) => name)]}>
       {#each report.members as one (one.member)}
         <tr><th scope="row">{one.member}</th>{#each COLUMNS as [key] (key)}<td class="number" class:late={one[key] === false}>{cell(one[key])}</td>{/each}</tr>
       {/each}
@@ -74,27 +76,27 @@
   </section>
   <div class="grid">
     <section class="card">
-      <h2>Vaults</h2>
+      <h2>{told.consortium.vaults}</h2>
       {#each report.vaults as one}
-        <p class="row">{one.member} <span class="badge {one.answers ? 'success' : 'danger'}">{one.answers ? 'Answers' : 'No answer'}</span></p>
+        <p class="row">{one.member} <span class="badge {one.answers ? 'success' : 'danger'}">{one.answers ? told.consortium.answers : told.consortium.silent}</span></p>
       {:else}
-        <p class="empty">This server uses no vault service. Name them with <code>--vault</code>.</p>
+        <p class="empty">{told.consortium.noVault} <code>--vault</code>.</p>
       {/each}
     </section>
     <section class="card">
-      <h2>Certificates</h2>
+      <h2>{told.consortium.certificates}</h2>
       {#each report.certificates ?? [] as one}
-        <p><code>{one.certificate}</code> {one.ends ? `ends ${one.ends}; days left: ${one.days_left}` : 'cannot be checked'}</p>
+        <p><code>{one.certificate}</code> {one.ends ? told.consortium.expires(String(one.ends), String(one.days_left)) : told.consortium.unchecked}</p>
       {:else}
-        <p class="empty">None is watched. Name them with <code>--certificate</code>.</p>
+        <p class="empty">{told.consortium.noCertificate} <code>--certificate</code>.</p>
       {/each}
     </section>
   </div>
-  {#if report.proposals.length}<h2>To decide</h2>{/if}
+  {#if report.proposals.length}<h2>{told.consortium.proposals}</h2>{/if}
   {#each report.proposals as one}
-    {@render item(one.change, `Waits for ${one['waits for']}`, `'p2pledger proposal agree ${one.number}' or 'reject ${one.number}'`, 'info')}
+    {@render item(one.change, told.consortium.waitsFor(String(one['waits for'])), `'p2pledger proposal agree ${one.number}' / 'reject ${one.number}'`, 'info')}
   {/each}
-  {#if report.remarks.length}<h2>Notes</h2>{/if}
+  {#if report.remarks.length}<h2>{told.consortium.notes}</h2>{/if}
   {#each report.remarks as one}{@render item(one.member, one.reason, one.remedy, 'warning')}{/each}
-  <p class="limits">As the nodes said at {askedAt}.</p>
+  <p class="limits">{told.consortium.asOf(askedAt)}</p>
 {/if}

@@ -9,12 +9,12 @@
   import DeskCodes from './DeskCodes.svelte'
   import Job from './Job.svelte'
   import { Declined, type Me, ask } from './server'
+  import { told } from './words'
 
   interface Found { number: string; state: 'unknown' | 'unclaimed' | 'claimed'; hasCodes: boolean; mayRecover: boolean; addressee: string[]; birthDate: string | null }
   interface Drafted { codes: string[]; expiresMs: number | null; draft: string }
 
   const { me, ledger, persona }: { me: Me; ledger: Ledger; persona: Persona } = $props()
-  const STATES = { unknown: 'Not enrolled', unclaimed: 'Has not joined yet', claimed: 'Has joined' }
   const call = <T,>(name: string, body: object) => ask<T>(`desk/${name}`, { account: hex(persona.account), ...body })
   const describe = async (number: string): Promise<Found> => ({ ...(await call<Found>('find', { patient: number })), number })
 
@@ -33,7 +33,7 @@
 
   /** Without a name to compare, a typing mistake would hand over somebody else's record. */
   function requireChecked({ addressee, number }: Found) {
-    if (!addressee.length && repeated.trim() !== number) throw new Declined(400, 'the two numbers differ')
+    if (!addressee.length && repeated.trim() !== number) throw new Declined(400, told.desk.differ)
   }
 
   async function issue(patient: Found, kind: 'claim' | 'recovery') {
@@ -60,55 +60,55 @@
 </script>
 
 {#snippet identityCheck(patient: Found, mayPost = true)}
-  {#if !patient.addressee.length}<label class="field">No name is on file here, so type the number again <input required autocomplete="off" bind:value={repeated} /></label>{/if}
-  <label><input type="checkbox" required /> I have checked who the patient is{mayPost ? ", or will post the letter to the address on file" : ", in person and by their ID"}.</label>
+  {#if !patient.addressee.length}<label class="field">{told.desk.repeat} <input required autocomplete="off" bind:value={repeated} /></label>{/if}
+  <label><input type="checkbox" required /> {mayPost ? told.desk.checkedOrPosted : told.desk.checked}</label>
 {/snippet}
 
 {#snippet lostPhone(patient: Found)}
-  <h2>Lost phone</h2>
-  <p>With 24 words or trusted people, the patient needs no code: see "I lost my phone" in the portal.</p>
+  <h2>{told.desk.lost}</h2>
+  <p>{told.desk.needsNoCode}</p>
   {#if patient.mayRecover}
-    <Job action="Issue a recovery code" tone="danger" work={() => issue(patient, 'recovery')}>
-      <p class="note warning">Whoever gets this code takes over the record after a waiting time. The patient's history will name you.</p>
+    <Job action={told.desk.recover} tone="danger" work={() => issue(patient, 'recovery')}>
+      <p class="note warning">{told.desk.recoverRisk}</p>
       {@render identityCheck(patient, false)}
     </Job>
   {:else}
-    <p class="note warning">This patient has not allowed the desk to replace a lost key.</p>
+    <p class="note warning">{told.desk.forbidden}</p>
   {/if}
 {/snippet}
 
 {#if !found}
-  <Title text="Desk" lead="Help a patient to join the portal, or to replace a lost phone." />
-  <Job action="Find" work={async () => (found = await describe(typed.trim()))}>
-    <label class="field">Patient's number or id <input required autocomplete="off" maxlength="512" bind:value={typed} /></label>
+  <Title text={told.nav.desk} lead={told.desk.lead} />
+  <Job action={told.desk.find} work={async () => (found = await describe(typed.trim()))}>
+    <label class="field">{told.fields.patientId} <input required autocomplete="off" maxlength="512" bind:value={typed} /></label>
   </Job>
 {:else}
   {@const patient = found}
-  <Title text={patient.addressee[0] ?? `Patient ${patient.number}`} />
+  <Title text={patient.addressee[0] ?? told.desk.patient(patient.number)} />
   <dl class="facts card">
-    <dt>Number</dt><dd>{patient.number}</dd>
-    {#if patient.birthDate}<dt>Born</dt><dd>{patient.birthDate}</dd>{/if}
-    {#if patient.addressee.length > 1}<dt>Address</dt><dd>{patient.addressee.slice(1).join(', ')}</dd>{/if}
-    <dt>Portal</dt><dd>{STATES[hasJoined ? 'claimed' : issued?.expiresMs ? 'unclaimed' : patient.state]}</dd>
+    <dt>{told.fields.number}</dt><dd>{patient.number}</dd>
+    {#if patient.birthDate}<dt>{told.fields.birthDate}</dt><dd>{patient.birthDate}</dd>{/if}
+    {#if patient.addressee.length > 1}<dt>{told.desk.address}</dt><dd>{patient.addressee.slice(1).join(', ')}</dd>{/if}
+    <dt>{told.desk.portal}</dt><dd>{told.desk.states[hasJoined ? 'claimed' : issued?.expiresMs ? 'unclaimed' : patient.state]}</dd>
   </dl>
   {#if hasJoined}
-    <p class="note success" role="status">The patient has joined. The phone now shows who has looked at the record.</p>
+    <p class="note success" role="status">{told.desk.joined}</p>
   {:else if issued}
     <DeskCodes {me} {ledger} codes={issued.codes} expiresMs={issued.expiresMs} addressee={patient.addressee} />
   {:else if patient.state === 'claimed'}
     {@render lostPhone(patient)}
   {:else}
-    {#if patient.state === 'unknown'}<p class="note warning">No record has this number. Continue only for a new patient.</p>{/if}
+    {#if patient.state === 'unknown'}<p class="note warning">{told.desk.unknown}</p>{/if}
     {#if patient.hasCodes}
-      <Job action={patient.state === 'unknown' ? 'Enrol and show the code' : 'Show the code'} work={() => issue(patient, 'claim')}>{@render identityCheck(patient)}</Job>
+      <Job action={patient.state === 'unknown' ? told.desk.enrol : told.desk.show} work={() => issue(patient, 'claim')}>{@render identityCheck(patient)}</Job>
     {:else}
-      <p class="note info">Codes need protocol version 3. Until the upgrade, only new patients can join, with "I am new here".</p>
+      <p class="note info">{told.desk.noCodes}</p>
     {/if}
     {#if patient.state === 'unknown'}
       <details class="limits" open={!patient.hasCodes}>
-        <summary>The patient's phone shows a QR code</summary>
-        <Job action="Register this phone" tone="plain" work={() => admit(patient)}>
-          <label class="field">Check who the patient is, then scan it with your barcode scanner <input required autocomplete="off" bind:value={slip} /></label>
+        <summary>{told.desk.hasQr}</summary>
+        <Job action={told.desk.register} tone="plain" work={() => admit(patient)}>
+          <label class="field">{told.desk.scan} <input required autocomplete="off" bind:value={slip} /></label>
         </Job>
       </details>
     {:else if patient.mayRecover}
@@ -116,5 +116,5 @@
       {@render lostPhone(patient)}
     {/if}
   {/if}
-  <p class="actions"><button class:solid={hasJoined} onclick={clear}>Next patient</button></p>
+  <p class="actions"><button class:solid={hasJoined} onclick={clear}>{told.desk.next}</button></p>
 {/if}

@@ -1,28 +1,29 @@
 <!-- A patient's codes, as a letter in her language. She scans it from the screen, or takes it home on paper. -->
 <script lang="ts">
   import { unhex } from '../core/bytes'
-  import { patientLanguage } from '../language'
+  import { language as ownLanguage } from '../language'
   import { type Ledger } from '../ledger'
   import { memberOf } from '../names'
   import Qr from '../parts/Qr.svelte'
   import Trouble from '../parts/Trouble.svelte'
   import { loaders } from '../words/index'
   import { type Me } from './server'
+  import { told } from './words'
 
   /** `expiresMs` is null for a recovery code. */
   const { me, ledger, codes, expiresMs, addressee }: { me: Me; ledger: Ledger; codes: string[]; expiresMs: number | null; addressee: string[] } = $props()
   const LANGUAGES = { en: 'English', de: 'Deutsch', fr: 'Français', it: 'Italiano', es: 'Español' }
-  let language = $state(patientLanguage)
+  let language = $state(ownLanguage)
   const members = $derived(ledger.houses())
 </script>
 
-{#if !me.portal}<p class="note warning">There is no QR code, because this server was started without --portal. The patient can type the code.</p>{/if}
+{#if !me.portal}<p class="note warning">{told.desk.noQr}</p>{/if}
 <div class="row">
   <label class="field">
-    Patient's language
+    {told.desk.language}
     <select bind:value={language}>{#each Object.entries(LANGUAGES) as [value, name] (value)}<option {value}>{name}</option>{/each}</select>
   </label>
-  <button onclick={() => print()}>Print the letter</button>
+  <button onclick={() => print()}>{told.desk.print}</button>
 </div>
 {#await Promise.all([loaders[language](), members]) then [{ default: { letter, start } }, known]}
   {@const hospital = memberOf(known, unhex(me.organisation))?.name ?? ''}

@@ -1,8 +1,9 @@
-<!-- A form whose work asks the house's server, which says in its own words why it declines. -->
+<!-- A form whose work asks the organisation's server, which says in its own words why it declines. -->
 <script lang="ts">
   import { type Snippet } from 'svelte'
   import Form from '../parts/Form.svelte'
   import { Declined, SIGNED_OUT } from './server'
+  import { told } from './words'
 
   const { action, work, tone, children }: { action: string; work: () => unknown; tone?: 'danger' | 'plain'; children?: Snippet } = $props()
   let declined = $state.raw<Declined>()
@@ -22,6 +23,6 @@
 {#if declined}
   <p class="note error" role="alert">
     {declined.message}
-    {#if declined.status === SIGNED_OUT}<a href="./staff/sign-in">Sign in</a>{/if}
+    {#if declined.status === SIGNED_OUT}<a href="./staff/sign-in">{told.session.signIn}</a>{/if}
   </p>
 {/if}

@@ -18,6 +18,7 @@
   import Deletions from './officer/Deletions.svelte'
   import { type Duties, fetchDuties } from './officer/duties'
   import Reviews from './officer/Reviews.svelte'
+  import { told } from './words'
 
   let found = $state.raw<{ ledger: Ledger; persona?: Persona; duties?: Duties | null; houses: readonly Member[] }>()
   let trouble = $state.raw<unknown>(null)
@@ -47,33 +48,33 @@
 
 <Header />
 <main>
-  <Title text="Privacy officer" />
+  <Title text={told.officer.title} />
   {#if trouble}<Trouble error={trouble} again={find} />{/if}
   {#if found?.duties}
     {@const { provenMs, isCut } = found.duties}
-    <p class="lead">As of {shown.moment(provenMs)}. {isCut ? 'More may be waiting after these.' : ''}</p>
+    <p class="lead">{told.officer.asOf(shown.moment(provenMs))} {isCut ? told.officer.isCut : ''}</p>
     <Form action={words.looked.renew} work={find} />
-    <h2>To review</h2>
+    <h2>{told.nav.review}</h2>
     <Reviews duties={found.duties} {sign} />
-    <h2>Deletions</h2>
+    <h2>{told.nav.deletions}</h2>
     <Deletions duties={found.duties}>
       {#snippet decision(one)}
-        <p>Patient <code>{hex(one.pid)}</code></p>
+        <p>{told.fields.patient} <code>{hex(one.pid)}</code></p>
         {#if one.status === 'requested'}
-          <p>A decision needs your organisation's keys, which this server does not use. Open the staff console, or run <code>p2pledger erase decide {hex(one.id)}</code></p>
+          <p>{told.officer.needsKeys} <code>p2pledger erase decide {hex(one.id)}</code></p>
         {/if}
       {/snippet}
     </Deletions>
   {:else if found?.persona}
     {@const house = memberOf(found.houses, found.persona.organisation)}
-    <p class="lead">This device is not approved. Your operator approves a new key with:</p>
+    <p class="lead">{told.officer.unapproved}</p>
     <code>p2pledger portal admit FILE --auditor-days DAYS</code>
     {#if house}<Slip ledger={found.ledger} persona={found.persona} {house} kind="auditor" />{/if}
     <Form action={words.looked.renew} work={find} />
-    <p class="actions"><button onclick={() => forget('officer').then(find)}>Make a new key</button></p>
+    <p class="actions"><button onclick={() => forget('officer').then(find)}>{told.officer.newKey}</button></p>
   {:else if found}
     <Form action={words.start.go} work={enrol}>
-      <Choice question="Where do you work?" answers={Object.fromEntries(found.houses.map((one) => [hex(one.organisation), one.name]))} bind:chosen />
+      <Choice question={told.officer.employer} answers={Object.fromEntries(found.houses.map((one) => [hex(one.organisation), one.name]))} bind:chosen />
     </Form>
   {:else if !trouble}
     <p role="status">{words.working}</p>

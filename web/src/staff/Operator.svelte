@@ -3,6 +3,7 @@
   import Header from '../parts/Header.svelte'
   import Consortium from './Consortium.svelte'
   import { Declined } from './server'
+  import { told } from './words'
 
   // The secret leaves the address bar, where others could read it.
   if (location.hash) sessionStorage.setItem('operator', location.hash.slice(1))
@@ -12,7 +13,7 @@
     const headers = { authorization: `Bearer ${sessionStorage.getItem('operator')}` }
     const answer = await fetch('./doctor.json', { headers, signal: AbortSignal.timeout(30_000) })
     if (answer.ok) return answer.json()
-    const wrong = "open the address that 'p2pledger portal serve --operator' prints"
+    const wrong = told.consortium.wrongSecret
     throw new Declined(answer.status, answer.status < 500 ? wrong : await answer.text())
   }
 </script>

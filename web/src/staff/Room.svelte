@@ -9,8 +9,10 @@
   import { repeat } from '../parts/repeat'
   import Title from '../parts/Title.svelte'
   import Trouble from '../parts/Trouble.svelte'
+  import { words } from '../words'
   import Ask from './Ask.svelte'
   import { Declined, type Me, ask } from './server'
+  import { told } from './words'
 
   interface Consent { pid: string; hospital: string; problem: string | null }
 
@@ -45,13 +47,13 @@
 
 {#if consents.length}
   <div class="row">
-    <span class="badge success">Permission given</span>
+    <span class="badge success">{told.room.given}</span>
     {#each consents.filter((one) => !one.problem) as one (one.pid)}
-      <button class="quiet" aria-pressed={one.pid === opened} onclick={() => (opened = one.pid)}>Records at {one.hospital}</button>
+      <button class="quiet" aria-pressed={one.pid === opened} onclick={() => (opened = one.pid)}>{words.hospitals.at(one.hospital)}</button>
     {/each}
-    <button class="quiet" onclick={nextPatient}>New code for the next patient</button>
+    <button class="quiet" onclick={nextPatient}>{told.room.next}</button>
   </div>
-  {#if consents.length > 1}<p class="note warning">This patient has records at {consents.length} hospitals. Each has its own summary: check the allergies and medicines in all of them.</p>{/if}
+  {#if consents.length > 1}<p class="note warning">{told.room.several(consents.length)}</p>{/if}
 {/if}
 {#each consents.filter((one) => one.problem) as one (one.pid)}<p class="note warning" role="status">{one.hospital}: {one.problem}.</p>{/each}
 {#if trouble instanceof Declined}<p class="note error" role="alert">{trouble.message}</p>{:else if trouble}<Trouble error={trouble} />{/if}
@@ -59,14 +61,14 @@
 {#if opened}
   {#key opened}<Ask {me} {ledger} {persona} isEmergency={false} patient={opened} onclose={nextPatient} />{/key}
 {:else}
-  <Title text="With the patient" lead="Ask the patient to scan this with the phone's camera. The chart opens here as soon as they agree." />
+  <Title text={told.nav.room} lead={told.room.lead} />
   {#if !me.portal}
-    <p class="note warning">There is no QR code, because this server was started without --portal. Tell your operator.</p>
+    <p class="note warning">{told.room.noQr}</p>
   {:else if visit && !consents.length}
     {@const url = new URL(`#visit=${encodeLink(unhex(visit.code))}`, me.portal).href}
-    <Qr text={url} label="QR code for the patient" />
-    <p class="lead">The permission is for {me.name}, in any browser.</p>
-    <p class="limits">In a video consultation, send <a href={url} target="_blank">the same code as a link</a>.</p>
+    <Qr text={url} label={told.room.qr} />
+    <p class="lead">{told.room.whose(me.name)}</p>
+    <p class="limits">{told.room.video} <a href={url} target="_blank">{told.room.link}</a>.</p>
   {/if}
 {/if}
 

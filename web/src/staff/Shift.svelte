@@ -6,6 +6,7 @@
   import { type Enrolled, enrol, enrolled } from './enrol'
   import Job from './Job.svelte'
   import { type Me, post } from './server'
+  import { told } from './words'
 
   const { me, ledger, device, done }: { me: Me; ledger: Ledger; device: Enrolled | null; done: () => Promise<void> } = $props()
 
@@ -15,9 +16,9 @@
   }
 </script>
 
-<Title text="In an emergency" lead="This browser is not approved yet. Your second factor admits it for 12 hours, and your operator reviews that afterwards." />
+<Title text={told.nav.emergency} lead={told.shift.lead} />
 {#if me.hasFreshFactor}
-  <Job action="Use this browser now" work={admit} />
+  <Job action={told.shift.use} work={admit} />
 {:else}
-  <p class="actions"><a class="button solid" href="./staff/sign-in?again&as={encodeURIComponent(me.subject)}">Sign in again with your second factor</a></p>
+  <p class="actions"><a class="button solid" href="./staff/sign-in?again&as={encodeURIComponent(me.subject)}">{told.shift.factor}</a></p>
 {/if}

@@ -1,4 +1,4 @@
-<!-- The consoles behind the house's sign-in: each person gets the screens of their role. -->
+<!-- The consoles behind the organisation's sign-in: each person gets the screens of their role. -->
 <script lang="ts">
   import { hex } from '../core/bytes'
   import { Ledger } from '../ledger'
@@ -16,12 +16,13 @@
   import Room from './Room.svelte'
   import { Declined, type Me, SIGNED_OUT, ask, codeOf, post } from './server'
   import Shift from './Shift.svelte'
+  import { told } from './words'
 
   const REFUSALS = new Map(Object.entries({
-    role: 'The staff list gives you no role here. Ask your operator.',
-    token: 'The sign-in was not confirmed. Try again.',
-    provider: 'The identity provider does not answer.',
-    list: 'The staff list cannot be read. Tell your operator.',
+    role: told.session.noRoleWhy,
+    token: told.session.unconfirmed,
+    provider: told.session.noProvider,
+    list: told.session.noList,
   }))
   const CLINICIANS = ['physician', 'nurse', 'pharmacist', 'paramedic', 'therapist']
   const refusal = REFUSALS.get(new URLSearchParams(location.search).get('refused') ?? '')
@@ -54,11 +55,11 @@
   })
 
   function screensOf({ role, mayBreakGlass, isOperator }: Me): Record<string, string> {
-    const practitioner = { ask: 'Charts', ...(CLINICIANS.includes(role ?? '') && { room: 'With the patient' }), ...(mayBreakGlass && { emergency: 'In an emergency' }) }
+    const practitioner = { ask: told.nav.ask, ...(CLINICIANS.includes(role ?? '') && { room: told.nav.room }), ...(mayBreakGlass && { emergency: told.nav.emergency }) }
     return {
-      ...(role === 'clerk' && { desk: 'Desk' }),
+      ...(role === 'clerk' && { desk: told.nav.desk }),
       ...(role && (role === 'auditor' ? OFFICER_SCREENS : practitioner)),
-      ...(isOperator && { consortium: 'Consortium', devices: 'Devices' }),
+      ...(isOperator && { consortium: told.nav.consortium, devices: told.nav.devices }),
     }
   }
 
@@ -77,12 +78,12 @@
   {@const screen = Object.keys(screens).find((one) => one === place) ?? Object.keys(screens)[0]}
   <Header links={screens} current={screen}>
     <strong>{me.name}</strong>
-    <button class="quiet" onclick={() => post('sign-out').finally(find)}>Sign out</button>
+    <button class="quiet" onclick={() => post('sign-out').finally(find)}>{told.session.signOut}</button>
   </Header>
   <main class="wide">
     {#key `${me.subject} ${screen}`}
       {#if !screen}
-        <Title text="No role" lead={REFUSALS.get('role')} />
+        <Title text={told.session.noRole} lead={REFUSALS.get('role')} />
       {:else if screen === 'consortium'}
         <Consortium examine={() => ask('doctor')} />
       {:else if screen === 'devices'}
@@ -90,15 +91,15 @@
       {:else if screen === 'emergency' && device?.state !== 'approved' && device?.state !== 'shift'}
         <Shift {me} {ledger} {device} done={find} />
       {:else if device?.state === 'waiting'}
-        <Title text="This device waits for approval" lead="Tell your operator this code." />
+        <Title text={told.session.waiting} lead={told.session.tellCode} />
         <p class="sentence">{codeOf(hex(device.persona.account))}</p>
         <Job action={words.looked.renew} work={find} />
       {:else if device?.state !== 'approved' && device?.state !== 'shift'}
         <Title
-          text={device?.state === 'ended' ? 'This device was ended' : 'This device is new'}
-          lead="It can make a new key that never leaves it, and your operator approves that."
+          text={device?.state === 'ended' ? told.session.revoked : told.session.isNew}
+          lead={told.session.newWhy}
         />
-        <Job action="Ask for approval" work={() => enrol(ledger, me).then(find)} />
+        <Job action={told.session.ask} work={() => enrol(ledger, me).then(find)} />
       {:else if screen === 'desk'}
         <Desk {me} {ledger} persona={device.persona} />
       {:else if screen === 'room'}
@@ -113,14 +114,14 @@
 {:else if found === null}
   <Header />
   <main>
-    <Title text="Staff" lead="For practitioners, privacy officers and operators, with your organisation's account." />
+    <Title text={told.session.title} lead={told.session.lead} />
     {#if trouble instanceof Declined || refusal}
       <p class="note error" role="alert">{trouble instanceof Declined ? trouble.message : refusal}</p>
     {:else if trouble}
       <Trouble error={trouble} again={find} />
     {/if}
     <!-- With `again`, the next person at this machine does not get the last one's session at the provider. -->
-    <p class="actions"><button class="solid" onclick={() => location.assign('./staff/sign-in?again')}>Sign in</button></p>
+    <p class="actions"><button class="solid" onclick={() => location.assign('./staff/sign-in?again')}>{told.session.signIn}</button></p>
   </main>
 {:else}
   <main><p role="status">{words.working}</p></main>

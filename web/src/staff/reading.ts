@@ -1,4 +1,4 @@
-/** Asking for records through the house's server (p2pledger/portal/staff/record_requests.py), and opening them here. */
+/** Asking for records through the organisation's server (p2pledger/portal/staff/record_requests.py), and opening them here. */
 
 import { type Coverage } from '../clinical/source'
 import { type Bytes, concat, demand, equal, fail, random, utf8 } from '../core/bytes'

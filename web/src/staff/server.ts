@@ -1,4 +1,4 @@
-/** The house's server for staff (p2pledger/portal/staff/routes.py). */
+/** The organisation's server for staff (p2pledger/portal/staff/routes.py). */
 
 import { Unavailable } from '../core/errors'
 

@@ -12,6 +12,7 @@ import { type Ledger } from '../ledger'
 import { type Access, askFor } from './reading'
 import { Declined, ask, post } from './server'
 import { openRecords } from './shares'
+import { told } from './words'
 
 export interface Reader { ledger: Ledger; persona: Persona; purpose: string; reason: string | null }
 export interface Located { pid: string; hospital: string; number: string | null; patient: Json; fhirId: string | null; coverage: Record<string, Coverage> }
@@ -41,7 +42,7 @@ export async function findPatient(reader: Reader, typed: string): Promise<Found>
   // The gateway breaks the glass for one patient, never for everybody who has some name.
   const asker = reader.reason !== null && !isNumber ? { ...reader, purpose: 'TREAT', reason: null } : reader
   const { status, body } = await gatewayOf(asker)(`Patient?${query}&_count=${MATCHES_MAX}`)
-  if (status !== 200 && status !== 403) throw new Declined(status, `the FHIR gateway could not search: ${String(body?.issue?.[0]?.details?.text ?? status).replace(/\.$/, '')}`)
+  if (status !== 200 && status !== 403) throw new Declined(status, told.charts.searchFailed(String(body?.issue?.[0]?.details?.text ?? status).replace(/\.$/, '')))
   const resources = resourcesOf(body)
   const matches = resources.filter((one) => one.resourceType === 'Patient').map((patient) => ({ key: `${found.gatewaySystem}|${patient.id}`, number: identityOf(patient).number, patient }))
   return { exact: null, matches: [...matches, ...found.matches], isComplete: found.isComplete && !nextOf(body) && matches.length === resources.length }
@@ -59,7 +60,7 @@ class VaultSource implements Source {
       return [classes, types, this.loaded.get(section) ?? 0, count, null, isEssential]
     }))
     const denial = accesses.find((one) => one.denial)?.denial
-    if (denial && !this.loaded.size && windows.every((one) => one.coverage === 'none' && !one.refs.length)) throw new Declined(403, `access was refused: ${denial}`)
+    if (denial && !this.loaded.size && windows.every((one) => one.coverage === 'none' && !one.refs.length)) throw new Declined(403, told.charts.refused(denial))
     for (const [at, { section }] of wanted.entries()) {
       const { refs, hasMore, coverage } = windows[at]!
       const records = await this.open(accesses, refs)
@@ -96,7 +97,7 @@ function gatewaySource(reader: Reader, { hospital, fhirId, coverage }: Located):
     if (refusal && !target.startsWith('Patient')) throw refusal
     const answer = await gatewayOf(reader)(target)
     const isClosed = answer.status === 403 && Object.values(coverage).every((one) => one === 'none')
-    refusal = isClosed ? new Declined(403, 'access was refused: no consent allows this') : undefined
+    refusal = isClosed ? new Declined(403, told.charts.refused(told.terms.denials.E_NO_CONSENT)) : undefined
     if (refusal) throw refusal
     return answer
   }

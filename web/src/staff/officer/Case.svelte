@@ -5,6 +5,7 @@
   import { type Case, OUTCOME_TONES, VERDICTS, VERDICT_TONES, employmentOf, patientOf, recordsOf } from './calls'
   import Failure from './Failure.svelte'
   import Pager from './Pager.svelte'
+  import { told } from '../words'
 
   const { account, pid, which, omitsReason = false }: { account: string; pid: string; which: number | string; omitsReason?: boolean } = $props()
   const PAGE = 50
@@ -16,20 +17,20 @@
     <p role="status">{words.working}</p>
   {:then { row, patientName, records, reason, verdict, findings, reviewer }}
     <dl class="facts">
-      <dt>Patient</dt><dd><strong>{patientOf(row.patient, patientName)}</strong></dd>
-      <dt>Reader</dt><dd><strong>{row.reader}</strong><br />{employmentOf(row)}</dd>
-      <dt>When</dt><dd>{shown.moment(row.timeMs)}</dd>
-      <dt>Purpose</dt><dd>{row.purpose}</dd>
-      <dt>Outcome</dt><dd><span class="badge {OUTCOME_TONES[row.outcome]}">{row.outcome}</span> {row.why}</dd>
-      <dt>Records</dt><dd>{recordsOf(row)}</dd>
-      {#if reason !== null && !omitsReason}<dt>Reason given</dt><dd><q>{reason}</q></dd>{/if}
+      <dt>{told.fields.patient}</dt><dd><strong>{patientOf(row.patient, patientName)}</strong></dd>
+      <dt>{told.fields.reader}</dt><dd><strong>{row.reader}</strong><br />{employmentOf(row)}</dd>
+      <dt>{told.fields.when}</dt><dd>{shown.moment(row.timeMs)}</dd>
+      <dt>{told.fields.purpose}</dt><dd>{row.purpose}</dd>
+      <dt>{told.fields.outcome}</dt><dd><span class="badge {OUTCOME_TONES[row.outcome]}">{told.log.outcomes[row.outcome]}</span> {row.why}</dd>
+      <dt>{told.fields.records}</dt><dd>{recordsOf(row)}</dd>
+      {#if reason !== null && !omitsReason}<dt>{told.fields.reason}</dt><dd><q>{reason}</q></dd>{/if}
       {#if verdict}
-        <dt>Review</dt><dd><span class="badge {VERDICT_TONES[verdict]}">{VERDICTS[verdict]}</span> {#if findings}<q>{findings}</q> ({reviewer}){/if}</dd>
+        <dt>{told.fields.review}</dt><dd><span class="badge {VERDICT_TONES[verdict]}">{VERDICTS[verdict]}</span> {#if findings}<q>{findings}</q> ({reviewer}){/if}</dd>
       {/if}
     </dl>
     {#if records.length}
       <details>
-        <summary>List the records</summary>
+        <summary>{told.log.list}</summary>
         <ul class="small">{#each records.slice(start, start + PAGE) as title, at (at)}<li>{title}</li>{/each}</ul>
         <Pager {start} size={PAGE} total={records.length} turn={(to) => (start = to)} />
       </details>

@@ -7,6 +7,7 @@
   import { post } from '../server'
   import { type Queued, VERDICTS, VERDICT_TONES } from './calls'
   import Case from './Case.svelte'
+  import { told } from '../words'
 
   const { account, complaint }: { account: string; complaint: Queued } = $props()
   const { pid, sequence, answer } = $derived(complaint)
@@ -21,8 +22,8 @@
 </script>
 
 <li>
-  <h2>Reported on {shown.moment(complaint.timeMs)}</h2>
-  <p class="note">{#if complaint.text}<q>{complaint.text}</q>{:else}The patient left no message.{/if}</p>
+  <h2>{told.complaints.reported(shown.moment(complaint.timeMs))}</h2>
+  <p class="note">{#if complaint.text}<q>{complaint.text}</q>{:else}{told.complaints.noMessage}{/if}</p>
   <div class="grid">
     <Case {account} {pid} which={sequence} />
     <div class="answer">
@@ -30,11 +31,11 @@
         <p><span class="badge {VERDICT_TONES[answer.verdict]}">{VERDICTS[answer.verdict]}</span> {answer.officer}, {shown.moment(answer.timeMs)}</p>
         <p><q>{answer.text}</q></p>
       {:else if isSent}
-        <p class="note success" role="status">The patient can now read your answer.</p>
+        <p class="note success" role="status">{told.complaints.sent}</p>
       {:else}
-        <Job action="Send the answer" {work}>
-          <Choice question="This access was" answers={VERDICTS} bind:chosen={verdict} />
-          <label class="field">Answer to the patient <textarea required rows="3" maxlength={MESSAGE_CHARACTERS_MAX} bind:value={text}></textarea></label>
+        <Job action={told.complaints.send} {work}>
+          <Choice question={told.complaints.verdict} answers={VERDICTS} bind:chosen={verdict} />
+          <label class="field">{told.complaints.answer} <textarea required rows="3" maxlength={MESSAGE_CHARACTERS_MAX} bind:value={text}></textarea></label>
         </Job>
       {/if}
     </div>

@@ -6,16 +6,17 @@
   import Complaint from './Complaint.svelte'
   import Failure from './Failure.svelte'
   import Pager from './Pager.svelte'
+  import { told } from '../words'
 
   const { account }: { account: string } = $props()
   const PAGE = 10
   let wanted = $state.raw({ isAnswered: false, start: 0 })
 </script>
 
-<Title text="Complaints" lead="Accesses that patients do not recognise. The patient sees your answer in the portal." />
+<Title text={told.nav.complaints} lead={told.complaints.lead} />
 <p class="actions">
   {#each [false, true] as isAnswered (isAnswered)}
-    <button aria-pressed={wanted.isAnswered === isAnswered} onclick={() => (wanted = { isAnswered, start: 0 })}>{isAnswered ? 'Answered' : 'Open'}</button>
+    <button aria-pressed={wanted.isAnswered === isAnswered} onclick={() => (wanted = { isAnswered, start: 0 })}>{isAnswered ? told.complaints.answered : told.complaints.open}</button>
   {/each}
 </p>
 {#await ask<{ complaints: Queued[]; total: number }>('complaints', { account, ...wanted })}
@@ -25,7 +26,7 @@
     {#each complaints as complaint (complaint)}
       <Complaint {account} {complaint} />
     {:else}
-      <li>{total ? 'There are no more on this page.' : wanted.isAnswered ? 'No complaint has been answered yet.' : 'No complaint waits for an answer.'}</li>
+      <li>{total ? told.complaints.noMore : wanted.isAnswered ? told.complaints.noneAnswered : told.complaints.noneOpen}</li>
     {/each}
   </ul>
   <Pager start={wanted.start} size={PAGE} {total} turn={(start) => (wanted = { ...wanted, start })} />

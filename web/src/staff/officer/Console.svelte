@@ -1,6 +1,9 @@
 <!-- The screens of a privacy officer who is signed in. -->
 <script lang="ts" module>
-  export const OFFICER_SCREENS = { review: 'To review', complaints: 'Complaints', log: 'Access log', deletions: 'Deletions', disclosures: 'Disclosures' }
+  import { told } from '../words'
+
+  const { review, complaints, log, deletions, disclosures } = told.nav
+  export const OFFICER_SCREENS = { review, complaints, log, deletions, disclosures }
 </script>
 
 <script lang="ts">
@@ -23,5 +26,5 @@
 {:else if screen === 'disclosures'}
   <Disclosures {account} />
 {:else if screen === 'review' || screen === 'deletions'}
-  <Waiting {ledger} {persona} screen={OFFICER_SCREENS[screen]} />
+  <Waiting {ledger} {persona} {screen} />
 {/if}

@@ -5,6 +5,7 @@
   import { shown, words } from '../../words'
   import Due from './Due.svelte'
   import { type Duties } from './duties'
+  import { told } from '../words'
 
   const { duties, decision }: { duties: Duties; decision: Snippet<[Deletion]> } = $props()
   const PAGE = 10
@@ -15,12 +16,12 @@
 <ul class="cards">
   {#each undecidedFirst.slice(0, count) as one (`${hex(one.id)} ${one.status}`)}
     <li>
-      <h3>{words.count(one.records)}, requested on {shown.day(one.askedMs)}</h3>
+      <h3>{told.deletions.requested(words.count(one.records), shown.day(one.askedMs))}</h3>
       {#if one.status === 'requested'}<Due ms={one.dueMs} nowMs={duties.provenMs} />{:else}<p>{words.records.statuses[one.status]}</p>{/if}
       {@render decision(one)}
     </li>
   {:else}
-    <li>No request for deletion is open.</li>
+    <li>{told.deletions.none}</li>
   {/each}
 </ul>
-{#if duties.deletions.length > count}<p class="actions"><button onclick={() => (count += PAGE)}>Show more ({duties.deletions.length - count})</button></p>{/if}
+{#if duties.deletions.length > count}<p class="actions"><button onclick={() => (count += PAGE)}>{words.chart.showMore(duties.deletions.length - count)}</button></p>{/if}

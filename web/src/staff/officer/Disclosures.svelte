@@ -2,16 +2,13 @@
   import { saveAs } from '../../files'
   import Choice from '../../parts/Choice.svelte'
   import Title from '../../parts/Title.svelte'
+  import { words } from '../../words'
   import Job from '../Job.svelte'
   import { post } from '../server'
+  import { told } from '../words'
 
   const { account }: { account: string } = $props()
-  const FORMS = {
-    pdf: 'Accounting to print (PDF)',
-    html: 'Accounting as a web page',
-    csv: 'Every line, for spreadsheets',
-    json: "With proofs, for 'p2pledger verify'",
-  }
+  const FORMS = told.disclosures.forms
   let patient = $state('')
   let form = $state<keyof typeof FORMS>('pdf')
 
@@ -21,9 +18,9 @@
   }
 </script>
 
-<Title text="Disclosures" lead="Who was given one patient's records in the last six years." />
-<Job action="Save the file" {work}>
-  <label class="field">Patient's number or id <input required autocomplete="off" maxlength="512" bind:value={patient} /></label>
-  <Choice question="Form" answers={FORMS} bind:chosen={form} />
+<Title text={told.nav.disclosures} lead={told.disclosures.lead} />
+<Job action={words.start.save} {work}>
+  <label class="field">{told.fields.patientId} <input required autocomplete="off" maxlength="512" bind:value={patient} /></label>
+  <Choice question={told.disclosures.form} answers={FORMS} bind:chosen={form} />
 </Job>
-<p class="limits">If an agency has suspended an accounting, use <code>p2pledger audit export --suspension</code>.</p>
+<p class="limits">{told.disclosures.suspended} <code>p2pledger audit export --suspension</code>.</p>

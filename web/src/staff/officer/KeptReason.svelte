@@ -5,6 +5,7 @@
   import Reason from '../../parts/Reason.svelte'
   import { type Review } from './duties'
   import { post } from '../server'
+  import { told } from '../words'
 
   const { account, review }: { account: string; review: Review } = $props()
 
@@ -15,5 +16,5 @@
 </script>
 
 {#await proven().catch(() => null) then reason}
-  {#if reason === null}<Reason commitment={review.reason} />{:else}<p>Reason given: <strong><q>{reason}</q></strong></p>{/if}
+  {#if reason === null}<Reason commitment={review.reason} />{:else}<p>{told.fields.reason}: <strong><q>{reason}</q></strong></p>{/if}
 {/await}

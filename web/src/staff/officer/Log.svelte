@@ -9,10 +9,11 @@
   import Case from './Case.svelte'
   import Failure from './Failure.svelte'
   import Pager from './Pager.svelte'
+  import { told } from '../words'
 
   const { account }: { account: string } = $props()
   const PAGE = 50
-  const COLUMNS = ['When', 'Patient', 'Reader', 'Outcome', 'Records', 'More']
+  const COLUMNS = [told.fields.when, told.fields.patient, told.fields.reader, told.fields.outcome, told.fields.records, told.log.more]
   const form = $state({ patient: '', employee: '', from: '', to: '', onlyEmergencies: false })
   let search = $state.raw({})
   let start = $state(0)
@@ -32,17 +33,17 @@
   }
 </script>
 
-<Title text="Access log" lead="Every request for your patients' records, and every request by your staff." />
+<Title text={told.nav.log} lead={told.log.lead} />
 <form class="card" {onsubmit}>
   <div class="row">
-    <label class="field">Patient's number or id <input autocomplete="off" maxlength="512" bind:value={form.patient} /></label>
-    <label class="field">Employee's name or account <input autocomplete="off" maxlength="512" bind:value={form.employee} /></label>
-    <label class="field">First day <input type="date" max="9999-12-31" bind:value={form.from} /></label>
-    <label class="field">Last day <input type="date" max="9999-12-31" bind:value={form.to} /></label>
+    <label class="field">{told.fields.patientId} <input autocomplete="off" maxlength="512" bind:value={form.patient} /></label>
+    <label class="field">{told.log.employee} <input autocomplete="off" maxlength="512" bind:value={form.employee} /></label>
+    <label class="field">{told.log.from} <input type="date" max="9999-12-31" bind:value={form.from} /></label>
+    <label class="field">{told.log.to} <input type="date" max="9999-12-31" bind:value={form.to} /></label>
   </div>
   <div class="row">
-    <button class="solid">Search</button>
-    <label><input type="checkbox" bind:checked={form.onlyEmergencies} /> Only emergencies</label>
+    <button class="solid">{told.log.search}</button>
+    <label><input type="checkbox" bind:checked={form.onlyEmergencies} /> {told.log.onlyEmergencies}</label>
   </div>
 </form>
 
@@ -50,15 +51,13 @@
   <p class="note" role="status">{words.working}</p>
 {:then { rows, verdicts, total, fromMs, untilMs }}
   {#if fromMs !== 0}
-    <p class="note warning">
-      Your node has archived older blocks, so accesses {fromMs ? `before ${shown.moment(fromMs)}` : ''} may be missing. A search by patient is always complete.
-    </p>
+    <p class="note warning">{told.log.archived(shown.moment(fromMs ?? Date.now()))}</p>
   {/if}
   <section class="card">
-    <h2>{total.toLocaleString('en')} {total === 1 ? 'access' : 'accesses'}</h2>
-    <p class="soft" role="status">{untilMs ? `Searched up to ${shown.moment(untilMs)}.` : 'The index is still being built. Search by patient, or try again later.'}</p>
+    <h2>{told.log.count(total)}</h2>
+    <p class="soft" role="status">{untilMs ? told.log.until(shown.moment(untilMs)) : told.log.indexing}</p>
     {#if rows.length}
-      <Table label="Accesses" columns={COLUMNS}>
+      <Table label={told.log.accesses} columns={COLUMNS}>
         {#each rows as row (row)}
           {@const verdict = verdicts[row.access]}
           <tr>
@@ -66,17 +65,17 @@
             <td class="name">{row.patient}</td>
             <td class="name">{row.reader}<br /><span class="soft">{employmentOf(row)}</span></td>
             <td>
-              <span class="badge {OUTCOME_TONES[row.outcome]}">{row.outcome}</span>
+              <span class="badge {OUTCOME_TONES[row.outcome]}">{told.log.outcomes[row.outcome]}</span>
               {#if verdict}<span class="badge {VERDICT_TONES[verdict]}">{VERDICTS[verdict]}</span>{/if}
             </td>
             <td>{recordsOf(row)}</td>
-            <td><button class="quiet" aria-expanded={opened === row} onclick={() => (opened = opened === row ? null : row)}>Details</button></td>
+            <td><button class="quiet" aria-expanded={opened === row} onclick={() => (opened = opened === row ? null : row)}>{told.log.details}</button></td>
           </tr>
           {#if opened === row}<tr class="details"><td colspan={COLUMNS.length}><Case {account} pid={row.pid} which={row.sequence} /></td></tr>{/if}
         {/each}
       </Table>
       <Pager {start} size={PAGE} {total} turn={(to) => (start = to)} />
-      <Job action="Export as CSV" tone="plain" work={save} />
+      <Job action={told.log.export} tone="plain" work={save} />
     {/if}
   </section>
 {:catch error}

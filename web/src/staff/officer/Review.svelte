@@ -7,6 +7,7 @@
   import Job from '../Job.svelte'
   import { post } from '../server'
   import { VERDICTS } from './calls'
+  import { told } from '../words'
 
   const { access, sign, account }: { access: Uint8Array; sign: (operation: Value) => Promise<void>; account?: string } = $props()
   const salt = random(32)
@@ -21,7 +22,7 @@
   }
 </script>
 
-<Job action="Save the findings and sign" {work}>
-  <Choice question="Verdict, which the patient sees" answers={VERDICTS} bind:chosen={verdict} />
-  <label class="field">Findings, which only officers see <textarea required rows="3" spellcheck="false" bind:value={findings}></textarea></label>
+<Job action={told.reviews.sign} {work}>
+  <Choice question={told.reviews.verdict} answers={VERDICTS} bind:chosen={verdict} />
+  <label class="field">{told.reviews.findings} <textarea required rows="3" spellcheck="false" bind:value={findings}></textarea></label>
 </Job>

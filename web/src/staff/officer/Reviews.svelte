@@ -9,6 +9,7 @@
   import { type Duties } from './duties'
   import KeptReason from './KeptReason.svelte'
   import Review from './Review.svelte'
+  import { told } from '../words'
 
   const { duties, sign, account }: { duties: Duties; sign: (operation: Value) => Promise<void>; account?: string } = $props()
   const PAGE = 10
@@ -18,7 +19,7 @@
 <ul class="cards">
   {#each duties.reviews.slice(0, count) as one (hex(one.access))}
     <li>
-      <h3>{account ? 'Emergency access' : one.reader}</h3>
+      <h3>{account ? told.fields.emergency : one.reader}</h3>
       <Due ms={one.dueMs} nowMs={duties.provenMs} />
       <div class="grid">
         <div>
@@ -26,7 +27,7 @@
             <KeptReason {account} review={one} />
             <Case {account} pid={hex(one.pid)} which={hex(one.access)} omitsReason />
           {:else}
-            <p>Emergency access to {words.count(one.records)} of patient <code>{hex(one.pid)}</code>.</p>
+            <p>{told.reviews.access(words.count(one.records))} <code>{hex(one.pid)}</code>.</p>
             <Reason commitment={one.reason} />
           {/if}
         </div>
@@ -34,10 +35,10 @@
       </div>
     </li>
   {:else}
-    <li>No emergency access waits for a review.</li>
+    <li>{told.reviews.none}</li>
   {/each}
 </ul>
-{#if duties.reviews.length > count}<p class="actions"><button onclick={() => (count += PAGE)}>Show more ({duties.reviews.length - count})</button></p>{/if}
+{#if duties.reviews.length > count}<p class="actions"><button onclick={() => (count += PAGE)}>{words.chart.showMore(duties.reviews.length - count)}</button></p>{/if}
 
 <style>
   .verdict :global(fieldset) { margin-top: 0; }

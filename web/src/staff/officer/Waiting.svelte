@@ -13,8 +13,9 @@
   import Deletions from './Deletions.svelte'
   import { type Duties, fetchDuties } from './duties'
   import Reviews from './Reviews.svelte'
+  import { told } from '../words'
 
-  const { ledger, persona, screen }: { ledger: Ledger; persona: Persona; screen: string } = $props()
+  const { ledger, persona, screen }: { ledger: Ledger; persona: Persona; screen: 'review' | 'deletions' } = $props()
   let duties = $state.raw<Duties | null>(null)
   let trouble = $state.raw<unknown>(null)
   let hasRecorded = $state(false)
@@ -40,20 +41,20 @@
   const sign = async (operation: Value) => recorded(await ledger.submit(persona, operation))
 </script>
 
-<Title text={screen} />
+<Title text={told.nav[screen]} />
 {#if trouble}<Trouble error={trouble} again={find} />{/if}
 {#if duties}
-  <p class="lead">As of {shown.moment(duties.provenMs)}. {duties.isCut ? 'More may be waiting after these.' : ''}</p>
+  <p class="lead">{told.officer.asOf(shown.moment(duties.provenMs))} {duties.isCut ? told.officer.isCut : ''}</p>
   <Form action={words.looked.renew} tone="plain" work={find} />
-  <p role="status" class={hasRecorded ? 'note success' : ''}>{hasRecorded ? 'Your decision is on the ledger, and the patient can see it.' : ''}</p>
-  <h2>Most urgent first</h2>
-  {#if screen === 'Deletions'}
+  <p role="status" class={hasRecorded ? 'note success' : ''}>{hasRecorded ? told.officer.recorded : ''}</p>
+  <h2>{told.officer.urgent}</h2>
+  {#if screen === 'deletions'}
     <Deletions {duties}>
       {#snippet decision(deletion)}<Deletion {account} {deletion} decided={recorded} />{/snippet}
     </Deletions>
   {:else}
     <Reviews {duties} {sign} {account} />
-    <p class="limits">Earlier verdicts and their findings are in the <a href="#log">log</a>, under "Only emergencies".</p>
+    <p class="limits">{told.officer.earlier}</p>
   {/if}
 {:else if !trouble}
   <p role="status">{words.working}</p>

@@ -3,6 +3,7 @@
 import { type Verdict } from '../../core/operations'
 import { type Complaint } from '../../core/privacy'
 import { words } from '../../words'
+import { roleName, told } from '../words'
 
 export interface LogRow {
   pid: string
@@ -24,14 +25,14 @@ export interface Case { row: LogRow; patientName: string | null; records: string
 export interface Queued extends Complaint { pid: string; sequence: number }
 export interface DeletionCase { patient: string; patientName: string | null; isOurs: boolean; records: string[] | null; remainingCopies: number; decidedBy: string | null; isInterrupted: boolean }
 
-export const VERDICTS: Record<Verdict, string> = { justified: 'Justified', unjustified: 'Not justified', unclear: 'Unclear' }
+export const VERDICTS: Record<Verdict, string> = told.reviews.verdicts
 export const VERDICT_TONES: Record<Verdict, string> = { justified: 'success', unjustified: 'danger', unclear: 'warning' }
 export const OUTCOME_TONES = { allowed: 'success', emergency: 'danger', refused: '', 'shown in an outage': 'warning' }
 
-export const employmentOf = (row: LogRow): string => [row.role, row.organisation].filter(Boolean).join(', ')
+export const employmentOf = (row: LogRow): string => [...row.role.split(', ').map(roleName), row.organisation].filter(Boolean).join(', ')
 export const patientOf = (number: string, name: string | null): string => (name ? `${name} (${number})` : number)
 
 export function recordsOf({ records, classes }: LogRow): string {
   const kinds = classes.map((one) => words.entry.classes[one]).join(', ')
-  return records ? `${words.count(records)}${kinds && ': '}${kinds}` : 'None'
+  return records ? `${words.count(records)}${kinds && ': '}${kinds}` : told.log.none
 }
