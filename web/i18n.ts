@@ -20,6 +20,7 @@ export function sentencesIn(language: string): Sentences {
   const isArea = (name: string) => existsSync(new URL(`${name}/en.json`, CATALOGUE)) && !NOT_IN_PAGES.includes(name)
   const areas = readdirSync(CATALOGUE).filter(isArea).sort()
   const { common, ...others } = Object.fromEntries(areas.map((area) => [area, readArea(area, language)]))
+  delete (others.notices as Sentences).mail // Only the server writes e-mails.
   return { ...common, ...others }
 }
 

@@ -5,13 +5,18 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from html import escape
 from typing import Any
+from urllib.parse import urldefrag
+
+import segno
 
 from p2pledger.i18n import Language
+from p2pledger.primitives.errors import InvalidInput
 
 _STYLE = (
     "@page{margin:25mm}body{font:12pt/1.5 sans-serif;max-width:160mm;margin:auto}"
     "address{font-style:normal;white-space:pre-line;margin:15mm 0}h1{font-size:15pt}"
     ".code{font:bold 17pt monospace;border:1px solid;padding:4mm;text-align:center}"
+    "svg{width:35mm;height:35mm}"
 )
 
 
@@ -41,11 +46,22 @@ class ClaimLetter:
             f"<style>{_STYLE}</style>",
             f"<p><b>{escape(self.organisation)}</b></p><address>{addressee}</address>",
             f"<h1>{say('title')}</h1><p>{say('why')}</p>",
-            f"<p>{say('portal' if self.portal else 'no_portal')} {say('codes')}</p>",
+            f"<p>{say('scan')}</p>" if self.portal else "",
+            *(_qr_code(self.portal, code) for code in self.codes if self.portal),
+            f"<p>{say('type' if self.portal else 'no_portal')} {say('codes')}</p>",
             *(f'<p class="code">{escape(code)}</p>' for code in self.codes),
             f"<p>{say('until')} {say('secret')}</p><p>{say('used')}</p><p>{say('optional')}</p></html>\n",
         ]
         return "\n".join(parts)
+
+
+def _qr_code(portal: str, code: str) -> str:
+    """Draw the link that claims a record, as SVG. The code is in the fragment, which browsers send to no server."""
+    try:
+        drawn = segno.make_qr(f"{urldefrag(portal).url}#claim={code}", error="m")
+    except ValueError as error:
+        raise InvalidInput(f"the portal's address cannot be put into a QR code: {error}") from error
+    return drawn.svg_inline(omitsize=True, light="#fff", svgclass="qr")
 
 
 def addressee_of(patient: Mapping[str, Any]) -> list[str]:

@@ -27,6 +27,7 @@ from p2pledger.chain.address_book import AddressBook, Contact
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.client.epochs import Epochs
 from p2pledger.custodian.node_client import OwnNode
+from p2pledger.custodian.service.access_scopes import AccessScopes
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.custodian.service.failover import FailoverReplica
@@ -59,6 +60,7 @@ from p2pledger.vault.copies import Copies
 from p2pledger.vault.custodian_wire import CustodianRequest
 from p2pledger.vault.objects import CorruptObject, DirectoryStore, ObjectStore
 from p2pledger.vault.patient_wire import FetchOwn
+from p2pledger.vault.privacy_wire import AccessScope
 from p2pledger.vault.replicas import Finding, Replicas
 from p2pledger.vault.service import SETTINGS, Caller, vault_port
 from p2pledger.vault.wire import Answer, AskStandIn, Briefing, FetchRecords, PutObject, Question, StandInTerms
@@ -234,7 +236,7 @@ class VaultProcess:
             own | gateways_of("vault.partners", settings.partners),
             Tables(layout.office_tables, custodian),
         )
-        self._locks = tables.locks
+        self._locks, self._scopes = tables.locks, AccessScopes(tables)
         self._briefers = {
             place: FailoverUpdater(vault, tables, gateways, node.now_ms) for place in failover_replicas_of(home)
         }
@@ -331,7 +333,9 @@ class VaultProcess:
         if not isinstance(question, FetchRecords):
             raise Rejected(Code.E_ROLE, f"{type(question).__name__} is only for custodians, using their node key")
         async with self._gathering:
-            return await self._records.fetch(caller.key, question)
+            reply = await self._records.fetch(caller.key, question)
+            await self._scopes.keep(question.access_id, AccessScope(question.salt, question.scope))
+            return reply
 
     async def _current(self, key: bytes) -> bytes | None:
         return await self._node.ledger.current(key)

@@ -16,6 +16,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from p2pledger.client.encryption import seal_to
 from p2pledger.gateway.access.member_directory import MemberDirectory
+from p2pledger.gateway.auth.role_limits import RoleLimitTable
 from p2pledger.gateway.auth.scopes import Scopes
 from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.gateway.config import GatewayConfig
@@ -24,6 +25,7 @@ from p2pledger.gateway.portal_wire import (
     PEOPLE_TARGET,
     PORTAL_PATH,
     PORTAL_REQUEST_BYTES_MAX,
+    READER_TARGET,
     VERIFIED_CALLER,
     PortalAnswer,
     PortalRead,
@@ -91,7 +93,20 @@ class PortalAccess:
                 raise Rejected(Code.E_ROLE, "only the gateway's own organisation can vouch for staff")
         if signed.read.target == PEOPLE_TARGET:
             return encode(PortalAnswer(200, self.directory.people.encode()))
+        if signed.read.target == READER_TARGET:
+            return encode(await self._unlimited_reader(self._caller(signed.read, None)))
         return encode(await self._get(request.scope, signed.read, self._caller(signed.read, None)))
+
+    async def _unlimited_reader(self, caller: Bearer) -> PortalAnswer:
+        """Name the caller's key if only the chain's decisions can hide records from them."""
+        try:
+            member = await self.directory.member(caller)
+        except Ended:  # The searches that follow report the reason.
+            return PortalAnswer(204, b"")
+        limits = RoleLimitTable.of(self.config).remit(caller.subject, member.reader.roles, int(self.now_s() * 1000))
+        if limits.types or limits.first_month or member.is_waiting:
+            return PortalAnswer(204, b"")
+        return PortalAnswer(200, member.persona.account)
 
     def _verified(self, body: bytes) -> SignedPortalRead:
         signed = decode(SignedPortalRead, body, PORTAL_REQUEST_BYTES_MAX)

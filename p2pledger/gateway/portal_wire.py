@@ -13,11 +13,16 @@ PORTAL_PATH = "/$portal"
 PORTAL_REQUEST_BYTES_MAX = 64 * 1024
 PEOPLE_TARGET = "$people"
 """The target whose reply is the identifier system of the gateway's patient ids."""
+READER_TARGET = "$reader"
+"""The target whose reply is an employee's key at the gateway, or 204 if the gateway limits what they see."""
 VERIFIED_CALLER = "p2pledger.caller"
 """The key in the ASGI scope of a caller who has shown a signature instead of a token."""
 Target = Annotated[
     str,
-    Meta(max_length=32_768, pattern=r"^(\$people|[A-Z][A-Za-z]+(/[A-Za-z0-9._-]+(/\$everything)?)?(\?[!-~]*)?)\Z"),
+    Meta(
+        max_length=32_768,
+        pattern=r"^(\$people|\$reader|[A-Z][A-Za-z]+(/[A-Za-z0-9._-]+(/\$everything)?)?(\?[!-~]*)?)\Z",
+    ),
 ]
 """A read or a search, relative to the gateway's base URL."""
 

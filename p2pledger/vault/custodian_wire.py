@@ -22,7 +22,7 @@ from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis, Signa
 from p2pledger.vault.details_wire import DetailsReply, KeepDetails, ListDetails
 from p2pledger.vault.enrolment_wire import EnrolmentReply, EnrolmentRequest
 from p2pledger.vault.portal_wire import PortalReply, PortalRequest
-from p2pledger.vault.privacy_wire import ExplainedReply, PrivacyRequest
+from p2pledger.vault.privacy_wire import ExplainedReply, PrivacyRequest, ScopeReply
 from p2pledger.vault.summary_wire import Coverage, IdentifyPatient, ListPage, PatientKeyReply
 
 CARDS_MAX = 64
@@ -595,4 +595,5 @@ CustodianReply: TypeAlias = (
     | PortalReply
     | EnrolmentReply
     | ExplainedReply
+    | ScopeReply
 )

@@ -7,10 +7,11 @@ from typing import Annotated, TypeAlias
 
 from msgspec import Meta
 
+from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.vocabulary import Role, Verdict
 from p2pledger.network.api import LineNumber
 from p2pledger.primitives.codec import Record
-from p2pledger.primitives.ids import U64, Bytes16, Signature
+from p2pledger.primitives.ids import U64, Bytes16, Bytes32, Signature
 
 NAME_CHARACTERS_MAX = 100
 NAMES_AT_ONCE = 1_000
@@ -82,6 +83,26 @@ class KeepErasureLetter(Record, frozen=True, tag=193):
     letter: bytes
 
 
+class GetScope(Record, frozen=True, tag=194):
+    """Get the list of records that one entry in a patient's log covers. Reply: ScopeReply."""
+
+    pid: Bytes16
+    line: LineRef
+
+
+class AccessScope(Record, frozen=True):
+    """What opens the `scope_commit` of a log entry."""
+
+    salt: Bytes32
+    records: tuple[RecordRef, ...]
+
+
+class ScopeReply(Record, frozen=True, tag=191):
+    """The scope of an access, or None if this vault has not recorded a fetch under it."""
+
+    scope: AccessScope | None
+
+
 class Explanation(Record, frozen=True):
     """What the custodian knows about one log entry."""
 
@@ -98,5 +119,5 @@ class ExplainedReply(Record, frozen=True, tag=190):
     lines: tuple[Explanation, ...]
 
 
-PatientPrivacyRequest: TypeAlias = ExplainLines | Complain | KeepErasureLetter
+PatientPrivacyRequest: TypeAlias = ExplainLines | GetScope | Complain | KeepErasureLetter
 PrivacyRequest: TypeAlias = KeepStaffNames | PatientPrivacyRequest

@@ -17,6 +17,10 @@ PATIENCE_MS = 90_000
 CHROMIUM_QUIET = [
     *("--disable-gpu", "--disable-quic", "--no-first-run"),
     *("--disable-background-networking", "--disable-sync"),
+    # Each new window would render an address bar that nobody sees. This option replaces Playwright's own list.
+    "--disable-features=InitialWebUI,PreloadTopChromeWebUI,WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIReloadButton,"
+    "AvoidUnnecessaryBeforeUnloadCheckSync,DestroyProfileOnBrowserClose,DialMediaRouteProvider,GlobalMediaControls,"
+    "HttpsUpgrades,LensOverlay,MediaRouter,PaintHolding,Translate,OptimizationHints",
 ]
 FIREFOX_QUIET: dict[str, str | float | bool] = {
     "app.normandy.enabled": False,

@@ -20,6 +20,12 @@ from tests.browser.world import World, run, stage_of
 Visit = Callable[..., Visitor]
 
 
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
+    """Run the modules that share `world` last, so that its nodes do not idle beside the other modules' nodes."""
+    sharing = {one.path for one in items if one.path.parent == Path(__file__).parent and "world" in one.fixturenames}
+    items.sort(key=lambda one: one.path in sharing)
+
+
 @pytest.fixture(scope="package")
 def playwright() -> Iterator[Playwright]:
     expect.set_options(timeout=PATIENCE_MS)

@@ -145,6 +145,11 @@ def test_an_emergency_opens_the_newest_results_and_then_older_ones(hospitals: Ho
     expect(section(doctor, "Results")).to_contain_text(re.compile(r"are loaded \([345]\d\d\)"))
     doctor.press("Potassium")
     is_usable(doctor, "Reference range: 3.5", "history")
+    doctor.page.keyboard.press("Escape")
+    doctor.press("More records")
+    if hospital == B:
+        section(doctor, "Vaccinations").get_by_role("button", name="Load").click()
+    expect(section(doctor, "Vaccinations")).to_contain_text("None recorded.")
 
 
 def test_none_recorded_is_not_confused_with_not_shown(hospitals: Hospitals) -> None:

@@ -98,6 +98,11 @@ def test_an_emergency_is_named_reported_reviewed_answered_and_exported(demo: Dem
     expect(entry).to_contain_text("Physician")
     entry.get_by_text("Why?").click()
     patient.sees(WRITTEN)
+    entry.get_by_text("Which records?").click()
+    patient.type("Your password", PASSWORD)
+    patient.press("Show their names")
+    expect(entry).to_contain_text("Potassium")
+    expect(entry).to_contain_text("Your device has checked this list against the ledger")
     entry.get_by_text("recognise this").click()
     patient.type("What seems wrong?", "I was in <i>Łódź</i> that day.")
     can_use_anywhere(patient, "Send to the privacy officer")
@@ -119,6 +124,25 @@ def test_an_emergency_is_named_reported_reviewed_answered_and_exported(demo: Dem
     can_use_anywhere(patient, "complain to your data protection authority")
     patient.go("Block this person")
     patient.page.get_by_role("radio", name=name).check()
+
+
+def test_an_officer_finds_a_search_by_name_in_a_german_console(demo: Demo) -> None:
+    doctor = demo.staff("Doctor")
+    doctor.type("Patient's number", "fidel")
+    doctor.press("Find the patient")
+    doctor.sees("Matches: 1")
+
+    officer = demo.visit("de-CH")
+    officer.go("Datenschutz")
+    can_use_anywhere(officer, "Dringendstes zuerst")
+    officer.go("Suchen")
+    officer.type("Patientennummer", PATIENT_NUMBERS[A])
+    officer.press("Suchen")
+    expect(officer.page.get_by_role("row").filter(has_text="fidel")).to_contain_text(PEOPLE[PRACTITIONER])
+    can_use_anywhere(officer, "Wer Patienten nach Name")
+    officer.go("Zugriffe")
+    officer.page.get_by_role("row").filter(has_text="erlaubt").get_by_role("button").last.click()
+    can_use_anywhere(officer, "Behandlung (TREAT)")
 
 
 def reviews(officer: Visitor, doctor: str) -> None:

@@ -36,7 +36,7 @@ def test_a_patient_registers_allows_and_stops(visit: Visit, tmp_path: Path, rule
             patient.go("Allow somebody")
             patient.choose(f"Staff of {A}")
             patient.unlocks("I allow this")
-            patient.sees("It is written down.")
+            patient.sees("Saved. You can stop")
             patient.go("Who may look")
             patient.press("Stop access")
             patient.sees("You have stopped this.")

@@ -54,7 +54,7 @@ def stops_everything_and_ends_that(old: Visitor, ada: Visitor, card: GuardianCar
     old.go("Allow somebody")
     old.choose(f"Staff of {A}")
     old.unlocks("I allow this")
-    old.sees("It is written down.")
+    old.sees("Saved. You can stop")
 
 
 def test_guardians_move_a_patient_to_a_new_phone_unless_the_old_one_objects(world: World, visit: Visit) -> None:

@@ -5,6 +5,7 @@ A step is a tap, a filled field, or an opened link or QR code. The device's own 
 
 import re
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -12,13 +13,16 @@ from playwright.sync_api import Browser, WebSocketRoute, expect
 
 from p2pledger.demo.participants import INSURER, A, B, enter
 from p2pledger.demo.staff import PEOPLE, PRACTITIONER
+from p2pledger.portal.notices.addresses import open_addresses
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from tests.browser.browsers import PATIENCE_MS
 from tests.browser.conftest import Visit
 from tests.browser.hospital import Hospital, hospital_in
+from tests.browser.test_notices import Office
 from tests.browser.visitor import Visitor
 from tests.browser.world import run
+from tests.unit.portal.mailbox import running_mailbox
 
 pytestmark = [pytest.mark.pages, pytest.mark.timeout(600)]
 
@@ -141,6 +145,36 @@ def test_a_patient_joins_at_the_desk_and_gets_her_record_back_there(
     new.go("This device")
     new.press("Do not let the desk help")
     new.can_use("The desk cannot move my access")
+
+
+def test_the_command_prints_a_letter_whose_qr_code_claims_the_record(
+    hospital: Hospital, phone: Visit, visit: Visit, tmp_path: Path
+) -> None:
+    letter = tmp_path / "letter.html"
+    hospital.admits()
+    pid = hospital.world.stage.patient[A].did.hex()
+    hospital.world.types("patient", "claim-code", pid, "--letter", letter, "--portal", hospital.portal)
+    patient = phone()
+    patient.scans(visit(letter.as_uri(), device_scale_factor=3))
+    patient.sees("could take over your record")
+    patient.press("Claim my record")
+    patient.sees("Complete up to")
+
+
+def test_a_recovery_code_is_announced_by_e_mail(hospital: Hospital, phone: Visit, staff: Visit, tmp_path: Path) -> None:
+    number, clerk, patient, stage = hospital.admits(), staff("desk"), phone(), hospital.world.stage
+    joins(patient, clerk, number)
+    patient.go("This device")
+    patient.press("Let the desk help")
+    patient.sees("Do not let the desk help")
+    with open_addresses(stage.cluster.homes[A] / "notices", stage.organisations[A].custodian) as book:
+        book.add(stage.patient[A].did, "pat@example.org", "en", 0)
+    with running_mailbox("starttls", tmp_path) as mailbox, ExitStack() as running:
+        Office(hospital.world, mailbox, running).start()
+        finds(clerk, number)
+        clerk.type("type the number again", number)
+        clerk.press("Issue a recovery code")
+        assert "move your access to a new device" in mailbox.next().get_content()
 
 
 def test_a_letter_is_typed_in_another_language_and_a_new_phone_is_scanned(phone: Visit, staff: Visit) -> None:
@@ -317,7 +351,7 @@ def test_guardians_are_invited_and_recover_two_hospitals_by_links(hospital: Hosp
     old.unlocks()
     old.sees(f"{A}:")
     allows(old, f"Staff of {INSURER}")
-    old.sees("It is written down")
+    old.sees("Saved. You can stop")
     old.go("Who may look")
     old.can_use(f"Staff of {INSURER}")
     old.press("Stop access")

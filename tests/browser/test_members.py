@@ -47,5 +47,5 @@ def test_a_browser_believes_new_validators_and_registers_with_the_newcomer(visit
             patient.go("Allow somebody")
             patient.choose(f"Staff of {NEW}")
             patient.unlocks("I allow this")
-            patient.sees("It is written down.")
+            patient.sees("Saved. You can stop")
             patient.misses("Anything newer is missing")

@@ -58,7 +58,7 @@ def test_an_invited_patient_allows_looks_and_stops_by_keyboard(world: World, vis
     patient.page.keyboard.type("a finder's guess\n")
     patient.can_use("This is not the right password")
     patient.page.keyboard.type(PASSWORD + "\n")
-    patient.can_use("It is written down")
+    patient.can_use("Saved. You can stop")
     card = ConsentCard.load(patient.saves("Save their file").read_text())
     assert world.doctor_asks(pid, card=card) == Code.OK
     assert world.doctor_asks(pid, card=card, labels=[bytes(16)]) == Code.E_LABEL

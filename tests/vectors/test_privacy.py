@@ -1,9 +1,11 @@
-"""Complaints, staff names and findings keep their encodings, in which they are both sent and stored."""
+"""Complaints, staff names, scopes, searches and findings keep their encodings, as sent and as stored."""
 
 import json
 from pathlib import Path
 
+from p2pledger.health.records.commitments import RecordRef
 from p2pledger.portal.staff.officer.cases import Findings
+from p2pledger.portal.staff.search_log import StaffSearch
 from p2pledger.primitives.codec import encode
 from p2pledger.vault import privacy_wire as wire
 
@@ -20,6 +22,9 @@ def vectors() -> dict[str, str]:
         wire.ExplainedReply((wire.Explanation(name, ("physician",), ("allergy",), complaint),)),
         wire.Complain(pid, line, "Who?"),
         wire.KeepErasureLetter(pid, b"e" * 16, b"sealed"),
+        wire.GetScope(pid, line),
+        wire.ScopeReply(wire.AccessScope(b"s" * 32, (RecordRef(b"b" * 16, 3),))),
+        StaffSearch(1_000, "dr-weber", "Jörg Weber", "müller", False, (pid,)),
         Findings(b"s" * 32, "The ward confirms it.", "Rossi"),
     ]
     return {type(one).__name__: encode(one).hex() for one in messages}

@@ -120,7 +120,9 @@ def _run(connection: Connection, server: "MailServer", head: "Letterhead", bundl
     keys, folder = connection.organisation(), _folder(connection)
 
     async def work(ledger: LedgerClient) -> None:
-        feed = partial(open_feed, ledger.founding, ledger.nodes, keys.account, ["access"], epochs=ledger.epochs)
+        feed = partial(
+            open_feed, ledger.founding, ledger.nodes, keys.account, ["access", "recovery"], epochs=ledger.epochs
+        )
         sender = NoticeSender(ledger, feed, book, server, head, bundle_s)
         async with trio.open_nursery() as nursery:
             desk = PreferenceHandler(keys.organisation, ledger, book, server, head, sender.look_at, nursery)

@@ -101,7 +101,14 @@ from p2pledger.vault.portal_wire import (
     ReaderNotesReply,
     SpareKeysReply,
 )
-from p2pledger.vault.privacy_wire import Complain, ExplainLines, KeepErasureLetter, KeepStaffNames, PrivacyRequest
+from p2pledger.vault.privacy_wire import (
+    Complain,
+    ExplainLines,
+    GetScope,
+    KeepErasureLetter,
+    KeepStaffNames,
+    PrivacyRequest,
+)
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.service import Caller
 from p2pledger.vault.summary_wire import IdentifyPatient, ListPage, PatientKeyReply
@@ -367,7 +374,7 @@ def _patient_in(question: CustodianRequest) -> Bytes16 | None:
             return question.pid
         case ListProposed() | ProposeConsent() | ProposeEnd():
             return question.pid
-        case ExplainLines() | Complain() | KeepErasureLetter():
+        case ExplainLines() | GetScope() | Complain() | KeepErasureLetter():
             return question.pid
         case KeepReaderNote() | ListReaderNotes() | ExchangeSpareKeys():
             return question.pid

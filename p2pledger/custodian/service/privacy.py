@@ -8,6 +8,7 @@ import trio
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.patients import patient_status
+from p2pledger.custodian.service.access_scopes import AccessScopes
 from p2pledger.custodian.service.complaints import Complaints
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.erasure_letters import ErasureLetters, erasure_of
@@ -25,10 +26,12 @@ from p2pledger.vault.privacy_wire import (
     Complaint,
     ExplainedReply,
     ExplainLines,
+    GetScope,
     KeepErasureLetter,
     KeepStaffNames,
     LineRef,
     PrivacyRequest,
+    ScopeReply,
     StaffName,
 )
 from p2pledger.vault.wire import Done
@@ -43,7 +46,7 @@ class PrivacyRequests:
     ledger: Callable[[], LedgerClient]
     custodian: Custodian
 
-    async def answer(self, request: PrivacyRequest) -> Done | ExplainedReply:
+    async def answer(self, request: PrivacyRequest) -> Done | ExplainedReply | ScopeReply:
         """Handle one request. Raises Rejected, Unavailable or StoreError."""
         match request:
             case ExplainLines():
@@ -51,6 +54,9 @@ class PrivacyRequests:
                 return ExplainedReply(
                     tuple(await LogExplainer(self.tables, self.ledger, self.custodian).explain(lines))
                 )
+            case GetScope():
+                (line,) = await self._own_lines(request.pid, [request.line])
+                return ScopeReply(await trio.to_thread.run_sync(AccessScopes(self.tables).of, line))
             case Complain():
                 await self._own_lines(request.pid, [request.line])
                 complaint = Complaint(request.line, request.text, self.ledger().time.now_ms())

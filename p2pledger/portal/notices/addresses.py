@@ -16,6 +16,7 @@ from p2pledger.wallet.keyring import Custodian
 _TABLE = """CREATE TABLE IF NOT EXISTS patients (
     pid BLOB PRIMARY KEY, nonce BLOB, address BLOB, language TEXT, told INTEGER, mailed_s REAL
 ) WITHOUT ROWID"""
+_WARNINGS = "CREATE TABLE IF NOT EXISTS warnings (pid BLOB, recovery BLOB, PRIMARY KEY (pid, recovery)) WITHOUT ROWID"
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,9 +67,18 @@ class AddressBook:
         """Record that a patient has been notified up to a line. Do nothing if they were removed meanwhile."""
         self._run("UPDATE patients SET told = max(told, ?), mailed_s = ? WHERE pid = ?", told, mailed_s, pid)
 
+    def warned_of(self, pid: bytes) -> set[bytes]:
+        """Return the recoveries of which a patient has been warned."""
+        return {recovery for (recovery,) in self._run("SELECT recovery FROM warnings WHERE pid = ?", pid)}
+
+    def add_warning(self, pid: bytes, recovery: bytes) -> None:
+        """Record that a patient has been warned of a recovery. Do nothing if they were removed meanwhile."""
+        self._run("INSERT OR IGNORE INTO warnings SELECT pid, ? FROM patients WHERE pid = ?", recovery, pid)
+
     def remove(self, pid: bytes) -> None:
         """Delete a patient's entry, and overwrite its bytes in the file."""
         self._run("DELETE FROM patients WHERE pid = ?", pid)
+        self._run("DELETE FROM warnings WHERE pid = ?", pid)
 
     def _run(self, statement: str, *values: object) -> list[Any]:
         try:
@@ -91,6 +101,7 @@ def open_addresses(folder: Path, custodian: Custodian) -> Iterator[AddressBook]:
             path.chmod(0o600)
             store.execute("PRAGMA secure_delete = ON")
             store.execute(_TABLE)
+            store.execute(_WARNINGS)
         except (sqlite3.Error, OSError) as error:
             raise StoreError(f"{path}: {error}") from error
         yield AddressBook(store, custodian)

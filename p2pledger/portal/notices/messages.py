@@ -1,4 +1,4 @@
-"""Compose the two e-mails in the patient's language. Neither names a patient, a reader, a record or a time."""
+"""Compose the e-mails in the patient's language. None names a patient, a reader, a record or a time."""
 
 from dataclasses import dataclass
 
@@ -20,6 +20,10 @@ class Letterhead:
     def notice(self, reader: str, language: str) -> OutgoingMail:
         """Return the access notice. It is the same for one request or many, whether granted or refused."""
         return self._letter(reader, language, "asked", pages=self.pages)
+
+    def warning(self, reader: str, language: str) -> OutgoingMail:
+        """Return the warning that the desk or the guardians have started to replace the patient's key."""
+        return self._letter(reader, language, "recovery", pages=self.pages)
 
     def _letter(self, reader: str, language: str, kind: str, **values: str) -> OutgoingMail:
         say = Language(language).say

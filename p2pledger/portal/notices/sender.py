@@ -1,4 +1,4 @@
-"""Send a notice to each patient whose access log has grown.
+"""Send a notice to each patient whose access log has grown, and a warning if somebody is recovering their key.
 
 Whether a notice is due follows from the log itself: its length is compared with the last line that the patient was
 notified of. The event feed only says which log to check right away. So no notice is lost while this process, a node or
@@ -20,11 +20,16 @@ from p2pledger.health import state_keys
 from p2pledger.health.access.contracts import AccessDecided
 from p2pledger.health.access.leases import is_close
 from p2pledger.health.access.log import decode_head, decode_line
+from p2pledger.health.enrolment.desk_recovery import DeskRecovery, RecoveryOffered
+from p2pledger.health.identity.guardians import Guardianship
+from p2pledger.health.identity.recovery import RecoveryStarted
 from p2pledger.network.feed_api import Cursor
 from p2pledger.portal.notices.addresses import AddressBook
 from p2pledger.portal.notices.messages import Letterhead
 from p2pledger.portal.notices.smtp import DeliveryUnconfirmed, MailServer, OutgoingMail, RecipientRefused
+from p2pledger.primitives.codec import decode
 from p2pledger.primitives.ids import Height
+from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
 
 _log = structlog.get_logger()
 SWEEP_S = 3600.0
@@ -45,12 +50,26 @@ async def log_length(ledger: LedgerClient, pid: bytes) -> int:
     return 0 if head is None else decode_head(head).count
 
 
+async def pending_recoveries(ledger: LedgerClient, pid: bytes) -> set[bytes]:
+    """Return an id for each unfinished recovery of a patient's key, at the desk or by guardians."""
+    found = set[bytes]()
+    at_desk = await ledger.current(state_keys.desk_recovery(pid))
+    if at_desk and (code := decode(DeskRecovery, at_desk, STATE_VALUE_BYTES_MAX).pending):
+        found.add(code.code_key + code.due_ms.to_bytes(8))  # A cancelled code can be issued again.
+    guardians = await ledger.current(state_keys.guardianship(pid))
+    if guardians and (recovery := decode(Guardianship, guardians, STATE_VALUE_BYTES_MAX).pending):
+        found.add(recovery)
+    return found
+
+
 @dataclass(slots=True)
 class _Due:
     line: int = 0
     """The log is known to have at least this many lines, even if a lagging node reports fewer."""
     not_before: float = 0.0
     """The earliest time for the next attempt, on trio's clock."""
+    is_urgent: bool = False
+    """Whether a recovery has started since the last attempt."""
 
 
 @dataclass(eq=False)
@@ -71,7 +90,12 @@ class NoticeSender:
     def look_at(self, pid: bytes, line: int = 0) -> None:
         """Schedule a check of whether this patient is due a notice."""
         waiting = self._due.get(pid, _Due(not_before=trio.current_time()))
-        self._due[pid] = _Due(max(line, waiting.line), waiting.not_before)
+        self._due[pid] = _Due(max(line, waiting.line), waiting.not_before, waiting.is_urgent)
+        self._woken.set()
+
+    def warn(self, pid: bytes) -> None:
+        """Schedule a check for recoveries now, even if a notice is waiting to be bundled."""
+        self._due[pid] = _Due(self._due.get(pid, _Due()).line, trio.current_time(), is_urgent=True)
         self._woken.set()
 
     async def run(self) -> None:
@@ -92,13 +116,17 @@ class NoticeSender:
         """
         start = Cursor(Height((await self.ledger.status()).executed + 1), 0)
         for pid, told in self.book.progress().items():
-            if await log_length(self.ledger, pid) > told:
+            if await self._unwarned(pid):
+                self.warn(pid)
+            elif await log_length(self.ledger, pid) > told:
                 self.look_at(pid)
         with trio.move_on_after(SWEEP_S):
             async with self.feed(start) as notices:
                 async for notice in notices:
                     if isinstance(notice.event, AccessDecided) and self.book.get(notice.event.pid) is not None:
                         self.look_at(notice.event.pid, notice.event.sequence)
+                    elif isinstance(notice.event, RecoveryOffered | RecoveryStarted):
+                        self.warn(notice.event.pid)
 
     async def _deliver(self) -> None:
         wait_s = RETRY_FIRST_S
@@ -106,6 +134,7 @@ class NoticeSender:
             pid = await self._next_due()
             due = self._due.pop(pid)
             try:
+                await self._warn_of_recoveries(pid)
                 again_s = await self._notify(pid, due.line)
                 wait_s = RETRY_FIRST_S
             except RecipientRefused as error:
@@ -120,7 +149,8 @@ class NoticeSender:
                 again_s, wait_s = 0.0, min(2 * wait_s, RETRY_MOST_S)
             if again_s is not None:
                 self.look_at(pid, due.line)
-                self._due[pid].not_before = trio.current_time() + again_s
+                if not self._due[pid].is_urgent:
+                    self._due[pid].not_before = trio.current_time() + again_s
 
     async def _next_due(self) -> bytes:
         """Wait until a patient is due, and return the one who has waited longest."""
@@ -131,6 +161,18 @@ class NoticeSender:
                 await self._woken.wait()
             if pid is not None and self._due[pid].not_before <= trio.current_time():
                 return pid
+
+    async def _unwarned(self, pid: bytes) -> set[bytes]:
+        return await pending_recoveries(self.ledger, pid) - self.book.warned_of(pid)
+
+    async def _warn_of_recoveries(self, pid: bytes) -> None:
+        """Send one warning for each recovery. These are never bundled, because the time to object is limited."""
+        for recovery in await self._unwarned(pid) if self.book.get(pid) else ():
+            if (known := self.book.get(pid)) is not None:
+                is_confirmed = await self._send(pid, self.head.warning(known.address, known.language))
+                self.book.add_warning(pid, recovery)
+                if is_confirmed:
+                    _log.info("notice_sent")
 
     async def _notify(self, pid: bytes, line: int) -> float | None:
         """Send a notice if one is due. Return the seconds until the next check, or None if none is needed."""

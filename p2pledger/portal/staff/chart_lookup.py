@@ -10,18 +10,28 @@ from typing import Annotated, Any
 import msgspec
 import trio
 from msgspec import Meta
+from msgspec.structs import replace
 
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.coverage import CoverageQuery
 from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.gateway.http.client import ANSWER_BYTES_MAX
-from p2pledger.gateway.portal_wire import PEOPLE_TARGET, PortalAnswer, PortalRead, PortalStaff, SignedPortalRead, Target
+from p2pledger.gateway.portal_wire import (
+    PEOPLE_TARGET,
+    READER_TARGET,
+    PortalAnswer,
+    PortalRead,
+    PortalStaff,
+    SignedPortalRead,
+    Target,
+)
 from p2pledger.health import state_keys
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity, Organisation
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.staff.patient_names import PatientNames, search_words
 from p2pledger.portal.staff.record_requests import REASON_CHARACTERS_MAX, AskingDesk
+from p2pledger.portal.staff.search_log import SearchLog
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError
@@ -82,14 +92,35 @@ class ChartLookup:
         except Rejected as error:
             if error.code is not Code.E_NOT_FOUND:
                 raise
-            return {"exact": None, "gatewaySystem": system, **await self._by_name(call)}
+            found = await self._by_name(call)
+            await self._record(person, call, [bytes.fromhex(one["key"]) for one in found["matches"]])
+            return {"exact": None, "gatewaySystem": system, **found}
+        await self._record(person, call, [patient.did])
         exact = await self._locate(patient, call, system)
+        if exact["fhirId"] is not None:
+            exact["coverage"] = await self._coverage_at_gateway(person, call, patient.did, exact["coverage"])
         return {"exact": exact, "gatewaySystem": system, "matches": [], "isComplete": True}
 
     async def read(self, person: SignedIn, call: GatewayCall) -> bytes:
         """Return the gateway's encoded `PortalAnswer`. The gateway applies the consents and logs the access."""
         await self.asking.require_entitled(person, call.key, call.purpose, call.reason)
         return await self._send(person, call, call.target)
+
+    async def _record(self, person: SignedIn, call: FindCall, pids: list[bytes]) -> None:
+        await SearchLog(self.asking.house).add(person, call.text, pids, is_emergency=call.purpose == "BTG")
+
+    async def _coverage_at_gateway(
+        self, person: SignedIn, call: ChartCall, pid: bytes, of_device: dict[str, Coverage]
+    ) -> dict[str, Coverage]:
+        """Keep `full` only where it also holds at the gateway, which reads with its own key and limits for roles."""
+        if "full" not in of_device.values():
+            return of_device
+        answer = decode(PortalAnswer, await self._send(person, call, READER_TARGET), ANSWER_BYTES_MAX)
+        there = await self._coverage(replace(call, account=answer.body.hex()), pid) if answer.status == 200 else {}
+        return {
+            name: "limited" if level == "full" and there.get(name) != "full" else level
+            for name, level in of_device.items()
+        }
 
     async def _locate(self, patient: Identity, call: FindCall, system: str | None) -> dict[str, Any]:
         """Say where a patient's chart is. Our own patients are also named, if the reader may see any of the chart."""

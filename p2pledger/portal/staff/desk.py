@@ -66,7 +66,7 @@ class DeskConsole:
 
     async def describe(self, number: str) -> DeskPatient:
         """Describe the patient with this number, `SYSTEM|VALUE` or pid."""
-        pid, ledger = await self._find(number), self.employer.ledger()
+        pid, ledger = await self.find(number), self.employer.ledger()
         has_codes = self._desk().registry.sender.has_enrolment
         if pid is None:
             return DeskPatient("unknown", has_codes)
@@ -139,14 +139,14 @@ class DeskConsole:
             raise InvalidInput(f"a patient number has 1 to {IDENTIFIER_MAX} characters")
         return system if bar else self.employer.people, value
 
-    async def _find(self, number: str) -> bytes | None:
+    async def find(self, number: str) -> bytes | None:
         found, digits = await self._desk().find(self._identifier(number)), "".join(number.lower().split())
         if found is None and len(digits) == _PID_DIGITS and set(digits) <= set("0123456789abcdef"):
             return await self._desk().find(bytes.fromhex(digits))
         return found
 
     async def _require(self, number: str) -> bytes:
-        pid = await self._find(number)
+        pid = await self.find(number)
         if pid is None:
             raise Rejected(Code.E_NOT_FOUND, "no patient of this organisation has this number or id")
         return pid

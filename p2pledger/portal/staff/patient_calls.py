@@ -12,6 +12,7 @@ from p2pledger.health.consent.evaluator import CLINICAL_ROLES
 from p2pledger.portal.staff.bodies import read_body
 from p2pledger.portal.staff.desk import DeskConsole
 from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
+from p2pledger.portal.staff.search_log import SearchLog
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.portal.staff.visits import Visits
 from p2pledger.primitives.codec import encode
@@ -75,6 +76,8 @@ class PatientCalls:
     async def _find(self, person: SignedIn, request: Request) -> object:
         body = await read_body(request, _AboutPatient)
         await self._require(_CLERKS, person, body)
+        pid = await self.desk.find(body.patient)
+        await SearchLog(self.desk.employer).add(person, body.patient, [] if pid is None else [pid])
         return msgspec.to_builtins(await self.desk.describe(body.patient))
 
     async def _enrol(self, person: SignedIn, request: Request) -> None:

@@ -206,7 +206,7 @@ class _Asking:
             raise Refused(Code(receipt.code))
         decided = decision_of(receipt.executed)
         why = words.decision(decided.decision).rpartition(": ")[2]
-        await self.browser.tell("decided", decided.decision, why)
+        await self.browser.tell("decided", decided.decision, why, Code(decided.decision).name)
         if slip is not None and self.patient.organisation != wallet.organisation:
             await self._hand_over(KeepSlip(ticket.access_id, slip))
         return ticket if decided.is_allowed else None

@@ -13,7 +13,8 @@ from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
 from p2pledger.demo.gateway import served
-from p2pledger.gateway.portal_wire import PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
+from p2pledger.gateway.config import RoleLimitsSection
+from p2pledger.gateway.portal_wire import READER_TARGET, PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
 from p2pledger.gateway.serve import public_app
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.primitives.codec import decode
@@ -26,9 +27,9 @@ DOCTOR = PortalStaff("dr-weber", "TREAT", None, None)
 
 
 @asynccontextmanager
-async def with_portal(folder: Path) -> AsyncIterator[tuple[Place, PortalGateway]]:
+async def with_portal(folder: Path, **settings: Any) -> AsyncIterator[tuple[Place, PortalGateway]]:
     async with place_in(folder) as place, trio.open_nursery() as nursery:
-        setup = dataclasses.replace(place.setup, config=replace(place.setup.config, portal=True))
+        setup = dataclasses.replace(place.setup, config=replace(place.setup.config, portal=True, **settings))
         running = dataclasses.replace(place.running, registry=CollectorRegistry())
         for name in ("ann", "bob"):
             place.patient(name, observation(f"of-{name}"))
@@ -65,6 +66,13 @@ async def test_staff_need_a_consent_and_the_staff_list_and_are_logged(tmp_path: 
         assert await reads("ann") == (200, ["of-ann"])
         assert len(place.log("ann")) == 1
         assert await reads("bob") == await reads("ann", replace(DOCTOR, subject="cook")) == (403, [])
+
+
+@pytest.mark.parametrize(("limits", "status"), [({}, 200), ({"months": 12}, 204), ({"types": ("Patient",)}, 204)])
+async def test_the_portal_learns_if_limits_can_hide_records(tmp_path: Path, limits: Any, status: int) -> None:
+    async with with_portal(tmp_path, roles={"physician": RoleLimitsSection(**limits)}) as (place, gateway):
+        request = signed(place, place.organisation.account, READER_TARGET, staff=DOCTOR)
+        assert decode(PortalAnswer, await gateway.send(request), 100).status == status
 
 
 async def test_any_other_request_is_refused_with_its_reason(tmp_path: Path) -> None:

@@ -29,7 +29,7 @@ from p2pledger.portal.staff.officer.log_index import LogFilter, LogIndex
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.manifest import label_handle
 from p2pledger.vault.connection import open_vault
-from p2pledger.vault.privacy_wire import Complain, ExplainLines, KeepErasureLetter, KeepStaffNames, LineRef
+from p2pledger.vault.privacy_wire import Complain, ExplainLines, GetScope, KeepErasureLetter, KeepStaffNames, LineRef
 from p2pledger.wallet.consents import request_access
 from p2pledger.wallet.keyring import OrganisationWallet, Persona, Wallet
 from tests.unit.audit.test_accounting import line
@@ -105,6 +105,7 @@ async def test_a_complaint_is_answered_once_and_only_its_patient_sees_it(
         for pid in (anna.did, ben.did):
             assert await hospital.refusal(ben, Complain(pid, second, "")) is Code.E_ROLE
             assert await hospital.refusal(ben, ExplainLines(pid, (first,))) is Code.E_ROLE
+            assert await hospital.refusal(ben, GetScope(pid, first)) is Code.E_ROLE
 
         assert [one["text"] for one in (await hospital.post("complaints", isAnswered=False)).json()["complaints"]] == [
             "Who?"
@@ -254,3 +255,20 @@ def test_a_lease_is_one_row_even_if_its_close_was_indexed_first(tmp_path: Path) 
     for lines in ([close], [opening, close], [opening]):
         index.add(lines)
     assert list(index.lines(LogFilter())) == [replace(opening, n_records=40)]
+
+
+@pytest.mark.slow
+async def test_only_officers_see_who_searched_for_whom(tmp_path: Path) -> None:
+    async with hospital_in(tmp_path) as hospital:
+        anna, doctor = hospital.place.enrol("anna").did.hex(), await hospital.consoles.approved("dr-weber")
+        for text in (anna, anna, "Famous Person"):
+            await hospital.post("find-patient", by=doctor, text=text, purpose="TREAT", reason=None)
+
+        async def texts(**wanted: object) -> list[str]:
+            return [row["text"] for row in (await hospital.post("searches", **wanted)).json()["rows"]]
+
+        assert await texts() == await texts(subject="Dr-Weber") == ["Famous Person", anna]
+        assert await texts(patient=anna) == await texts(patient=anna, subject="dr-weber") == [anna]
+        assert await texts(start=1) == [anna]
+        assert await texts(subject="audit") == await texts(start=2) == []
+        await hospital.post("searches", 403, doctor)

@@ -3,6 +3,7 @@
 import smtplib
 from collections.abc import Iterator
 from pathlib import Path
+from time import time
 from types import SimpleNamespace
 from typing import Any
 
@@ -11,12 +12,15 @@ import trio
 from structlog.testing import capture_logs
 from trio.testing import MockClock
 
+from p2pledger.health import state_keys
+from p2pledger.health.enrolment.desk_recovery import DeskRecovery, RecoveryCode
 from p2pledger.portal.notices import preferences, sender, smtp
 from p2pledger.portal.notices.addresses import AddressBook, open_addresses
 from p2pledger.portal.notices.preferences import NoticeWish, PreferenceHandler
 from p2pledger.portal.notices.relay import ANSWER_S
 from p2pledger.portal.notices.sender import NoticeSender
 from p2pledger.portal.notices.smtp import DeliveryUnconfirmed, OutgoingMail
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Unavailable
 from tests.unit.portal.mailbox import Mailbox, running_mailbox
 from tests.unit.portal.test_notices import CUSTODIAN, HEAD, NOTICE, PID, READER, server_of
@@ -124,3 +128,26 @@ async def test_a_code_is_valid_unless_the_slow_server_fails_in_the_end(
     code = "".join(filter(str.isdigit, server.letters[0].text))[: preferences.CODE_DIGITS]
     problem = await handler._confirm(NoticeWish(bytes(16), bytes(16), PID, "confirm", code, "en"))
     assert (problem, added) == ((None, [PID]) if error is None else ("code", []))
+
+
+async def test_each_recovery_code_is_warned_of_once_while_a_notice_waits(
+    ledger: Any, book: AddressBook, autojump_clock: MockClock
+) -> None:
+    state, server = {}, SlowServer(1)
+
+    async def current(key: bytes) -> bytes | None:
+        return state.get(key)
+
+    ledger.current = current
+    book.add(PID, READER, "en", 0)
+    book.advance(PID, 0, time())
+    notices = NoticeSender(ledger, None, book, server, HEAD, bundle_s=86_400)
+    for due_ms, letters in ((5, 1), (5, 1), (6, 2)):
+        code = RecoveryCode(PID, bytes(16), bytes(32), bytes(32), due_ms, 9)
+        state[state_keys.desk_recovery(PID)] = encode(DeskRecovery(code))
+        notices.warn(PID)
+        with trio.move_on_after(60):
+            await notices._deliver()
+        assert server.letters == [HEAD.warning(READER, "en")] * letters
+    book.remove(PID)
+    assert not book.warned_of(PID)

@@ -81,7 +81,7 @@ export class GatewaySource implements Source {
   private readonly delivered = new Set<string>()
 
   /** `patient` is the FHIR id, or null if patients read their own chart. */
-  constructor(readonly name: string, private readonly get: Get, private readonly patient: string | null, private readonly coverage: (section: Section) => Coverage) {}
+  constructor(readonly name: string, private readonly get: Get, private readonly patient: string | null, readonly coverage: (section: Section) => Coverage) {}
 
   /** A section that fails does not keep the later ones from loading. The first failure is thrown at the end. */
   async *load(wanted: Wanted): AsyncGenerator<Page> {
@@ -190,7 +190,7 @@ export function withFewSearches(source: GatewaySource, get: Get, patient: string
     isOpen = true
     for (const { section } of wanted.filter((one) => !searched.includes(one))) {
       const records = (found ?? []).filter((one) => typesOf(section).includes(one.resourceType)).map((one) => recordOf(one, server))
-      yield { section, records, coverage: 'limited', hasMore: !SELECTORS[section].isEssential }
+      yield { section, records, coverage: source.coverage(section) === 'full' ? 'full' : 'limited', hasMore: !SELECTORS[section].isEssential }
     }
     yield* source.load(searched)
   }
@@ -198,6 +198,8 @@ export function withFewSearches(source: GatewaySource, get: Get, patient: string
   return { name: source.name, binary: (id) => source.binary(id), load: (wanted) => (isOpen ? source.load(wanted) : open(wanted)) }
 }
 
-/** Return a section's coverage at a gateway, whose own limits for roles can hide records that the consents allow. */
-export const staffCoverage = (byClass: Record<string, Coverage>) => (section: Section): Coverage =>
-  SELECTORS[section].classes.some((one) => byClass[one] === 'none') ? 'none' : 'limited'
+/** Return the weakest coverage among a section's classes. */
+export const staffCoverage = (byClass: Record<string, Coverage>) => (section: Section): Coverage => {
+  const levels = SELECTORS[section].classes.map((one) => byClass[one])
+  return levels.includes('none') ? 'none' : levels.every((one) => one === 'full') ? 'full' : 'limited'
+}

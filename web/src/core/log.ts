@@ -20,6 +20,8 @@ export interface Line {
   basis: string
   consent: Bytes | null
   records: number
+  /** The commitment to the list of records. Lines that an earlier release has stored lack it. */
+  scope?: Bytes
   /** The commitment to the written reason. */
   reason: Bytes | null
   /** Whether any validator reports that it released keys for it, or a gateway handed the records out. */
@@ -80,7 +82,7 @@ export function checkLog(pid: Bytes, head: Row | null, log: LogParts): Line[] {
   const lines = rows.map((line) => ({
     pid, number: number(line[1]), timeMs: number(line[4]), access: bytes(line[6]), person: maybe(bytes, line[8]),
     organisation: bytes(line[9]), purpose: text(line[10]), decision: number(line[11]), basis: text(line[12]),
-    consent: maybe(bytes, line[13]), records: number(line[16]), reason: maybe(bytes, line[18]),
+    consent: maybe(bytes, line[13]), records: number(line[16]), scope: bytes(line[17]), reason: maybe(bytes, line[18]),
     isEmpty: row(line[14]).length === 1 && equal(bytes(row(line[14])[0]), NO_RECORD),
     isReleased: released.has(hex(bytes(line[6]))) || [GATEWAY, OUTAGE, LEASE].includes(markOf(bytes(line[6]))),
   }))

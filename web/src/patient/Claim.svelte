@@ -60,7 +60,8 @@
   {@const found = usable}
   <Title text={told.at(found.hospital.name)} lead={told.why} />
   {#if hasWallet}<p class="note info">{told.own}</p>{:else if link}<OtherPortals {ledger} />{/if}
-  <label class="option"><input type="checkbox" bind:checked={allowsDesk} /> {words.device.deskAllowed}</label>
+  <label class="option"><input type="checkbox" aria-describedby="desk-risk" bind:checked={allowsDesk} /> {words.device.deskAllowed}</label>
+  <p id="desk-risk" class="soft small">{words.device.deskRisk}</p>
   <Protect action={told.action} use={(wallet, passphrase) => claimRecord(ledger, { ...found, allowsDesk }, wallet, passphrase).then(() => next())} />
 {:else}
   {@const found = usable}

@@ -44,6 +44,7 @@
       <section class="card">
         <h2>{told.desk(patient.house.name)}</h2>
         <p role="status">{isAllowed ? told.deskAllowed : told.deskForbidden}</p>
+        <p class="soft small">{told.deskRisk}</p>
         <Unlock action={isAllowed ? told.deskOff : told.deskOn} tone="plain" isFolded use={() => setDesk(!isAllowed)} />
       </section>
     {/if}

@@ -29,7 +29,7 @@
 <div class="purse">
   <strong>{told.kept(patient.house.name)}</strong>
   <Qr text={hex(view.pid)} label={told.card} />
-  <code>{hex(view.pid)}</code>
+  <p class="id" translate="no">{hex(view.pid).toUpperCase().match(/..../g)!.join(' ')}</p>
 </div>
 <p class="actions"><button onclick={() => print()}>{told.print}</button></p>
 <h2>{told.note}</h2>
@@ -38,3 +38,8 @@
   <label class="field">{told.content} <textarea bind:value={summary} rows="4" required maxlength="20000" spellcheck="false"></textarea></label>
   <Choice question={words.hospital} answers={Object.fromEntries(view.members.filter((one) => isHospital(one) || one === patient.house).map((one) => [hex(one.organisation), one.name]))} bind:chosen />
 </Form>
+
+<style>
+  /* Two lines of four groups, to be read out over the phone. */
+  .id { width: 20ch; font-family: monospace; font-size: 1rem; font-weight: 700; }
+</style>

@@ -1,4 +1,4 @@
-<!-- The records that a gateway showed under one line of the log, and whether the ledger proves that list complete. -->
+<!-- The records that a gateway showed or a vault served under one line of the log, and whether the ledger proves that list complete. -->
 <script lang="ts">
   import { type ShownList, shownUnder } from '../core/leases'
   import { type Line, isByGateway } from '../core/log'
@@ -6,6 +6,7 @@
   import Progress from '../parts/Progress.svelte'
   import { Task } from '../parts/task.svelte'
   import { words } from '../words'
+  import Later from './Later.svelte'
   import { type Patient } from './patient.svelte'
 
   const { patient, line }: { patient: Patient; line: Line } = $props()
@@ -13,6 +14,8 @@
   const TONES = { proven: 'success', stated: '', mismatch: 'warning' }
   const task = new Task()
   let list = $state.raw<ShownList | null>(null)
+  let isOpen = $state(false)
+  const hasVault = $derived(patient.ledger.hasVault(patient.persona.organisation))
 
   async function check() {
     const asked = line // A close that arrives meanwhile may cover more than this reply has.
@@ -21,7 +24,7 @@
   }
 </script>
 
-{#if isByGateway(line) && patient.ledger.hasVault(patient.persona.organisation)}
+{#if isByGateway(line) && hasVault}
   <details ontoggle={({ currentTarget }) => currentTarget.open && task.run(check)}>
     <summary>{told.title}</summary>
     <Progress {task} />
@@ -35,6 +38,11 @@
       </dl>
       {#if !list.records.length}<p class="soft">{told.nothing}</p>{/if}
     {/if}
+  </details>
+{:else if hasVault && line.scope && !line.decision && line.records && !line.isEmpty && line.basis !== 'owner'}
+  <details bind:open={isOpen}>
+    <summary>{told.title}</summary>
+    {#if isOpen}<Later>{#snippet children({ OpenedRecords })}<OpenedRecords {patient} {line} />{/snippet}</Later>{/if}
   </details>
 {/if}
 

@@ -10,6 +10,7 @@ import { bodyOf, commit } from '../core/operations'
 import { bytes, maybe, number, row, text, type Row } from '../core/rows'
 import { type Ledger } from '../ledger'
 import { Declined } from './server'
+import { told } from './words'
 
 /** `windows` are RecordWindows of p2pledger/vault/summary_wire.py. */
 export interface Wish { patient: string; windows: Value[]; purpose: string; reason: string | null }
@@ -95,7 +96,7 @@ export async function askFor(ledger: Ledger, reader: Persona, wish: Wish): Promi
         server.send(slip)
       } else {
         const access = accesses.at(-1) ?? fail('an answer without a request')
-        if (kind === 'decided') access.denial = fields[0] === 0 ? null : text(fields[1])
+        if (kind === 'decided') access.denial = fields[0] === 0 ? null : ((told.terms.denials as Record<string, string>)[text(fields[2])] ?? text(fields[1]))
         else access.sealed.push(...row(fields[0]).map((one) => row(unpack(bytes(one)))))
       }
     }

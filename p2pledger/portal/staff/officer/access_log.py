@@ -18,7 +18,7 @@ from p2pledger.custodian.service.staff_names import StaffId, StaffNames
 from p2pledger.health import state_keys
 from p2pledger.health.access.break_glass import Review, decode_emergency_access
 from p2pledger.health.access.log import LogLine
-from p2pledger.i18n import ENGLISH
+from p2pledger.i18n import ENGLISH, Language
 from p2pledger.portal.staff.directory import subjects_by_id
 from p2pledger.portal.staff.officer.charts import patient_number
 from p2pledger.portal.staff.officer.log_follower import LogFollower
@@ -86,7 +86,7 @@ class AccessLog:
     employer: Employer
     follower: LogFollower
 
-    async def search(self, search: LogSearch, start: int) -> LogPage:
+    async def search(self, search: LogSearch, start: int, language: Language = ENGLISH) -> LogPage:
         """Return a page of accesses, newest first."""
         (wanted, covered), index = await self._prepare(search), self.follower.index
         total, lines = await trio.to_thread.run_sync(
@@ -95,7 +95,7 @@ class AccessLog:
         verdicts: dict[str, str] = {
             line.access_id.hex(): found.verdict for line in lines if (found := await self.review_of(line))
         }
-        return LogPage(await self.rows(lines), verdicts, total, covered.from_ms, covered.until_ms)
+        return LogPage(await self.rows(lines, language), verdicts, total, covered.from_ms, covered.until_ms)
 
     async def export(self, search: LogSearch) -> bytes:
         """Return all matching accesses as CSV."""
@@ -128,7 +128,7 @@ class AccessLog:
         row = line.basis == "btg" and await self.employer.ledger().current(state_keys.broken_glass(line.access_id))
         return decode_emergency_access(row).review if row else None
 
-    async def rows(self, lines: Sequence[LogLine]) -> list[LogRow]:
+    async def rows(self, lines: Sequence[LogLine], language: Language = ENGLISH) -> list[LogRow]:
         """Describe log entries."""
         employer, custodian = self.employer, self.employer.wallet().custodian
         explainer = LogExplainer(employer.tables, employer.ledger, custodian)
@@ -149,16 +149,16 @@ class AccessLog:
                         access=line.access_id.hex(),
                         time_ms=line.time_ms,
                         patient=number_of(line.pid),
-                        reader=_reader(line, names),
+                        reader=_reader(line, names, language),
                         role=", ".join(roles_at(credentials[person], line)) if person else "",
                         organisation=""
                         if line.decision == Code.E_UNKNOWN_ACTOR
                         else organisations.get(line.organisation, line.organisation.hex()),
-                        purpose=document_terms.purpose(ENGLISH, line.purpose),
+                        purpose=document_terms.purpose(language, line.purpose),
                         outcome=_outcome(line),
-                        why=words.decision(line.decision).rpartition(": ")[2]
+                        why=_denial(line, language)
                         if line.decision
-                        else document_terms.basis(ENGLISH, line.basis, None),
+                        else document_terms.basis(language, line.basis, None),
                         records=0 if line.compartments == (NO_RECORD,) else line.n_records,
                         classes=classes_in(line, custodian),
                     )
@@ -201,14 +201,19 @@ class AccessLog:
         return {(own, did): subject for did, subject in subjects_by_id(self.employer.tables).items()}
 
 
-def _reader(line: LogLine, names: Mapping[StaffId, str]) -> str:
+def _reader(line: LogLine, names: Mapping[StaffId, str], language: Language) -> str:
     if person := staff_in(line):
         return names.get(person) or "-".join(map(bytes.hex, person))
     if line.basis == "owner" or line.actor == line.pid:
-        return "The patient"
+        return language.say("staff.log.readers.patient")
     if line.basis == "proxy":
-        return "The patient's proxy"
-    return "The organisation" if line.actor == line.organisation else "Somebody unknown"
+        return language.say("staff.log.readers.proxy")
+    return language.say("staff.log.readers.organisation" if line.actor == line.organisation else "looked.stranger")
+
+
+def _denial(line: LogLine, language: Language) -> str:
+    translated = {Code[name].value: text for name, text in language.group("terms.denials").items()}
+    return translated.get(line.decision) or words.decision(line.decision).rpartition(": ")[2]
 
 
 def _outcome(line: LogLine) -> Outcome:

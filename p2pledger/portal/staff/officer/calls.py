@@ -13,6 +13,7 @@ from p2pledger.custodian.daemon import replica_holder_names
 from p2pledger.custodian.erasure_versions import ErasurePlans
 from p2pledger.custodian.service.complaints import Complaints
 from p2pledger.health.vocabulary import ErasureBasis, Verdict
+from p2pledger.i18n import Language
 from p2pledger.network.api import LineNumber
 from p2pledger.node.home.home import Home
 from p2pledger.portal.staff.bodies import read_body
@@ -23,6 +24,7 @@ from p2pledger.portal.staff.officer.deletions import Deletions
 from p2pledger.portal.staff.officer.log_follower import LogFollower
 from p2pledger.portal.staff.officer.log_index import LogIndex
 from p2pledger.portal.staff.organisation import Employer
+from p2pledger.portal.staff.search_log import SearchLog
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.records.vault import Vault
@@ -41,11 +43,19 @@ class _Call(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=T
 class _Search(_Call, frozen=True):
     search: LogSearch
     start: Count = 0
+    language: str = "en"
+
+
+class _Searches(_Call, frozen=True):
+    subject: str = ""
+    patient: str = ""
+    start: Count = 0
 
 
 class _Case(_Call, frozen=True):
     pid: _Id
     which: LineNumber | _Id
+    language: str = "en"
 
 
 class _Findings(_Call, frozen=True):
@@ -105,9 +115,11 @@ class OfficerCalls:
     def all(self) -> dict[str, Callable[[SignedIn, Request], Awaitable[object]]]:
         """Return the calls by name, for `StaffRoutes.all`."""
         log, cases, deletions, unhex = self._log, self._cases, self._deletions, bytes.fromhex
+        searches = SearchLog(self._employer)
         return {
-            "log": self._call(_Search, lambda body, _: log.search(body.search, body.start)),
+            "log": self._call(_Search, lambda body, _: log.search(body.search, body.start, Language(body.language))),
             "log-export": self._call(_Search, lambda body, _: log.export(body.search)),
+            "searches": self._call(_Searches, lambda body, _: searches.page(body.subject, body.patient, body.start)),
             "case": self._call(_Case, lambda body, _: self._case(body)),
             "findings": self._call(
                 _Findings, lambda body, by: cases.keep_findings(Findings(unhex(body.salt), body.text, by))
@@ -141,7 +153,7 @@ class OfficerCalls:
 
     async def _case(self, body: _Case) -> object:
         which = body.which if isinstance(body.which, int) else bytes.fromhex(body.which)
-        return await self._cases.describe(await self._log.line(bytes.fromhex(body.pid), which))
+        return await self._cases.describe(await self._log.line(bytes.fromhex(body.pid), which), Language(body.language))
 
     async def _queue(self, body: _Queue) -> object:
         """List the open complaints, oldest first, or the answered ones, newest first."""

@@ -9,10 +9,12 @@ from p2pledger.audit.access_details import by_access, is_write
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.access_marks import stem_of
 from p2pledger.custodian.service.access_details import AccessDetails
+from p2pledger.custodian.service.access_scopes import AccessScopes
 from p2pledger.custodian.service.database import ROW_BYTES_MAX
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.records.commitments import commit
+from p2pledger.i18n import ENGLISH, Language
 from p2pledger.portal.staff.officer.access_log import AccessLog, LogRow
 from p2pledger.portal.staff.officer.charts import patient_name, record_titles
 from p2pledger.primitives.codec import Record, decode, encode
@@ -36,7 +38,7 @@ class Case(Struct, frozen=True, rename="camel"):
     row: LogRow
     patient_name: str | None
     records: list[str]
-    """From an emergency's access statement, or from a gateway. Other readers do not say which records they chose."""
+    """From an emergency's access statement, or from our own gateway or vault."""
     reason: str | None
     verdict: str | None
     findings: str | None
@@ -50,10 +52,10 @@ class Cases:
     log: AccessLog
     vault: Vault
 
-    async def describe(self, line: LogLine) -> Case:
+    async def describe(self, line: LogLine, language: Language = ENGLISH) -> Case:
         """Describe an entry that `AccessLog.line` has returned."""
         tables = self.log.employer.tables
-        (row,), review = await self.log.rows([line]), await self.log.review_of(line)
+        (row,), review = await self.log.rows([line], language), await self.log.review_of(line)
         statements = map(
             AccessStatement.load, await EmergencyReasons(tables).of(line.pid) if line.reason_commit else ()
         )
@@ -63,7 +65,8 @@ class Cases:
             if statement is not None:
                 statement.check(line)
             manifests = list(self.vault.chart(line.pid))
-            requested = record_titles(manifests, statement.records) if statement and row.records else []
+            scope = statement or AccessScopes(tables).of(line)
+            requested = record_titles(manifests, scope.records) if scope and row.records else []
             stored = None if review is None else tables.get(_FINDINGS, review.note_commit)
             findings = None if stored is None else decode(Findings, stored, ROW_BYTES_MAX)
             return Case(

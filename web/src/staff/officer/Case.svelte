@@ -1,6 +1,6 @@
 <!-- The facts of one access. `which` is its number in the patient's log, or an emergency's access id. -->
 <script lang="ts">
-  import { shown, words } from '../../words'
+  import { language, shown, words } from '../../words'
   import { ask } from '../server'
   import { type Case, OUTCOME_TONES, VERDICTS, VERDICT_TONES, employmentOf, patientOf, recordsOf } from './calls'
   import Failure from './Failure.svelte'
@@ -13,7 +13,7 @@
 </script>
 
 <div>
-  {#await ask<Case>('case', { account, pid, which })}
+  {#await ask<Case>('case', { account, pid, which, language })}
     <p role="status">{words.working}</p>
   {:then { row, patientName, records, reason, verdict, findings, reviewer }}
     <dl class="facts">

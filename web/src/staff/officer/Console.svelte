@@ -2,8 +2,8 @@
 <script lang="ts" module>
   import { told } from '../words'
 
-  const { review, complaints, log, deletions, disclosures } = told.nav
-  export const OFFICER_SCREENS = { review, complaints, log, deletions, disclosures }
+  const { review, complaints, log, searches, deletions, disclosures } = told.nav
+  export const OFFICER_SCREENS = { review, complaints, log, searches, deletions, disclosures }
 </script>
 
 <script lang="ts">
@@ -13,6 +13,7 @@
   import Complaints from './Complaints.svelte'
   import Disclosures from './Disclosures.svelte'
   import Log from './Log.svelte'
+  import Searches from './Searches.svelte'
   import Waiting from './Waiting.svelte'
 
   const { ledger, persona, screen }: { ledger: Ledger; persona: Persona; screen: string } = $props()
@@ -23,6 +24,8 @@
   <Complaints {account} />
 {:else if screen === 'log'}
   <Log {account} />
+{:else if screen === 'searches'}
+  <Searches {account} />
 {:else if screen === 'disclosures'}
   <Disclosures {account} />
 {:else if screen === 'review' || screen === 'deletions'}

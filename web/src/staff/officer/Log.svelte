@@ -2,7 +2,7 @@
   import { saveAs } from '../../files'
   import Table from '../../parts/Table.svelte'
   import Title from '../../parts/Title.svelte'
-  import { shown, words } from '../../words'
+  import { language, shown, words } from '../../words'
   import Job from '../Job.svelte'
   import { ask, post } from '../server'
   import { type LogPage, type LogRow, OUTCOME_TONES, VERDICTS, VERDICT_TONES, employmentOf, recordsOf } from './calls'
@@ -47,7 +47,7 @@
   </div>
 </form>
 
-{#await ask<LogPage>('log', { account, search, start })}
+{#await ask<LogPage>('log', { account, search, start, language })}
   <p class="note" role="status">{words.working}</p>
 {:then { rows, verdicts, total, fromMs, untilMs }}
   {#if fromMs !== 0}

@@ -1,0 +1,111 @@
+"""Record who looked up patients in the staff consoles, for the privacy officers.
+
+A search shows names and dates of birth without opening a record, so the chain never hears of it. Each search is
+appended to one numbered list for every filter that matches it, so a page costs the same however long the log is.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import product
+
+import structlog
+import trio
+from msgspec.structs import replace
+
+from p2pledger.custodian.service.database import ROW_BYTES_MAX, Rows
+from p2pledger.portal.staff.officer.charts import patient_number
+from p2pledger.portal.staff.organisation import Employer
+from p2pledger.portal.staff.sign_in import SignedIn
+from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.errors import StoreError
+
+_log = structlog.get_logger()
+PAGE = 50
+_REPEAT_MS = 10 * 60_000
+"""For this long, a repeat of somebody's last search is not recorded. The desk's screen repeats it while it waits."""
+_SEARCHES, _LISTS, _LENGTHS = "staff searches", "staff search lists", "staff search list lengths"
+
+
+class StaffSearch(Record, frozen=True):
+    """One search, and the patients whom it found."""
+
+    time_ms: int
+    subject: str
+    name: str
+    text: str
+    is_emergency: bool
+    pids: tuple[bytes, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class SearchLog:
+    """The searches of one organisation's staff. Its calls may raise StoreError."""
+
+    employer: Employer
+
+    async def add(self, person: SignedIn, text: str, pids: Sequence[bytes], *, is_emergency: bool = False) -> None:
+        """Record a search durably. Call this before showing its result. Only an emergency goes on unrecorded."""
+        now_ms = self.employer.ledger().time.now_ms()
+        search = StaffSearch(now_ms, person.subject, person.name, text, is_emergency, tuple(pids))
+        try:
+            await trio.to_thread.run_sync(self._append, search)
+        except StoreError as error:
+            if not is_emergency:
+                raise
+            _log.error("store_failed", error=str(error))
+
+    async def page(self, subject: str, patient: str, start: int) -> dict[str, object]:
+        """Return matching searches, newest first. An empty filter matches all. Raises Rejected(E_NOT_FOUND)."""
+        wanted = _list_name(subject.strip(), (await self.employer.patient(patient)).did if patient.strip() else b"")
+
+        def read() -> dict[str, object]:
+            with self.employer.tables.reading() as rows:
+                total = _length(rows, wanted)
+                places = range(total)[::-1][start : start + PAGE]
+                return {"total": total, "rows": [self._shown(rows, _search_at(rows, wanted, at)) for at in places]}
+
+        return await trio.to_thread.run_sync(read)
+
+    def _append(self, search: StaffSearch) -> None:
+        with self.employer.tables.transaction() as rows:
+            if _is_repeat(rows, search):
+                return
+            key = encode(_length(rows, _list_name("", b"")))
+            rows.put(_SEARCHES, {key: encode(search)})
+            for name in {_list_name(*one) for one in product(("", search.subject), (b"", *search.pids))}:
+                length = _length(rows, name)
+                rows.put(_LISTS, {name + encode(length): key})
+                rows.put(_LENGTHS, {name: encode(length + 1)})
+
+    def _shown(self, rows: Rows, search: StaffSearch) -> dict[str, object]:
+        return {
+            "timeMs": search.time_ms,
+            "subject": search.subject,
+            "name": search.name,
+            "text": search.text,
+            "isEmergency": search.is_emergency,
+            "patients": [patient_number(rows, self.employer.people, pid) for pid in search.pids],
+        }
+
+
+def _list_name(subject: str, pid: bytes) -> bytes:
+    return encode((subject.casefold(), pid))
+
+
+def _length(rows: Rows, name: bytes) -> int:
+    return decode(int, rows.get(_LENGTHS, name) or encode(0), ROW_BYTES_MAX)
+
+
+def _search_at(rows: Rows, name: bytes, place: int) -> StaffSearch:
+    key = rows.get(_LISTS, name + encode(place))
+    if key is None or (row := rows.get(_SEARCHES, key)) is None:
+        raise StoreError(f"entry {place + 1} is missing from the log of staff searches")
+    return decode(StaffSearch, row, ROW_BYTES_MAX)
+
+
+def _is_repeat(rows: Rows, search: StaffSearch) -> bool:
+    own = _list_name(search.subject, b"")
+    if not (length := _length(rows, own)):
+        return False
+    last = _search_at(rows, own, length - 1)
+    return 0 <= search.time_ms - last.time_ms < _REPEAT_MS and replace(last, time_ms=search.time_ms) == search

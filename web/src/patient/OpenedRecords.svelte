@@ -1,0 +1,58 @@
+<!-- Names the records of one vault access. The names are health data, so this needs an unlock and stores none of them. -->
+<script lang="ts">
+  import { type Entry, entryOf, newestFirst, resourceOf } from '../clinical/entries'
+  import { dateText } from '../clinical/fhir'
+  import { SECTIONS, sectionOf } from '../clinical/sections'
+  import { fromVault, recordKey } from '../clinical/source'
+  import { type Wallet } from '../core/keyring'
+  import { type Line } from '../core/log'
+  import { fetchScope } from '../core/scopes'
+  import { words } from '../words'
+  import { openChart } from './chart'
+  import { type Patient } from './patient.svelte'
+  import { vaultSource } from './sources'
+  import Unlock from './Unlock.svelte'
+
+  const { patient, line }: { patient: Patient; line: Line } = $props()
+  /** Null if the vault has no list. */
+  let found = $state.raw<{ entries: Entry[]; total: number } | null>()
+
+  async function describe(wallet: Wallet, keys: Set<string>): Promise<Entry[]> {
+    const chart = await openChart(patient, wallet)
+    const listed = chart.listed.filter((one) => keys.has(recordKey(one.batch, one.index)))
+    const sections = new Map(listed.map((one) => [recordKey(one.batch, one.index), sectionOf(one.resourceClass, one.type)]))
+    const source = vaultSource(patient, wallet, () => {})
+    const records = (await (await chart.fetch(listed))(listed)).map(fromVault)
+    const loaded = records.map((record) => ({ record, source, section: sections.get(record.key)!, resource: resourceOf(record) }))
+    const drugs = Map.groupBy(loaded.filter((one) => one.section === 'drugs'), (one) => one.resource?.id)
+    return loaded.map((one) => entryOf(one, (id) => (drugs.get(id)?.length === 1 ? drugs.get(id)![0]!.resource : null))).sort(newestFirst)
+  }
+
+  async function use(wallet: Wallet) {
+    const refs = await patient.ledger.atVault(patient.persona, (vault) => fetchScope(vault, patient.persona.did, line))
+    found = refs && { entries: await describe(wallet, new Set(refs.map((ref) => recordKey(...ref)))), total: refs.length }
+  }
+</script>
+
+{#if found}
+  {@const bySection = Map.groupBy(found.entries, (one) => one.section)}
+  {@const missing = found.total - found.entries.length}
+  <p class="note {missing ? 'warning' : 'success'}" role="status">{missing ? words.entry.unnamed(words.count(missing)) : words.leases.proven}</p>
+  <dl>
+    {#each SECTIONS.filter((one) => bySection.has(one)) as section (section)}
+      <dt>{words.chart.sections[section]}</dt>
+      {#each bySection.get(section)! as entry (entry.record.key)}
+        <dd>{entry.title} <span class="soft small">{[entry.date && dateText(entry.date), !entry.isCurrent && entry.badges[0]?.text].filter(Boolean).join(' · ')}</span></dd>
+      {/each}
+    {/each}
+  </dl>
+{:else if found === null}
+  <p class="note" role="status">{words.entry.noList}</p>
+{:else}
+  <Unlock action={words.entry.show} tone="plain" {use} />
+{/if}
+
+<style>
+  dt { margin-top: 0.6rem; font-weight: 600; }
+  dd { margin: 0; overflow-wrap: anywhere; }
+</style>
