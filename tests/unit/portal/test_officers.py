@@ -261,14 +261,17 @@ def test_a_lease_is_one_row_even_if_its_close_was_indexed_first(tmp_path: Path) 
 async def test_only_officers_see_who_searched_for_whom(tmp_path: Path) -> None:
     async with hospital_in(tmp_path) as hospital:
         anna, doctor = hospital.place.enrol("anna").did.hex(), await hospital.consoles.approved("dr-weber")
-        for text in (anna, anna, "Famous Person"):
-            await hospital.post("find-patient", by=doctor, text=text, purpose="TREAT", reason=None)
+        clerk = await hospital.consoles.approved("clerk")
+        for _ in range(2):
+            await hospital.post("desk/find", by=clerk, patient=anna)
+        await hospital.post("find-patient", by=doctor, text="Famous Person", purpose="TREAT", reason=None)
 
         async def texts(**wanted: object) -> list[str]:
             return [row["text"] for row in (await hospital.post("searches", **wanted)).json()["rows"]]
 
-        assert await texts() == await texts(subject="Dr-Weber") == ["Famous Person", anna]
-        assert await texts(patient=anna) == await texts(patient=anna, subject="dr-weber") == [anna]
+        assert await texts() == ["Famous Person", anna]
+        assert await texts(subject="Dr-Weber") == ["Famous Person"]
+        assert await texts(patient=anna) == await texts(patient=anna, subject="clerk") == [anna]
         assert await texts(start=1) == [anna]
-        assert await texts(subject="audit") == await texts(start=2) == []
+        assert await texts(patient=anna, subject="dr-weber") == await texts(start=2) == []
         await hospital.post("searches", 403, doctor)
