@@ -57,6 +57,8 @@ class ValidatorFigures(msgspec.Struct, frozen=True):
     """Consensus messages verified per transaction."""
     commits_per_tx: float | None = None
     """Durable writes to the ledger store per transaction."""
+    engine_thread_us_per_tx: float | None = None
+    """The CPU time of the engine's thread, which limits throughput however many cores there are."""
 
 
 class CatchUp(msgspec.Struct, frozen=True):
@@ -345,6 +347,7 @@ def _figures(
         sent_bytes_per_tx=(after.sent_bytes - before.sent_bytes) / executed,
         written_bytes_per_tx=written,
         votes_per_tx=checked.get("vote", 0) / executed,
+        engine_thread_us_per_tx=1e6 * (after.engine_thread_s - before.engine_thread_s) / executed or None,
         commits_per_tx=(after.commits - before.commits) / executed,
     )
 

@@ -55,6 +55,8 @@ class Counters(msgspec.Struct, frozen=True):
     """Executed transactions that are not yet in the state store."""
     map_bytes: int | None = None
     """The part of `rss_bytes` that belongs to LMDB's memory maps."""
+    engine_thread_s: float = 0.0
+    """The part of `cpu_s` that the engine's thread used. Releases before 0.3.0 do not report it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -321,6 +323,7 @@ def parse_counters(text: str, own: Usage) -> Counters:
         height=int(plain.get("p2pledger_consensus_height", 0)),
         is_primary=plain.get("p2pledger_consensus_is_primary", 0) == 1,
         commits=int(plain.get("p2pledger_store_commits_total", 0)),
+        engine_thread_s=plain.get("p2pledger_node_engine_thread_cpu_seconds_total", 0.0),
         unflushed=int(plain.get("p2pledger_execution_unflushed_transactions", 0)),
     )
 

@@ -16,7 +16,7 @@ from p2pledger.chain.continuation import NextGenesis
 from p2pledger.chain.epoch_config import EpochConfigs, NextEpochConfig, first_epoch_config
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.receipt import Executed, effects_root
-from p2pledger.chain.transaction import Transaction, parse
+from p2pledger.chain.transaction import Transaction, parse_all
 from p2pledger.engine.lines.store import LineSource, LineStore, loose_rows, verified_row
 from p2pledger.engine.lines.view import StateWithLines
 from p2pledger.engine.ports import LedgerStore, PruningStep, StateFlush, StateSnapshot, StateStore
@@ -552,7 +552,7 @@ def _root_key(height: int) -> bytes:
 
 def _parsed(data: bytes) -> tuple[Batch, list[Transaction]]:
     batch = parse_batch(data)
-    return batch, [parse(item) for item in batch.transactions]
+    return batch, parse_all(batch.transactions)
 
 
 def parse_bodies(bodies: Iterable[bytes]) -> Bodies:

@@ -235,8 +235,11 @@ class Receipts:
         if self._awaited or self._submitted:
             found: dict[ReceiptWaiter, list[tuple[int, Executed]]] = {}
             for executed, key in zip(block.receipts, block.keys, strict=True):
-                submitted = self._submitted.pop(executed.receipt.transaction, None)
-                for wanted in (executed.receipt.transaction, key):
+                own = executed.receipt.transaction
+                if own not in self._awaited and key not in self._awaited and own not in self._submitted:
+                    continue  # Most transactions were submitted to other nodes.
+                submitted = self._submitted.pop(own, None)
+                for wanted in (own, key):
                     others = self._awaited.pop(wanted, None)
                     while others is not None:
                         waiting, place, transaction, others = others

@@ -1,5 +1,6 @@
 """Collect what the ops port serves: current values for the metrics, and the checks behind /readyz."""
 
+import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
@@ -114,6 +115,7 @@ class MetricsCollector:
         metrics = self.metrics
         for kind, counter in metrics.verify_signatures.items():
             self._count(counter, self.verifier.checked[kind])  # type: ignore[index]  # the same kinds
+        self._count(metrics.node_engine_thread_cpu_seconds, time.thread_time())
         for kind, spent_s in self.verifier.cpu_s.items():
             self._count(metrics.node_cpu_seconds[f"verify_{kind}"], spent_s)
         for phase, spent_s in self.driver_cpu_s.items():

@@ -30,6 +30,7 @@ class Metrics:
     node_ready: Gauge
     node_troubles: dict[ProblemKind, Gauge]
     node_cpu_seconds: dict[str, Counter]
+    node_engine_thread_cpu_seconds: Counter
 
     consensus_height: Gauge
     consensus_epoch: Gauge
@@ -143,6 +144,10 @@ def make_metrics(registry: CollectorRegistry | None = None) -> Metrics:
         ),
         node_cpu_seconds=by_kind(
             "node_cpu_seconds", "CPU time used by the node, in seconds, by phase", "phase", PHASES
+        ),
+        node_engine_thread_cpu_seconds=counter(
+            "node_engine_thread_cpu_seconds",
+            "CPU time used by the thread that runs the engine and the network, in seconds; more cores cannot share it",
         ),
         consensus_height=gauge("consensus_height", "Height of the last committed block"),
         consensus_epoch=gauge("consensus_epoch", "Epoch to which the next block will belong"),

@@ -106,10 +106,10 @@ def test_every_place_is_answered_once_and_as_single_submits_are(transactions: li
 
 
 def test_what_one_block_decides_is_one_reply() -> None:
-    """Two hundred places: one round of refusals, one block, two replies, four jobs for the verifier."""
+    """Two hundred places: one round of refusals, one block, two replies, one job for the verifier."""
     at = begun()
     asked = Asked(at, [*(transaction(nonce) for nonce in range(3, 203)), b"no transaction"]).send()
-    assert len(at.jobs) == 4 and max(len(job.transactions) for job in at.jobs) == 64
+    assert [len(job.transactions) for job in at.jobs] == [200]
     at.settle()
     assert [(len(reply.receipts), len(reply.refusals)) for reply in asked.replies] == [(0, 1), (200, 0)]
 

@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 from pathlib import Path
+from threading import Event
+from typing import Any
 
 import pytest
 import trio
@@ -9,7 +11,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.engine.signature_checks import SignatureChecker
-from p2pledger.node.verifier import CHUNK, Submission, Verifier
+from p2pledger.node.verifier import CHUNK, CHUNK_SIGNATURES, Submission, Verifier
 from p2pledger.primitives.errors import Rejected
 from p2pledger.rules import KNOWN
 from tests.unit.node.lone import home_of_one, lone_node
@@ -65,3 +67,48 @@ async def test_a_few_are_checked_on_the_spot_but_overtake_nothing(
         verifier.check_few()
         await done.wait()
     assert order == ["alone", "many", "later"]
+
+
+class GatedJobs:
+    """Three full jobs for a verifier. Each blocks its thread until the test lets it end."""
+
+    def __init__(self, folder: Path, threads: int) -> None:
+        self.started = [Event() for _ in range(3)]
+        self.may_end = [Event() for _ in range(3)]
+        self.send, self.delivered = trio.open_memory_channel[int](3)
+        self.verifier = Verifier(self, lambda _: None, threads)  # type: ignore[arg-type]
+        with lone_node(home_of_one(folder / "lone")) as lone:
+            self._transactions = [lone.registration(number + 1) for number in range(3)]
+        for number, one in enumerate(self._transactions):
+            job = Submission([one] * CHUNK_SIGNATURES, lambda _, number=number: self.send.send_nowait(number))
+            self.verifier.ask_submission(job)
+
+    def submitted(self, transactions: Sequence[Any]) -> list[None]:
+        number = self._transactions.index(transactions[0])
+        self.started[number].set()
+        assert self.may_end[number].wait(60)
+        return [None] * len(transactions)
+
+
+async def test_a_thread_takes_its_next_job_while_the_engine_is_busy(tmp_path: Path, nursery: trio.Nursery) -> None:
+    """It also reports each result without waiting for its queue to empty."""
+    jobs = GatedJobs(tmp_path, threads=1)
+    nursery.start_soon(jobs.verifier.run)
+    assert await trio.to_thread.run_sync(jobs.started[0].wait, 60)
+    jobs.may_end[0].set()
+    jobs.may_end[1].set()
+    assert jobs.started[2].wait(60)  # This blocks the event loop, as executing a block does.
+    assert [await jobs.delivered.receive() for _ in range(2)] == [0, 1]
+    jobs.may_end[2].set()
+    assert await jobs.delivered.receive() == 2
+
+
+async def test_results_keep_their_order_when_a_later_job_ends_first(tmp_path: Path, nursery: trio.Nursery) -> None:
+    jobs = GatedJobs(tmp_path, threads=2)
+    nursery.start_soon(jobs.verifier.run)
+    jobs.may_end[1].set()
+    assert await trio.to_thread.run_sync(jobs.started[2].wait, 60)
+    await wait_all_tasks_blocked()
+    jobs.may_end[2].set()
+    jobs.may_end[0].set()
+    assert [await jobs.delivered.receive() for _ in range(3)] == [0, 1, 2]
