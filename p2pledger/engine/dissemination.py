@@ -88,6 +88,9 @@ class Dissemination:
         """When a block with batches was last committed."""
         self.waited_ms = 0
         """How long that block's oldest batch had waited, which is the latency that clients currently see."""
+        self.was_alone = False
+        """Whether that block had a single transaction, which did not come right after another block's."""
+        self._ordered_height: int | None = None
 
     def follow(self, charter: EpochConfig) -> None:
         """Start a new epoch, and drop the batches of nodes that left the validator set. Their clients will go
@@ -325,8 +328,12 @@ class Dissemination:
         ordered = [pooled for key in header.batches if (pooled := self.pool.remove(key)) is not None]
         self._own_unordered.difference_update(header.batches)
         if header.batches:
-            self.ordered_ms = self._timers.monotonic_ms
+            before_ms, self.ordered_ms = self.ordered_ms, self._timers.monotonic_ms
             self.waited_ms = max((self.ordered_ms - pooled.held_since_ms for pooled in ordered), default=0)
+            pause_ms = self.ordered_ms - self.waited_ms - before_ms
+            is_stream = self._ordered_height == header.height - 1 and pause_ms < limits.QUIET_MS
+            self.was_alone = not is_stream and sum(len(transactions) for _, transactions in bodies) == 1
+            self._ordered_height = header.height
         if own_ms := [pooled.held_since_ms for pooled in ordered if pooled.is_own]:
             self.rounds.record(self.ordered_ms - max(own_ms))
         self._note_overtaken(ordered)

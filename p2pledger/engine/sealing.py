@@ -59,6 +59,10 @@ class SealPolicy:
         return not self._is_on_demand or executor.checkpoint > published or self._wanted > executor.checkpoint
 
     def earliest_ms(self) -> int:
+        """Return when a seal that is due may begin. After a lone transaction, no other is worth waiting for."""
+        return self._batches.ordered_ms if self._is_on_demand and self._batches.was_alone else self._quiet_ms()
+
+    def _quiet_ms(self) -> int:
         """Return when the chain will have been idle for long enough to be sealed.
 
         We wait as long as the last transactions took, because their clients send the next ones only then. The wait
@@ -102,7 +106,7 @@ class SealPolicy:
             self._asked = None
             self._timers.cancel(_DEADLINE)
             return
-        self._idle = executor.executed, self.earliest_ms()
+        self._idle = executor.executed, self._quiet_ms()
         if self._unsealed is None or self._unsealed[0] != executor.checkpoint:
             self._unsealed = executor.checkpoint, now_ms
         latest_ms = self._unsealed[1] + UNSEALED_MS_MAX

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 import trio
 
+from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.engine.engine import Engine
 from p2pledger.health.records import erasure
 from p2pledger.network.api import NODE
@@ -21,6 +22,7 @@ from p2pledger.node.keys.share_release import ShareReleaseHandler
 from p2pledger.node.keys.threshold_key import ThresholdKeyTask
 from p2pledger.node.monitoring.metrics import Metrics
 from p2pledger.node.peer_directory import validator_peers
+from p2pledger.primitives.ids import NodeId
 from p2pledger.state.view import StateView
 
 ERASURES_MAX = 1_000
@@ -44,6 +46,7 @@ class HealthServices:
         """Connect the components. `home` returns the node's home with its current settings."""
         assert stores.keys is not None, "the key stores are opened for every chain of the health application"
         self._home, self._engine, self._metrics = home, engine, metrics
+        self._peers: tuple[Home, EpochConfig, frozenset[NodeId]] | None = None
         environment = driver.environment
         self.sharing = ThresholdKeyTask(
             engine,
@@ -54,7 +57,7 @@ class HealthServices:
             post=driver.post,
             news=receipts.news,
             begins=home().config.release.begin == "auto",
-            peers=lambda charter: validator_peers(home(), charter),
+            peers=self._validator_peers,
         )
         self.depositing = DepositHandler(
             engine,
@@ -78,6 +81,13 @@ class HealthServices:
             started_at=stores.ledger.tip(),
             threads=driver.verify_threads,
         )
+
+    def _validator_peers(self, charter: EpochConfig) -> frozenset[NodeId]:
+        """Cache the peers, which are needed after every block but change only with the settings or the epoch."""
+        home = self._home()
+        if self._peers is None or self._peers[0] is not home or self._peers[1] is not charter:
+            self._peers = home, charter, validator_peers(home, charter)
+        return self._peers[2]
 
     def extend(self, server: LedgerServer) -> Server:
         """Return a server that answers the health application's requests as well as the ledger's."""

@@ -8,6 +8,7 @@ from p2pledger.engine.sealing import UNSEALED_MS_MAX
 from p2pledger.messages import SealRequest
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
+from p2pledger.sim.faults import Faults
 from p2pledger.sim.world import World
 
 
@@ -104,3 +105,16 @@ def test_a_trickle_of_transactions_is_sealed_every_minute():
         commit(world, UNSEALED_MS_MAX // 3)
     assert is_provable(world, height)
     assert not any(one.view_changes for one in engines(world))
+
+
+@pytest.mark.parametrize(("transactions", "is_prompt"), [(1, True), (5, False)])
+def test_no_timer_delays_the_proof_of_a_lone_transaction(transactions, is_prompt):
+    """Under load the primary still waits, because the next block would carry the roots."""
+    world = World(1, faults=Faults(delay_ms=(1, 1)), wants_proof=lambda _: True)
+    commit(world)
+    for _ in range(3):
+        height = max(world.heights()) + 1
+        for _ in range(transactions):
+            world.submit(1)
+        world.run_until(world.now + 20)
+        assert is_provable(world, height) == is_prompt
