@@ -3,6 +3,10 @@
 In a full mesh, each message crosses each link once. If a link is missing, the message is wrapped in a `Relay` signed
 with the origin's node key, and each receiver forwards it to those of its peers that have no link to the origin.
 
+Relaying doubles the signatures on a vote, and is useless when the missing node has crashed. So votes and batches go
+unwrapped while no peer reports a link to a node that we lack. Statuses are relayed even then: if a report was lost,
+the relayed status of the missing node shows that there is a way to it.
+
 Serial numbers stop relays from looping, so they must keep increasing across restarts. A node therefore reserves them on
 disk. Clocks cannot order its runs reliably, and if a lower serial reset what receivers remember, old relays could be
 replayed. If the node's disk is restored from a backup, its peers send it its own highest relay, and it continues above
@@ -15,7 +19,7 @@ from dataclasses import dataclass, field
 from p2pledger.chain.batch import Batch
 from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.chain.transaction import Transaction
-from p2pledger.messages import LiveLinks, PeerMessage, Relay
+from p2pledger.messages import Agreement, BatchPush, LiveLinks, PeerMessage, Relay
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Value, encode
 from p2pledger.primitives.crypto import Domain, SigningKey, signed_bytes, verify
@@ -34,6 +38,8 @@ so an origin sends fewer than SERIALS_EACH messages after the last one that we k
 """
 REMINDED_EACH = 16
 """If a node reuses relay serial numbers, we send it its highest relayed message once per this many reused serials."""
+UNWRAPPED_FROM_VERSION = 3
+"""Earlier protocol versions relay whenever a link is missing, so that their simulations can be repeated from a seed."""
 
 
 class Transmission(Value, frozen=True):
@@ -55,6 +61,9 @@ class Router:
         self.links: set[NodeId] = set()
         self.served: dict[NodeId, Height] = {}
         """The connected observers, with the heights that they report. They get replies, but no broadcasts."""
+        self._carriers: set[NodeId] = set()
+        """The peers that, since they last reported their links, relayed a message from a node that we do not reach."""
+        self._skips_useless_relays = False
         self._is_carried = True
         """Whether other nodes relay this node's messages, which they do only for members."""
         self._links_of: dict[NodeId, frozenset[NodeId]] = {}
@@ -73,6 +82,7 @@ class Router:
         """Switch to a new epoch's members."""
         nodes = frozenset(member.node for member in charter.validators.members)
         self.members, self._is_carried = nodes - {self.me}, self.me in nodes
+        self._skips_useless_relays = charter.rules >= UNWRAPPED_FROM_VERSION
 
     def link_up(self, node: NodeId) -> list[Transmission]:
         """Add a link, and announce our links to all peers.
@@ -86,11 +96,13 @@ class Router:
         """Remove a link, and tell the remaining peers our links."""
         self.links.discard(node)
         self._links_of.pop(node, None)
+        self._carriers.discard(node)
         return self._tell_links()
 
     def learn_links(self, node: NodeId, links: LiveLinks) -> None:
         """Record which live links a direct peer has."""
         self._links_of[node] = frozenset(links.nodes)
+        self._carriers.discard(node)
 
     def _tell_links(self) -> list[Transmission]:
         nodes = tuple(sorted(self.links))
@@ -98,18 +110,25 @@ class Router:
 
     @property
     def reaches_all(self) -> bool:
-        """Whether we have a link to every member.
+        """Whether we have a link to every member that a relay could reach.
 
-        A broadcast then needs no relaying, and so no serial number reserved on disk.
+        Votes and batches then need no relaying, and so no serial number reserved on disk.
         """
-        return bool(self.links) and self.members <= self.links
+        return bool(self.links) and (self.members <= self.links or self._is_relaying_useless())
+
+    def _is_relaying_useless(self) -> bool:
+        if not self._skips_useless_relays or self._carriers:
+            return False
+        reached = self.links | {self.me}
+        return all(peer in self._links_of and self._links_of[peer] <= reached for peer in self.links)
 
     def broadcast(self, message: PeerMessage) -> list[Transmission]:
         """Return the transmissions that send a message to all members, as a relay if a link is missing."""
         if not self.links:
             return []
         body = encode(message)
-        if self._is_carried and not self.members <= self.links:
+        is_direct = self.reaches_all if isinstance(message, Agreement | BatchPush) else self.members <= self.links
+        if self._is_carried and not is_direct:
             body = encode(self._relay(None, body))
         return [Transmission(tuple(sorted(self.links)), body)]
 
@@ -157,6 +176,8 @@ class Router:
             oldest = next(iter(seen))
             del seen[oldest]
             self._forgotten[relay.origin] = max(oldest, self._forgotten.get(relay.origin, -1))
+        if sender in self.links and relay.origin not in self.links:
+            self._carriers.add(sender)
         onward = self._onward(sender, relay)
         carried = [Transmission(onward, encode(relay))] if onward else []
         return (relay.body if relay.destination in {None, self.me} else None), carried

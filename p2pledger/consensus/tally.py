@@ -55,6 +55,11 @@ class VoteTally:
         slot = self._slots.get((ballot.view, ballot.height))
         return slot is not None and len(slot.seen.get(ballot.author, ())) >= 2
 
+    def has_author(self, ballot: Ballot) -> bool:
+        """Tell whether a vote by the same validator, for any block, has been counted at this view and height."""
+        place = (ballot.view, ballot.height)
+        return place in self._slots and ballot.author in self._slots[place].seen
+
     def quorums(self, view: View, q: int) -> list[tuple[Height, BlockHash]]:
         """Return the height and hash of every block with at least q votes in a view, lowest height first."""
         return sorted(

@@ -23,7 +23,7 @@ from p2pledger.engine.catchup import Catchup
 from p2pledger.engine.certificates import DEADLINE as CERTIFICATES
 from p2pledger.engine.dissemination import FETCH_RETRY_MS, Bodies, Dissemination, transmit
 from p2pledger.engine.epochs import EpochEndWatcher, load_epoch_configs
-from p2pledger.engine.events import Disconnect, EngineEffect, Note, Now, SignMessage, Stop, VerifyMessage, Write
+from p2pledger.engine.events import Disconnect, EngineEffect, Note, Now, SignMessage, Stop, Write
 from p2pledger.engine.evidence import DEADLINE as EVIDENCE
 from p2pledger.engine.evidence import Evidence
 from p2pledger.engine.executor import Executor, RootMismatch
@@ -53,6 +53,7 @@ from p2pledger.engine.signature_checks import SignatureChecker
 from p2pledger.engine.statesync.transfers import Transfers
 from p2pledger.engine.timers import Timers
 from p2pledger.engine.view_follower import ViewFollower
+from p2pledger.engine.vote_checks import VoteChecks
 from p2pledger.execution.contract import Rulebook
 from p2pledger.gossip import Router
 from p2pledger.mempool import Mempool
@@ -93,6 +94,8 @@ class Engine:
         self.validator, self._rules, self._life, self._ledger = validator, rules, life, ledger
         self._generations: dict[str, int] = {}
         self._stopped = self._is_performing = False
+        self._is_mere_vote = False
+        """Whether the present event only queued or counted a vote. In a large consortium, nearly all events do."""
         self._replica_events: deque[replica_event.Event] = deque()
         self.view_changes = 0
         executor = self.executor = Executor(self.charters, rules, ledger, state)
@@ -120,6 +123,7 @@ class Engine:
         seat = self.validator if self.validator in charter.validators else None
         replica, timers, router, executor = Replica(charter, seat), self._timers, self.router, self.executor
         self.replica = replica
+        self._votes = VoteChecks(replica)
         self.peer_activity = PeerActivity(replica, timers)
         self._watch = PrimaryWatch(replica, self._batches, timers)
         self._following = ViewFollower(replica, router, timers, self._tell)
@@ -183,11 +187,12 @@ class Engine:
         """Process an event and return the effects to perform, in order."""
         if self._stopped:
             return []
-        self._timers.now = now
+        self._timers.now, self._is_mere_vote = now, False
         done: list[EngineEffect] = []
         try:
             done.extend(self._dispatch(event, now))
-            done += self._after()
+            if not (self._is_mere_vote and all(isinstance(effect, on.VerifyMessage) for effect in done)):
+                done += self._after()
         except RootMismatch as error:
             # Persist the earlier writes, so that the ledger ends just below the disputed header, but send nothing.
             return [*(effect for effect in done if isinstance(effect, Write)), *self._halt(error)]
@@ -211,8 +216,7 @@ class Engine:
             case on.FromPeer():
                 return self._on_body(event.node, event.node, event.body)
             case on.MessageVerified():
-                self._following.on_peer_message(event.verified.signed.message)
-                return self._tell(replica_event.Received(event.verified))
+                return self._on_verified(event.verified)
             case on.MessageBad():
                 return self._on_bad(event)
             case on.BatchVerified():
@@ -388,8 +392,8 @@ class Engine:
         self.peer_activity.on_peer_message(origin, message)
         match message:
             case wire.Agreement():
-                if self.replica.wants_message(message.signed):
-                    yield VerifyMessage(origin, message.signed)
+                yield from self._votes.on_message(origin, message.signed)
+                self._is_mere_vote = self._votes.is_enabled
             case wire.Certified():
                 yield from self._heads.on_certificate(link, message.certificate)
             case wire.Status():
@@ -456,7 +460,14 @@ class Engine:
         except InvalidInput as error:
             yield Note("message_rejected", (("node", origin.hex()), ("reason", str(error))))
 
+    def _on_verified(self, verified: replica_event.Verified) -> Iterator[EngineEffect]:
+        self._following.on_peer_message(verified.signed.message)
+        yield from self._tell(replica_event.Received(verified))
+        yield from self._votes.on_verified(verified.signed.message)
+        self._is_mere_vote = self._votes.is_short_of_quorum(verified.signed.message)
+
     def _on_bad(self, event: on.MessageBad) -> Iterator[EngineEffect]:
+        yield from self._votes.on_failed(event.node)
         is_current = event.epoch == self.charters.newest.epoch
         self._batches.on_bad(event.batch, event.faulty_origin if is_current else None)
         blamed = event.node if event.is_forged else event.faulty_origin or event.node

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from p2pledger.consensus.journal import CommittedRecord, VoteRecord
-from p2pledger.consensus.messages import Prepare, Signed, statement
+from p2pledger.consensus.messages import Ballot, Prepare, Signed, statement
 from p2pledger.engine.archive import ArchivePart
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import (
@@ -23,6 +23,8 @@ from p2pledger.engine.events import (
     Flushed,
     FromPeer,
     LinesWritten,
+    MessageBad,
+    MessageVerified,
     Note,
     Now,
     OwnSigned,
@@ -42,6 +44,7 @@ from p2pledger.engine.executor import genesis_flush
 from p2pledger.engine.ports import AppendBlock, KeepCharter, LedgerWrite, PutBody, PutJournal, StateFlush
 from p2pledger.engine.retention import Retention
 from p2pledger.engine.statesync.install import install_staged_state
+from p2pledger.engine.vote_checks import SPARES_FROM_VERSION
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import StoreError
@@ -355,7 +358,8 @@ class SimNode:
         except _Crash:
             self.crash_for_a_while()
         self._world.acting = None  # Not reached after an exception, whose report names this node.
-        if self.busy_ms and self.engine is engine and not self._world.network.is_healed:
+        is_result = isinstance(event, MessageVerified | MessageBad)  # Its time was charged when the vote arrived.
+        if self.busy_ms and not is_result and self.engine is engine and not self._world.network.is_healed:
             self.stalled_until = max(self.stalled_until, self._world.now + self.busy_ms)
 
     def _perform(self, effects: list[EngineEffect]) -> None:
@@ -470,6 +474,16 @@ class SimNode:
             reached["crash during recovery"] += 1
         raise _Crash
 
+    def _verify(self, engine: Engine, job: VerifyMessage) -> EngineEvent | None:
+        """Verify a message. As in the driver, a busy node sees a vote's result only after the events already queued."""
+        self._situations.before_check(engine.replica, job.signed)
+        result = engine.checker.message(job)
+        keeps_spares = engine.replica.charter.rules >= SPARES_FROM_VERSION
+        if self._backlog and keeps_spares and isinstance(job.signed.message, Ballot):
+            self._backlog.append(result)
+            return None
+        return result
+
     def _perform_one(self, engine: Engine, effect: EngineEffect) -> EngineEvent | None:
         """Perform an effect, and return the event that results immediately, if any."""
         match effect:
@@ -478,8 +492,7 @@ class SimNode:
                     self._world.send(self, receiver, effect.transmission.body)
                 self._world.runner.sent(self.index, effect.transmission.body)
             case VerifyMessage():
-                self._situations.before_check(engine.replica, effect.signed)
-                return engine.checker.message(effect)
+                return self._verify(engine, effect)
             case VerifyBatch():
                 return engine.checker.batch(effect)
             case SignMessage():

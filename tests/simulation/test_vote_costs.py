@@ -1,0 +1,103 @@
+"""A block costs a quorum of signature checks, also while a validator is down, and no vote or evidence is lost (P23)."""
+
+from itertools import combinations, permutations
+
+import pytest
+
+from bench.votes import block_cost
+from p2pledger.consensus.messages import Prepare, Signed, statement
+from p2pledger.engine.events import FromPeer, Note, VerifyMessage
+from p2pledger.messages import Agreement, LiveLinks
+from p2pledger.primitives.codec import encode
+from p2pledger.sim.world import World
+
+BLOCK, RIVAL, THIRD = (bytes([number]) * 32 for number in range(3))
+
+
+class Receiver:
+    """Validator 0 of seven, with a quorum of five. Its signature checks finish only when the test says so."""
+
+    def __init__(self):
+        self.world = World(1, 7, rules=3)
+        self.engine = self.world.nodes[0].engine
+        self.jobs, self.notes = [], []
+
+    def handle(self, event):
+        effects = self.engine.handle(event, self.world.nodes[0].moment())
+        self.jobs += [one for one in effects if isinstance(one, VerifyMessage)]
+        self.notes += [one.name for one in effects if isinstance(one, Note)]
+
+    def vote(self, *authors, block=BLOCK, via=None, is_forged=False):
+        for author in authors:
+            key = self.world.consortium.consensus[author]
+            vote = Prepare(0, 0, 1, block, key.public)
+            signature = bytes(64) if is_forged else key.sign(statement(self.engine.chain, vote))
+            self.handle(FromPeer(self.world.nodes[via or author].id, encode(Agreement(Signed(vote, signature)))))
+
+    def finish_checks(self):
+        while self.jobs:
+            self.handle(self.engine.checker.message(self.jobs.pop(0)))
+
+    def is_prepared(self):
+        self.finish_checks()
+        return self.engine.replica.ballots.prepared_in(0) == [(1, BLOCK)]
+
+
+def test_a_forged_vote_is_replaced_by_a_spare():
+    node = Receiver()
+    node.vote(1, is_forged=True)
+    node.vote(2, 3, 4, 5, 6)
+    assert len(node.jobs) == 5
+    assert node.is_prepared()
+
+
+def test_forgeries_in_the_names_of_others_do_not_displace_their_votes():
+    node = Receiver()
+    node.vote(2, 3, 4, 5, 6, via=1, is_forged=True)
+    node.jobs.clear()
+    node.vote(2, 3, 4, 5, 6)
+    assert node.is_prepared()
+
+
+def test_an_equivocators_third_vote_is_replaced_by_a_spare():
+    node = Receiver()
+    node.vote(1, block=RIVAL, via=2)
+    node.vote(1, block=THIRD, via=2)
+    node.vote(1, 2, 3, 4, 5, 6)
+    assert node.is_prepared()
+
+
+@pytest.mark.parametrize("via", [6, 1])
+@pytest.mark.parametrize("order", list(permutations(range(3))))
+def test_a_vote_beyond_the_quorum_is_still_evidence(order, via):
+    node = Receiver()
+    node.vote(1, 2, 3, 4, 5)
+    steps = [lambda: node.vote(6), lambda: node.vote(6, block=RIVAL, via=via), node.finish_checks]
+    for index in order:
+        steps[index]()
+    assert node.is_prepared()
+    assert node.notes.count("equivocation_seen") == 1
+
+
+def test_a_block_costs_two_quorums_of_checks_and_a_crash_adds_nothing():
+    whole, degraded = block_cost(10, blocks=3), block_cost(10, crashed=1, blocks=3)
+    assert max(whole.signature_checks, degraded.signature_checks) <= 2 * 7 + 1
+    assert degraded.sent_bytes < whole.sent_bytes
+
+
+def test_relaying_resumes_although_the_reports_of_links_were_lost():
+    """With validator 3 down, every block needs the votes of 0 and 2, which only 1 connects."""
+    links = frozenset(frozenset(pair) for pair in combinations(range(4), 2) if pair != (0, 2))
+    world = World(1, links=links, rules=3)
+    world.run_until(1_000)
+    world.crash(3)
+    world.run_until(1_200)
+    ends = [world.nodes[0], world.nodes[2]]
+    for node in ends:
+        assert not node.engine.router.reaches_all
+        node.handle(FromPeer(world.nodes[1].id, encode(LiveLinks((node.id,)))))
+        assert node.engine.router.reaches_all
+    before = max(world.heights())
+    world.submit(0)
+    world.run_until(10_000)
+    assert all(node.ledger.tip() > before and not node.engine.router.reaches_all for node in ends)
