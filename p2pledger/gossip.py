@@ -244,6 +244,8 @@ class PooledBatch:
     arrived_ms: int | None = None
     """The wall-clock time at which the batch arrived, or None if it is our own or was loaded from disk."""
     is_own: bool = False
+    steps: int = 0
+    """The steps that count against its origin's share of the pool. The mempool limits those of our own batches."""
 
 
 @dataclass(slots=True)
@@ -257,6 +259,7 @@ class BatchPool:
     bytes_held: int = 0
     transactions: int = 0
     bytes_of: dict[NodeId, int] = field(default_factory=dict)
+    steps_of: dict[NodeId, int] = field(default_factory=dict)
     halvings: dict[NodeId, int] = field(default_factory=dict)
     """How many times each origin's share of the pool has been halved as a penalty for sending junk batches (P23)."""
     changes: int = 0
@@ -264,6 +267,8 @@ class BatchPool:
 
     def is_full(self, origin: NodeId, coming: int = 0) -> bool:
         """Tell whether an origin's share of the pool lacks room for a maximum-size batch, after `coming` more bytes."""
+        if self.steps_of.get(origin, 0) >= limits.POOL_STEPS_MAX:
+            return True
         return self.bytes_of.get(origin, 0) + coming + limits.BATCH_BYTES_MAX > self.share(origin)
 
     def share(self, origin: NodeId) -> int:
@@ -297,6 +302,7 @@ class BatchPool:
         self.bytes_held += len(pooled.data)
         origin = pooled.batch.origin
         self.bytes_of[origin] = self.bytes_of.get(origin, 0) + len(pooled.data)
+        self.steps_of[origin] = self.steps_of.get(origin, 0) + pooled.steps
         self.transactions += len(pooled.transactions)
         return True
 
@@ -307,6 +313,7 @@ class BatchPool:
             self.changes += 1
             self.bytes_held -= len(pooled.data)
             self.bytes_of[pooled.batch.origin] -= len(pooled.data)
+            self.steps_of[pooled.batch.origin] -= pooled.steps
             self.transactions -= len(pooled.transactions)
         return pooled
 

@@ -19,6 +19,7 @@ from p2pledger.engine.round_time import ADAPTIVE_FROM_VERSION, RoundTime
 from p2pledger.engine.timers import Timers
 from p2pledger.execution import keys, validator_set
 from p2pledger.execution.execute import BlockEffects
+from p2pledger.execution.steps import steps_of
 from p2pledger.execution.windows import UsedNumbers
 from p2pledger.gossip import BatchPool, PooledBatch, Router, Transmission
 from p2pledger.mempool import Mempool
@@ -247,6 +248,7 @@ class Dissemination:
             pooled = PooledBatch(
                 event.id, event.batch, event.transactions, event.data, now.monotonic_ms, arrived_ms=now.wall_ms
             )
+            pooled.steps = steps_of(self._executor.application, event.transactions)
             self.pool.add(pooled, is_wanted)
 
     def announce(self, nodes: Iterable[NodeId]) -> Iterator[EngineEffect]:

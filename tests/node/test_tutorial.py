@@ -1,4 +1,4 @@
-"""docs/tutorial.md works when it is pasted into one shell, and prints what the page shows.
+"""The tutorial and the contracts guide work when they are pasted into one shell, and print what their pages show.
 
 The commands are taken from the page. Only the ports are changed, so that the test can run beside others, and `.venv`
 is prepared in advance, so that nothing is downloaded.
@@ -59,7 +59,7 @@ def free_ports() -> int:
 def prepared_clone(folder: Path) -> Path:
     """Make a folder that looks like a clone in which the dependencies are already installed."""
     (folder / ".venv" / "bin").mkdir(parents=True)
-    for name in ("Makefile", "requirements", "p2pledger"):
+    for name in ("Makefile", "requirements", "p2pledger", "examples"):
         (folder / name).symlink_to(ROOT / name)
     (folder / ".venv" / ".runtime").touch()
     program = folder / ".venv" / "bin" / "p2pledger"
@@ -99,8 +99,21 @@ def paste(steps: list[Step], folder: Path, environment: dict[str, str]) -> list[
 @pytest.mark.timeout(DEADLINE_S + 60)
 def test_the_tutorial_prints_what_it_shows(tmp_path):
     """From the installation to the clean-up, which leaves no file and no process behind."""
+    follow(PAGE, tmp_path)
+
+
+@pytest.mark.process
+@pytest.mark.extended("observers")
+@pytest.mark.timeout(DEADLINE_S + 60)
+def test_the_contracts_guide_prints_what_it_shows(tmp_path):
+    """Four real nodes take a contract from its file to retirement, and adopt an upgrade by themselves."""
+    follow(ROOT / "docs" / "guides" / "contracts.md", tmp_path)
+
+
+def follow(path: Path, tmp_path: Path) -> None:
+    """Paste a page's commands, and compare their output with the page."""
     shift = free_ports() - FIRST_PORT
-    page = re.sub(r"\b74[2-5]\d\b", lambda port: str(int(port[0]) + shift), PAGE.read_text())
+    page = re.sub(r"\b74[2-5]\d\b", lambda port: str(int(port[0]) + shift), path.read_text())
     steps = [Step(*found) for found in STEP.findall(page)]
     assert len(steps) == page.count("```sh")
     assert sum(bool(step.shown) for step in steps) == page.count("```text")
