@@ -248,9 +248,9 @@ class Driver:
         events += [self._inbox.popleft() for _ in range(min(EVENTS_AT_ONCE, len(self._inbox)))]
         return self._handle(events) if events else []
 
-    def _handle(self, events: Iterable[EngineEvent]) -> list[EngineEffect]:
+    def _handle(self, events: Sequence[EngineEvent]) -> list[EngineEffect]:
         began_s = time.thread_time()
-        effects = [effect for event in events for effect in self.engine.handle(event, self.now)]
+        effects = self.engine.handle_all(events, self.environment.now)
         self.cpu_s["engine"] += time.thread_time() - began_s
         return effects
 
