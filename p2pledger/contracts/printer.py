@@ -1,6 +1,7 @@
 """Print an encoded program as Python, so that voters read exactly what would run."""
 
 import ast
+import re
 from collections.abc import Sequence
 
 from p2pledger.contracts.checker import check
@@ -11,6 +12,10 @@ from p2pledger.primitives.errors import InvalidInput
 _IMPORTS = """from typing import NamedTuple
 
 from p2pledger.contracts import Access, Call, Hash, Id, Table, action, admits, emit, holds, require"""
+_TEXT_WIDTH = 100
+_TEXT_PIECE = re.compile(rf".{{0,{_TEXT_WIDTH}}}\n|.{{1,{_TEXT_WIDTH}}}(?: |\Z)|.{{{_TEXT_WIDTH}}}")
+_LONG_DOCSTRING = re.compile(r"^( *)_doc = (.*)$", re.MULTILINE)
+"""The stand-in that keeps `ast.unparse` from printing a docstring over several lines. No program can use this name."""
 
 
 def to_source(data: bytes) -> str:
@@ -19,15 +24,23 @@ def to_source(data: bytes) -> str:
     definitions = decode_tree(data).children
     texts = [ast.unparse(ast.parse("\n".join(_lines(definition)))) for definition in definitions]
     texts.insert(1 if definitions and definitions[0].kind == "doc" else 0, _IMPORTS)
-    source = "\n\n".join(texts) + "\n"
+    source = _LONG_DOCSTRING.sub(_quote_each_line, "\n\n".join(texts)) + "\n"
     if translate(source) != data:
         raise InvalidInput("no source file gives this program, so it cannot be shown faithfully. Do not vote for it")
     return source
 
 
+def _quote_each_line(found: re.Match[str]) -> str:
+    """Print a long docstring as adjacent string literals, so that none of its lines can be mistaken for code."""
+    pieces = [f"    {piece!r}" for piece in _TEXT_PIECE.findall(ast.literal_eval(found[2]))]
+    return "\n".join(found[1] + line for line in ("(", *pieces, ")"))
+
+
 def _lines(tree: Tree) -> list[str]:
     name, parts = tree.value, tree.children
     match tree.kind:
+        case "doc" if "\n" in str(name) or len(str(name)) > _TEXT_WIDTH:
+            return [f"_doc = {name!r}"]
         case "block":
             return [f"    {line}" for part in parts for line in _lines(part)]
         case "row":
