@@ -105,7 +105,10 @@ class WriteAheadLog:
     @property
     def format(self) -> bytes | None:
         """The format that the store has without its log."""
-        return self._environment.meta("format") if self._mark is None else _parts(self._mark)[1]
+        meta = self._environment.tables[META]
+        with self._environment.reading() as txn:  # Another process may have started a log since we opened the store.
+            mark = txn.get(_LOG_KEY, db=meta)
+            return txn.get(_FORMAT_KEY, db=meta) if mark is None else _parts(mark)[1]
 
     def start(self) -> None:
         """Use a log until `close`. Raises StoreError."""

@@ -163,3 +163,10 @@ def test_a_recorded_store_of_format_8_opens(tmp_path):
             (tmp_path / name).write_bytes(archive.extractfile(name).read())
     with closing(opened(tmp_path)) as store:
         assert (store.tip(), store.journal()) == (3, [VOTE.record])
+
+
+@pytest.mark.slow
+def test_a_reader_does_not_take_a_log_that_starts_later_for_a_promise(tmp_path):
+    with closing(opened(tmp_path / "ledger")) as reader, writer(tmp_path, "logged") as process:
+        assert all(process.stdout.readline() for _ in range(3))
+        assert not reader.has_promised
