@@ -74,6 +74,10 @@ class ExtractedResource:
         found: T = self._derived[key]
         return found
 
+    def has_derived(self, compute: Callable[..., object]) -> bool:
+        """Return whether `derived(compute)` would cost nothing."""
+        return compute in self._derived
+
     def within(self, around: Resource, index: int) -> "ExtractedResource":
         """Return the same resource as an entry of another Bundle. The two share their derived values."""
         moved = ExtractedResource(index, self.data, self.resource, self.full_url, around, self.place, self.media_type)
@@ -190,7 +194,7 @@ def read(pieces: Iterable[str]) -> Iterator[FileItem]:
             number += 1
 
 
-def split_bundle(data: bytes) -> tuple[Resource, list[msgspec.Raw]] | None:
+def split_bundle(data: bytes) -> tuple[Resource, bytes] | None:
     """Return a Bundle's head and its unparsed entries, or None for anything else, which `read` must judge."""
     try:
         members = _MEMBERS.decode(data)
@@ -202,7 +206,15 @@ def split_bundle(data: bytes) -> tuple[Resource, list[msgspec.Raw]] | None:
         if start >= 0 and data.startswith(entries, start):
             data = data[:start] + b"[]" + data[start + len(entries) :]
         head = _strictly(data)
-        return (head, _ITEMS.decode(entries)) if head.pop("entry", []) == [] else None
+        return (head, entries) if head.pop("entry", []) == [] else None
+    except _MALFORMED:
+        return None
+
+
+def split_entries(entries: bytes) -> list[msgspec.Raw] | None:
+    """Return each of the entries that `split_bundle` has found, or None if they are not an array."""
+    try:
+        return _ITEMS.decode(entries)
     except _MALFORMED:
         return None
 

@@ -8,10 +8,22 @@ comes with it. Inherited labels depend on other records, so they are worked out 
 from collections import OrderedDict
 from hashlib import sha256
 from threading import Lock
+from typing import Generic, TypeVar
 
-from p2pledger.fhir.spans import BundleEnd, ExtractedResource, FileItem, LeftOut, plain_entry, read, split_bundle
+from p2pledger.fhir.spans import (
+    BundleEnd,
+    ExtractedResource,
+    FileItem,
+    LeftOut,
+    Resource,
+    plain_entry,
+    read,
+    split_bundle,
+    split_entries,
+)
 from p2pledger.primitives.text import text_of
 
+T = TypeVar("T")
 RESPONSE_BYTES_MAX = 256 * 1024 * 1024
 CACHE_BYTES = 16 * 1024 * 1024
 _RECORD_BYTES_MIN = 512
@@ -22,53 +34,80 @@ class RecordCache:
     """The records that were seen last, up to a total size as sent. Several threads may use it at once."""
 
     def __init__(self, bytes_max: int = CACHE_BYTES) -> None:
-        self._bytes_max, self._bytes, self._lock = bytes_max, 0, Lock()
-        self._known: OrderedDict[bytes, tuple[ExtractedResource, bool]] = OrderedDict()
+        self._records = _BoundedCache[tuple[ExtractedResource, bool]](bytes_max)
         """Each record, and whether its entry is a search match."""
+        self._pages = _BoundedCache[tuple[list[FileItem], int]](bytes_max // 2)
+        """The items of whole pages, and their number of matches. Label lookups get the same lists again and again."""
 
     def read(self, data: bytes) -> list[FileItem]:
-        """Return what `spans.read` finds in a response, with `around` filled in. Raise InvalidInput as it does."""
+        """Return what `spans.read` finds in a response, or raise as it does. `around` has at least `_context`."""
         if (seen := self._plain_bundle(data)) is not None:
             return seen
         key = b"whole" + sha256(data).digest()
-        if (known := self._get(key)) is not None:
+        if (known := self._records.get(key)) is not None:
             return [known[0]]
         seen = list(read([text_of(data, "answer", RESPONSE_BYTES_MAX)]))
         if len(seen) == 1 and isinstance(seen[0], ExtractedResource):
-            self._put(key, (seen[0], True))
+            self._records.put(key, (seen[0], True), len(data))
         end = next((one for one in seen if isinstance(one, BundleEnd)), None)
         return [one.within(end.head, one.index) if end and isinstance(one, ExtractedResource) else one for one in seen]
 
     def _plain_bundle(self, data: bytes) -> list[FileItem] | None:
         if (split := split_bundle(data)) is None:
             return None
-        (head, entries), seen, matches = split, list[FileItem](), 0
+        head, entries = split
+        around = _context(head)
+        key = sha256(entries).digest() + sha256(ascii(around).encode()).digest()
+        if (page := self._pages.get(key)) is None:
+            if (page := self._page(entries, around)) is None:
+                return None
+            self._pages.put(key, page, max(len(entries), len(page[0]) * _RECORD_BYTES_MIN) + len(data) - len(entries))
+        return [*page[0], BundleEnd("", head, page[1])]
+
+    def _page(self, data: bytes, around: Resource) -> tuple[list[FileItem], int] | None:
+        if (entries := split_entries(data)) is None:
+            return None
+        seen, matches = list[FileItem](), 0
         for index, entry in enumerate(entries):
             key = sha256(entry).digest()
-            known = self._get(key)
+            known = self._records.get(key)
             if (found := known or plain_entry(bytes(entry))) is None:
                 return None
             item, is_match = found
             if known is None and isinstance(item, ExtractedResource):
-                self._put(key, (item, is_match))
-            seen.append(item if isinstance(item, LeftOut) else item.within(head, index))
+                self._records.put(key, (item, is_match), len(item.data))
+            seen.append(item if isinstance(item, LeftOut) else item.within(around, index))
             matches += is_match
-        return [*seen, BundleEnd("", head, matches)]
+        return seen, matches
 
-    def _get(self, key: bytes) -> tuple[ExtractedResource, bool] | None:
-        with self._lock:
-            if (known := self._known.get(key)) is not None:
-                self._known.move_to_end(key)
-            return known
 
-    def _put(self, key: bytes, found: tuple[ExtractedResource, bool]) -> None:
+def _context(head: Resource) -> Resource:
+    """Return what a Bundle says about its records: its type and marks, but not when or how it was searched for."""
+    meta = head.get("meta")
+    if isinstance(meta, dict):
+        meta = {name: value for name, value in meta.items() if name != "lastUpdated" or not isinstance(value, str)}
+    return {"type": head.get("type"), **({"meta": meta} if meta else {})}
+
+
+class _BoundedCache(Generic[T]):
+    """The values that were used last, up to a total size."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self._bytes_max, self._bytes, self._lock = bytes_max, 0, Lock()
+        self._known: OrderedDict[bytes, tuple[T, int]] = OrderedDict()
+
+    def get(self, key: bytes) -> T | None:
         with self._lock:
-            if key not in self._known and _size(found[0]) <= self._bytes_max // 16:  # One scan must not evict charts.
-                self._known[key] = found
-                self._bytes += _size(found[0])
+            if (known := self._known.get(key)) is None:
+                return None
+            self._known.move_to_end(key)
+            return known[0]
+
+    def put(self, key: bytes, value: T, size: int) -> None:
+        size = max(size, _RECORD_BYTES_MIN)
+        with self._lock:
+            if key not in self._known and size <= self._bytes_max // 16:  # One scan must not evict charts.
+                self._known[key] = value, size
+                self._bytes += size
             while self._bytes > self._bytes_max:
-                self._bytes -= _size(self._known.popitem(last=False)[1][0])
-
-
-def _size(item: ExtractedResource) -> int:
-    return max(len(item.data), _RECORD_BYTES_MIN)
+                self._bytes -= self._known.popitem(last=False)[1][1]

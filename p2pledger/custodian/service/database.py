@@ -6,8 +6,9 @@ file reveals only the number and size of the rows. All processes of a home can u
 
 import os
 import sqlite3
+import weakref
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from hashlib import blake2b
 from pathlib import Path
 from threading import Lock
@@ -39,6 +40,9 @@ class Tables:
         self.locks = ServiceLocks(path)
         self._custodian = custodian
         self._key = blake2b(b"office", key=custodian.handle_key, digest_size=32, person=b"p2pl/office/1").digest()
+        self._idle: dict[object, sqlite3.Connection] = {}
+        """A connection for the next read, by the file's `_stamp`. Opening one costs more than most reads do."""
+        weakref.finalize(self, _close_all, self._idle)
 
     def __repr__(self) -> str:
         return f"Tables({self._path})"
@@ -61,8 +65,18 @@ class Tables:
     @contextmanager
     def reading(self) -> Iterator["Rows"]:
         """Read many rows over one connection, without taking the write lock. Raises StoreError."""
-        with self._opened() as store:
-            yield Rows(self, store)
+        try:
+            stamp = _stamp(self._path)
+            store = self._idle.pop(stamp, None) or self._connect()
+            with ExitStack() as unless_kept:
+                unless_kept.callback(store.close)
+                with store:
+                    yield Rows(self, store)
+                _close_all(self._idle)
+                if stamp is not None and self._idle.setdefault(stamp, store) is store:
+                    unless_kept.pop_all()
+        except (sqlite3.Error, OSError) as error:
+            raise StoreError(f"{self._path}: {error}") from error
 
     @contextmanager
     def transaction(self) -> Iterator["Rows"]:
@@ -118,16 +132,24 @@ class Tables:
     def _opened(self) -> Iterator[sqlite3.Connection]:
         """Yield a connection in one transaction, which is committed unless the block raises."""
         try:
-            _create(self._path)
-            with closing(sqlite3.connect(self._path, timeout=_WAIT_S)) as store, store:
-                store.execute(
-                    "CREATE TABLE IF NOT EXISTS entries (name BLOB PRIMARY KEY, kind TEXT, value BLOB) WITHOUT ROWID"
-                )
-                # The staff table is scanned every minute, and shares the file with up to a million patients.
-                store.execute("CREATE INDEX IF NOT EXISTS kinds ON entries (kind)")
+            with closing(self._connect()) as store, store:
                 yield store
         except (sqlite3.Error, OSError) as error:
             raise StoreError(f"{self._path}: {error}") from error
+
+    def _connect(self) -> sqlite3.Connection:
+        _create(self._path)
+        store = sqlite3.connect(self._path, timeout=_WAIT_S, check_same_thread=False)
+        try:
+            store.execute(
+                "CREATE TABLE IF NOT EXISTS entries (name BLOB PRIMARY KEY, kind TEXT, value BLOB) WITHOUT ROWID"
+            )
+            # The staff table is scanned every minute, and shares the file with up to a million patients.
+            store.execute("CREATE INDEX IF NOT EXISTS kinds ON entries (kind)")
+        except BaseException:
+            store.close()
+            raise
+        return store
 
 
 class Rows:
@@ -203,6 +225,20 @@ class _LockedRows(Rows):
         """Hand the changes to SQLite, and empty the buffer."""
         self._write(self._unwritten)
         self._known, self._unwritten, self._bytes = {}, {}, 0
+
+
+def _stamp(path: Path) -> tuple[int, int, int] | None:
+    """Return what changes when a file is replaced, as by a restore. SQLite itself notices only its own writes."""
+    with suppress(FileNotFoundError):
+        status = path.lstat()
+        return status.st_ino, status.st_size, status.st_ctime_ns
+    return None
+
+
+def _close_all(idle: dict[object, sqlite3.Connection]) -> None:
+    with suppress(KeyError):  # Another thread may take the last one at any moment.
+        while True:
+            idle.popitem()[1].close()
 
 
 def _create(path: Path) -> None:

@@ -131,7 +131,8 @@ class LabelLookup:
         records, new = list(answer), answer
         while new:
             found = {_key(item): item for item in await self._fetcher.sources_of(new, current)}
-            new = await self._judged([item for key, item in found.items() if key not in current])
+            unseen = [item for key, item in found.items() if key not in current]
+            new = await self._judged(unseen) if unseen else []
             current.update(found)
             records += new
             new = new or _with_other_identifiers(records)
@@ -161,7 +162,7 @@ class LabelLookup:
                 for item, answer in zip(items, answers or [None] * len(items), strict=True)
             ]
 
-        return await _computed(judge, items)
+        return await _computed(judge, [item for item in items if not item.has_derived(links)])
 
 
 def _with_other_identifiers(records: Sequence[_Record]) -> list[_Record]:
@@ -338,12 +339,12 @@ class _Fetcher:
 
     async def _keep(self, items: Sequence[ExtractedResource]) -> None:
         """Index records by their ids and by the names that they refer to."""
-        related = await _computed(lambda: [item.derived(RecordLinks.of) for item in items], items)
-        for item, record in zip(items, related, strict=True):
-            self._named.setdefault(_key(item), [item])
-            for kind, name in record.references:
-                if kind is None or kind in REFERRERS:
-                    self._referrers[record.kind, name].append((kind, item))
+        new = [item for item in items if not item.has_derived(_referrals)]
+        found = await _computed(lambda: [item.derived(_referrals) for item in items], new)
+        for item, (key, referrals) in zip(items, found, strict=True):
+            self._named.setdefault(key, [item])
+            for kind, name in referrals:
+                self._referrers[key[0], name].append((kind, item))
 
     async def _search_chart(
         self, kind: str, parameters: Sequence[tuple[str, str]], most: int | None = None
@@ -376,6 +377,12 @@ class _Fetcher:
             with trio.move_on_at(self._deadline), suppress(Ended, InvalidInput):
                 return await call()
         return None
+
+
+def _referrals(item: ExtractedResource) -> tuple[_Key, list[tuple[str | None, str]]]:
+    """Return a record's key, and those of its references along which it may pass its labels on."""
+    references = item.derived(RecordLinks.of).references
+    return _key(item), [one for one in references if one[0] is None or item.resource_type in REFERRERS.get(one[0], ())]
 
 
 def _keys(link: Link) -> list[_Key]:
@@ -419,8 +426,9 @@ async def _together(lookups: Sequence[Callable[[], Awaitable[None]]]) -> None:
         await lookups[0]()
     elif lookups:
         async with trio.open_nursery() as nursery:
-            for lookup in lookups:
+            for lookup in lookups[1:]:
                 nursery.start_soon(lookup)
+            await lookups[0]()
 
 
 async def _computed(compute: Callable[[], T], items: Sequence[ExtractedResource]) -> T:

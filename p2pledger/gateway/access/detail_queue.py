@@ -8,6 +8,7 @@ import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import chain, compress
 from pathlib import Path
 from threading import Lock
@@ -80,12 +81,11 @@ class DetailQueue:
     async def send(self) -> None:
         """Deliver the details that are waiting now. Raises what the custodian service does."""
         async with self._sending:
-            newest = await trio.to_thread.run_sync(self._newest)
-            while newest and (rows := await trio.to_thread.run_sync(self._oldest, newest)):
+            newest, rows = await trio.to_thread.run_sync(lambda: (last := self._newest(), self._oldest(last)))
+            while rows:
                 await self._office.keep_details(list(rows.values()))
-                await trio.to_thread.run_sync(self._delete, max(rows))
-                if max(rows) == newest:
-                    return
+                await in_a_thread(partial(self._delete, max(rows)))
+                rows = {} if max(rows) == newest else await trio.to_thread.run_sync(self._oldest, newest)
 
     async def send_always(self) -> None:
         """Deliver details until cancelled. A failure is logged once, when it begins."""

@@ -18,6 +18,7 @@ CREATE TABLE IF NOT EXISTS leases (
 ) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS lease_records (lease BLOB, name BLOB, PRIMARY KEY (lease, name)) WITHOUT ROWID;
 """
+_ROWS_AT_ONCE = 50
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,8 +54,11 @@ class LeaseChains:
                 (next_hash(head, answer), answer.time_ms, lease_id),
             )
             names = (blake2b(one.encode(), key=self.key, salt=lease_id, digest_size=12) for one in answer.records)
-            rows = [(lease_id, one.digest()) for one in names]
-            self.store.executemany("INSERT OR IGNORE INTO lease_records VALUES (?, ?)", rows)
+            digests = [one.digest() for one in names]
+            for start in range(0, len(digests), _ROWS_AT_ONCE):  # `executemany` would give up the GIL for each row.
+                some = digests[start : start + _ROWS_AT_ONCE]
+                rows = ", ".join(["(?1, ?)"] * len(some))
+                self.store.execute(f"INSERT OR IGNORE INTO lease_records VALUES {rows}", (lease_id, *some))  # noqa: S608
 
     def seal(self, ended_by_ms: int) -> list[EndedLease]:
         """Seal the chains of the leases that have ended by this time, and return all sealed ones, oldest first."""

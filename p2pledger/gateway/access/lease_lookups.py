@@ -15,8 +15,11 @@ from msgspec import structs
 from p2pledger.gateway.access.lease import Lease, Lookups
 from p2pledger.gateway.access.leases import Leases, Visit
 from p2pledger.gateway.access.precheck import Chart
+from p2pledger.gateway.access.recent import Recent
 from p2pledger.gateway.access.single_flight import SingleFlight
 from p2pledger.health.consent.blocks import is_block
+
+_OPENING_MS, _OPENINGS_MAX = 5_000, 1_024
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +28,8 @@ class LeaseLookups:
 
     leases: Leases
     _flights: SingleFlight = field(default_factory=SingleFlight)
+    _before_lease: Recent[object, Lookups] = field(default_factory=lambda: Recent(_OPENING_MS, _OPENINGS_MAX))
+    """The merges that a visit's first request has looked up, for the lease that it is about to open."""
 
     async def chart(self, visit: Visit, pid: bytes) -> Chart:
         """Return the state that decides access to a patient."""
@@ -41,10 +46,27 @@ class LeaseLookups:
         """Return the FHIR ids of the patient's other records."""
         lease = await self._confirmed(visit)
         if lease is None:
-            return await self._flights.run(visit.key, partial(self.leases.directory.merged, visit.patient))
+            return await self._flights.run(visit.key, partial(self._follow_first_links, visit))
+        self._take_over(visit, lease)
         if trio.current_time() < lease.lookups.merged_until_s:
             return lease.lookups.merged
         return await self._flights.run(lease.lookups, partial(self._follow_links, lease, visit.patient))
+
+    async def _follow_first_links(self, visit: Visit) -> tuple[str, ...]:
+        found = Lookups(merged_until_s=trio.current_time() + self.leases.settings.trust_s)
+        found.merged = await self.leases.directory.merged(visit.patient, found.enrolments)
+        self._before_lease.put(visit.key, found, int(1000 * trio.current_time()))
+        return found.merged
+
+    def _take_over(self, visit: Visit, lease: Lease) -> None:
+        """Give a new lease the first request's finding that the patient has no merges.
+
+        The consents are fetched again all the same, because the node reports only changes since the lease's own block.
+        """
+        found, kept = self._before_lease.get(visit.key, int(1000 * trio.current_time())), lease.lookups
+        self._before_lease.drop(visit.key)
+        if found is not None and not found.merged and lease.version == 0 and not kept.enrolments and kept.chart is None:
+            kept.merged_until_s, kept.enrolments = found.merged_until_s, found.enrolments
 
     async def _follow_links(self, lease: Lease, patient: str) -> tuple[str, ...]:
         kept, now_s = lease.lookups, trio.current_time()

@@ -11,6 +11,7 @@ import secrets
 from base64 import b64encode, urlsafe_b64encode
 from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
+from functools import lru_cache
 from math import inf
 from pathlib import Path
 from typing import Any, Protocol
@@ -28,6 +29,7 @@ from joserfc.jwk import ECKey, RSAKey, import_key
 from p2pledger.gateway.config import OAuthSection, OverlaySection
 from p2pledger.gateway.http.client import post
 from p2pledger.gateway.http.errors import NO_UPSTREAM, Ended
+from p2pledger.gateway.turns import Turn
 from p2pledger.primitives.errors import ConfigError
 
 _RETRY_S = 5.0
@@ -58,11 +60,15 @@ class UpstreamAuth(httpx2.Auth):
     """Adds credentials to requests for one server, and repeats a request once with newer ones after a 401."""
 
     def __init__(self, server: str, credentials: UpstreamCredentials) -> None:
-        self._server, self._credentials = httpx2.URL(server), credentials
+        self._server, self._credentials = _address(server), credentials
+
+    async def header_for(self, server: str, refused: str | None = None) -> str | None:
+        """Return the Authorization header for a request that bypasses httpx, or None for another server."""
+        return await self._credentials.header(refused) if _address(server) == self._server else None
 
     async def async_auth_flow(self, request: httpx2.Request) -> AsyncGenerator[httpx2.Request, httpx2.Response]:
         """Yield the request, and yield it again if it was refused and the credentials have changed."""
-        if (request.url.scheme, request.url.netloc) != (self._server.scheme, self._server.netloc):
+        if (request.url.scheme, request.url.netloc) != self._server:
             yield request
             return
         sent = request.headers["Authorization"] = await self._credentials.header()
@@ -71,6 +77,12 @@ class UpstreamAuth(httpx2.Auth):
             request.headers["Authorization"] = await self._credentials.header(refused=sent)
             if request.headers["Authorization"] != sent:
                 yield request
+
+
+@lru_cache(maxsize=16)
+def _address(server: str) -> tuple[str, bytes]:
+    url = httpx2.URL(server)
+    return url.scheme, url.netloc
 
 
 def upstream_auth(
@@ -133,7 +145,7 @@ class ClientCredentials:
         """Return a valid token. If renewal fails, the old token is used while it lasts. Raise NO_UPSTREAM."""
         if refused is None and self._lock.locked() and trio.current_time() < self._token.ends_s:
             return self._token.header  # Another request is renewing it, which may take long.
-        async with self._lock:
+        async with Turn(self._lock):
             now_s, is_refused = trio.current_time(), refused == self._token.header
             if (is_refused or now_s >= self._token.renew_s) and now_s >= self._paused_until_s:
                 await self._renew()

@@ -20,7 +20,7 @@ from anycorn.utils import default_tls_extension
 from starlette.types import ASGIApp, Message, Scope
 
 from p2pledger.gateway.turns import Turn
-from p2pledger.network.streams import FastTlsStream
+from p2pledger.network.streams import FastTlsStream, TcpStream
 
 STALL_S, PIECE_BYTES = 20.0, 64 * 1024
 """A client must take this much of its response in this time, or it loses the connection."""
@@ -81,6 +81,8 @@ class Connection:
     async def _send(self, data: bytes) -> None:
         """Write to the client. This cannot be cancelled, because half a frame would break other HTTP/2 streams."""
         whole, self._unsent = memoryview(self._unsent + data), b""
+        if whole and isinstance(self._stream, TcpStream) and not self._sending.locked():
+            whole = whole[self._stream.send_now(whole) :]  # What fits the socket's buffer needs no time limit.
         if not whole:
             return
         with trio.CancelScope(shield=True) as stall, suppress(*_BROKEN):

@@ -100,6 +100,8 @@ class _Body:
 
     async def throw_away(self) -> None:
         """Within bounds: then the connection breaks off."""
+        if not self._has_more:
+            return
         left = UNWANTED_BYTES_MAX
         with trio.move_on_after(UNWANTED_S):
             while self._has_more and left > 0:

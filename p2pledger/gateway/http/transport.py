@@ -1,13 +1,14 @@
 """An httpx transport that reads responses with llhttp, the parser of Node.js, over a pool of HTTP/1.1 connections.
 
 One search through the gateway makes several upstream requests, and httpx's own transport was the largest part of their
-cost. httpx still builds the requests, authenticates them and decompresses the responses; llhttp does all framing.
+cost. `get` also spares an ordinary GET httpx's request and response objects. llhttp does all framing.
 """
 
 import re
 import ssl
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from functools import lru_cache
 from math import inf
 
 import httptools
@@ -24,6 +25,8 @@ _OVERHEAD_BYTES_MAX = 128 * 1024
 """How much a server may send, such as headers, without any of it being body."""
 _TOKEN, _VALUE = re.compile(rb"[-!#$%&'*+.^_`|~0-9A-Za-z]+"), re.compile(rb"[^\x00\r\n]*")
 _PORTS = {"http": 80, "https": 443}
+Origin = tuple[str, str, int]
+"""A scheme, a host and a port."""
 
 
 class PooledTransport(httpx2.AsyncBaseTransport):
@@ -39,15 +42,22 @@ class PooledTransport(httpx2.AsyncBaseTransport):
         with call_span("HTTP"):
             if parent := current_traceparent():
                 request.headers[HEADER] = parent
-            response = await self._send(request)
-            record_http_status(response.status_code)
-            return response
+            head = _head(request.method.encode(), request.url.raw_path, _header_lines(request.headers.raw))
+            reply = await self._send(_origin(request.url), request.method, head + request.content)
+            record_http_status(reply.status)
+            return httpx2.Response(reply.status, headers=reply.headers, stream=reply)
 
-    async def _send(self, request: httpx2.Request) -> httpx2.Response:
-        data, url = _head(request) + request.content, request.url
-        if url.scheme not in _PORTS:
-            raise httpx2.UnsupportedProtocol("only http and https are supported")
-        origin = url.scheme, url.raw_host.decode(), url.port or _PORTS[url.scheme]
+    async def get(self, server: str, target: str, headers: Mapping[str, str]) -> "Reply":
+        """Send a GET for a path and query that are already percent-encoded. The caller must close the reply."""
+        origin, lines = _prepared(server, *headers.items())
+        with call_span("HTTP"):
+            if parent := current_traceparent():
+                lines += _header_lines([(HEADER.encode(), parent.encode())])
+            reply = await self._send(origin, "GET", _head(b"GET", target.encode(), lines))
+            record_http_status(reply.status)
+            return reply
+
+    async def _send(self, origin: Origin, method: str, data: bytes) -> "Reply":
         await trio.lowlevel.checkpoint_if_cancelled()
         if self._turns.value:
             self._turns.acquire_nowait()
@@ -57,11 +67,11 @@ class PooledTransport(httpx2.AsyncBaseTransport):
         try:
             if (link := self._reusable(origin)) is not None:
                 try:
-                    return await self._exchange(link, request.method, data)
+                    return await self._exchange(link, method, data)
                 except httpx2.NetworkError:  # The server may have closed the idle connection at this very moment.
-                    if request.method != "GET":
+                    if method != "GET":
                         raise
-            return await self._exchange(await self._connect(origin), request.method, data)
+            return await self._exchange(await self._connect(origin), method, data)
         except BaseException:
             self._turns.release()
             raise
@@ -70,21 +80,22 @@ class PooledTransport(httpx2.AsyncBaseTransport):
         while self._idle:
             self._idle.pop().socket.close()
 
-    async def _exchange(self, link: "_Link", method: str, data: bytes) -> httpx2.Response:
-        reply = _Reply(link, method, self._timeout_s, self._release)
+    async def _exchange(self, link: "_Link", method: str, data: bytes) -> "Reply":
+        reply = Reply(link, method, self._timeout_s, self._release)
         try:
             with _within(self._timeout_s) as limit:
                 for start in range(0, len(data), RECEIVE_BYTES):
                     await link.stream.send_all(data[start : start + RECEIVE_BYTES])
-                    limit.relative_deadline = self._timeout_s
+                    if len(data) > RECEIVE_BYTES:
+                        limit.relative_deadline = self._timeout_s
                 while not reply.status:
                     await reply.receive()
         except BaseException:
             link.socket.close()
             raise
-        return httpx2.Response(reply.status, headers=reply.headers, stream=reply)
+        return reply
 
-    async def _connect(self, origin: tuple[str, str, int]) -> "_Link":
+    async def _connect(self, origin: Origin) -> "_Link":
         scheme, host, port = origin
         with _within(self._timeout_s):
             link = _Link(origin, await trio.open_tcp_stream(host, port))
@@ -92,7 +103,7 @@ class PooledTransport(httpx2.AsyncBaseTransport):
             link.stream = trio.SSLStream(link.stream, self._tls, server_hostname=host, https_compatible=True)
         return link
 
-    def _reusable(self, origin: tuple[str, str, int]) -> "_Link | None":
+    def _reusable(self, origin: Origin) -> "_Link | None":
         for link in self._idle[::-1]:
             if link.origin == origin:
                 self._idle.remove(link)
@@ -115,12 +126,12 @@ class PooledTransport(httpx2.AsyncBaseTransport):
 class _Link:
     """A connection to a scheme, host and port."""
 
-    def __init__(self, origin: tuple[str, str, int], tcp: trio.SocketStream) -> None:
+    def __init__(self, origin: Origin, tcp: trio.SocketStream) -> None:
         self.origin, self.socket, self.usable_until = origin, tcp.socket, -inf
         self.stream: trio.abc.Stream = TcpStream(tcp)
 
 
-class _Reply(httpx2.AsyncByteStream):
+class Reply(httpx2.AsyncByteStream):
     """One response as it arrives. llhttp calls the `on_` methods."""
 
     def __init__(self, link: _Link, method: str, timeout_s: float, release: Callable[[_Link, bool], None]) -> None:
@@ -150,14 +161,17 @@ class _Reply(httpx2.AsyncByteStream):
         if self._overhead > _OVERHEAD_BYTES_MAX:
             raise httpx2.RemoteProtocolError("the response's headers are too long")
 
+    async def read(self) -> bytes:
+        """Return the next part of the body as it was sent, or nothing at its end."""
+        while not self._chunks and not self._is_complete:
+            with _within(self._timeout_s):
+                await self.receive()
+        data, self._chunks = b"".join(self._chunks), []
+        return data
+
     async def __aiter__(self) -> AsyncIterator[bytes]:
-        while self._chunks or not self._is_complete:
-            if self._chunks:
-                data, self._chunks = b"".join(self._chunks), []
-                yield data
-            else:
-                with _within(self._timeout_s):
-                    await self.receive()
+        while data := await self.read():
+            yield data
 
     async def aclose(self) -> None:
         del self._parser  # It refers back to us, and cycles make work for the garbage collector.
@@ -178,22 +192,42 @@ class _Reply(httpx2.AsyncByteStream):
             self.headers.clear()
 
     def on_body(self, data: bytes) -> None:
-        self._chunks.append(data)
-        self._overhead = 0
+        if data:
+            self._chunks.append(data)
+            self._overhead = 0
 
     def on_message_complete(self) -> None:
         if self.status:
             self._is_complete, self._is_reusable = True, self._parser.should_keep_alive()
 
 
-def _head(request: httpx2.Request) -> bytes:
-    """Return the request line and headers. httpx has percent-encoded the path, but does not check headers."""
-    method, headers = request.method.encode(), request.headers.raw
-    if not _TOKEN.fullmatch(method) or not all(
-        _TOKEN.fullmatch(name) and _VALUE.fullmatch(text) for name, text in headers
-    ):
-        raise httpx2.LocalProtocolError("a header of the request has a character that HTTP does not allow")
-    return b"\r\n".join([b"%s %s HTTP/1.1" % (method, request.url.raw_path), *map(b": ".join, headers), b"\r\n"])
+def _origin(url: httpx2.URL) -> Origin:
+    if url.scheme not in _PORTS:
+        raise httpx2.UnsupportedProtocol("only http and https are supported")
+    return url.scheme, url.raw_host.decode(), url.port or _PORTS[url.scheme]
+
+
+@lru_cache(maxsize=64)
+def _prepared(server: str, *headers: tuple[str, str]) -> tuple[Origin, bytes]:
+    """Have httpx work out the address and the header lines, which most requests to a server have in common."""
+    request = httpx2.Request("GET", server, headers=headers)
+    return _origin(request.url), _header_lines(request.headers.raw)
+
+
+def _header_lines(headers: Iterable[tuple[bytes, bytes]]) -> bytes:
+    """Join headers, after checking them, which httpx does not."""
+    lines = []
+    for name, text in headers:
+        if not (_TOKEN.fullmatch(name) and _VALUE.fullmatch(text)):
+            raise httpx2.LocalProtocolError("a header of the request has a character that HTTP does not allow")
+        lines.append(b"%s: %s\r\n" % (name, text))
+    return b"".join(lines)
+
+
+def _head(method: bytes, target: bytes, header_lines: bytes) -> bytes:
+    if not _TOKEN.fullmatch(method):
+        raise httpx2.LocalProtocolError("the request's method has a character that HTTP does not allow")
+    return b"%s %s HTTP/1.1\r\n%s\r\n" % (method, target, header_lines)
 
 
 @contextmanager

@@ -9,6 +9,7 @@ import pytest
 import trio
 from starlette.responses import Response
 
+from p2pledger.gateway.auth.upstream_credentials import TokenFile, UpstreamAuth
 from p2pledger.gateway.http import transport
 from p2pledger.gateway.http.client import client, get, post
 from p2pledger.gateway.http.errors import NO_UPSTREAM, Ended
@@ -20,20 +21,22 @@ HELLO = OK + b"Content-Length: 5\r\n\r\nhello"
 CHUNKS = OK + b"Transfer-Encoding: chunked\r\n\r\n2\r\nhe\r\n3\r\nllo\r\n"
 
 
-async def scripted(nursery: trio.Nursery, *replies: bytes) -> str:
+async def scripted(nursery: trio.Nursery, *replies: bytes, requests: list[bytes] | None = None) -> str:
     """Start a server that sends these replies on each connection and then closes it. Return its URL."""
 
     async def serve(stream: trio.SocketStream) -> None:
         try:
             for reply in replies:
-                await stream.receive_some()
+                request = await stream.receive_some()
+                if requests is not None:
+                    requests.append(request)
                 await stream.send_all(reply)
         except trio.BrokenResourceError:
             return
 
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     await nursery.start(trio.serve_listeners, serve, listeners)
-    return f"http://127.0.0.1:{listeners[0].socket.getsockname()[1]}"
+    return f"http://127.0.0.1:{listeners[0].socket.getsockname()[1]}/fhir"
 
 
 @pytest.fixture(autouse=True)
@@ -58,6 +61,7 @@ async def test_every_framing_is_read(nursery: trio.Nursery, reply: bytes) -> Non
     async with client(60) as http:
         for _ in range(2):
             assert await get(http, url, {}, NO_UPSTREAM) == (200, b"hello")
+            assert (await http.get(url)).content == b"hello"
 
 
 @pytest.mark.parametrize(
@@ -106,3 +110,34 @@ async def test_the_certificate_and_the_host_name_are_verified(nursery: trio.Nurs
         for one, where in (other, url), (http, url.replace("127.0.0.1", "localhost")):
             with pytest.raises(httpx2.NetworkError, match="CERTIFICATE_VERIFY_FAILED"):
                 await one.get(where)
+
+
+@pytest.mark.parametrize("rest", ["/Patient/a.b/$everything?x=%7C+y&z=~", "/a/../b", "/a b?é", "/a?b#c", "/a?", "//a"])
+async def test_a_direct_get_sends_what_httpx_would(nursery: trio.Nursery, rest: str) -> None:
+    sent = list[bytes]()
+    url = await scripted(nursery, HELLO, requests=sent)
+    usual = httpx2.AsyncClient(transport=transport.PooledTransport(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), 60))
+    for http in client(60), usual:
+        async with http:
+            await get(http, url + rest, {"Accept": "a/b"}, NO_UPSTREAM)
+    assert sent[0] == sent[1]
+
+
+async def test_a_load_balancers_cookie_is_sent_back(nursery: trio.Nursery) -> None:
+    sent = list[bytes]()
+    url = await scripted(nursery, HELLO.replace(OK, OK + b"Set-Cookie: server=2\r\n"), requests=sent)
+    async with client(60) as http:
+        for _ in range(2):
+            assert await get(http, url, {}, NO_UPSTREAM) == (200, b"hello")
+    assert b"Cookie: server=2\r\n" in sent[1]
+
+
+async def test_credentials_go_only_to_their_server_and_are_renewed(nursery: trio.Nursery, tmp_path: Path) -> None:
+    sent, refusal = list[bytes](), HELLO.replace(b"200", b"401")
+    ours, other = [await scripted(nursery, refusal, refusal, HELLO, requests=sent) for _ in range(2)]
+    (token := tmp_path / "token").write_text("Bearer old")
+    async with client(60, UpstreamAuth(ours, TokenFile(token))) as http:
+        assert [(await get(http, url, {}, NO_UPSTREAM))[0] for url in (other, ours)] == [401, 401]
+        token.write_text("Bearer new")
+        assert await get(http, ours, {}, NO_UPSTREAM) == (200, b"hello")
+        assert [one.partition(b"Bearer ")[2][:3] for one in sent] == [b"", b"old", b"old", b"new"]
