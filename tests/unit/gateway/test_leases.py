@@ -233,7 +233,9 @@ async def test_no_answer_leaves_under_a_lease_that_is_being_closed(place: Place)
     assert [(one.proof, len(one.answers)) for one in await closed(place)] == [("proven", 1)] * 2
 
 
-async def test_answers_after_a_revocation_that_the_node_missed_reach_the_privacy_officer(place: Place) -> None:
+async def test_answers_after_a_revocation_that_the_node_missed_reach_the_privacy_officer(
+    place: Place, frozen_time: FrozenTime
+) -> None:
     card = place.consent("ann")
     for _ in range(2):
         await place.get(SEARCH)
