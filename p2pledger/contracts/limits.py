@@ -26,6 +26,8 @@ STEPS_MAX = {"action": 10_000, "admits": 2_000, "holds": 1_000, "helper": 10_000
 CALL_STEPS = 8
 READ_STEPS = 40
 WRITE_STEPS = 100
+EMIT_STEPS = 120
+"""An event costs a step per byte, of which this covers the envelope. A block's receipts must fit in a network frame."""
 READ_BYTES_PER_STEP = 16
 """Reading or comparing a value costs one more step for this many bytes of its type's largest value."""
 WRITE_BYTES_PER_STEP = 4

@@ -25,7 +25,10 @@ _NO_VALIDATOR = "only members that run a validator can propose and vote"
 _PROPOSE_ADVICE = {
     Code.E_ROLE: _NO_VALIDATOR,
     Code.E_DUP: "you have already proposed this; see 'proposal list'",
-    Code.E_QUOTA: "you have too many open proposals ('proposal list'), or too much is deployed ('contract list')",
+    Code.E_QUOTA: (
+        "you have too many open proposals ('proposal list'), or too much is deployed ('contract list'). "
+        "At most 8 policies can be in force, and their hooks may take 3,000 steps together"
+    ),
 }
 _AGREE_ADVICE = {
     Code.E_ROLE: _NO_VALIDATOR,

@@ -3,7 +3,7 @@
 from p2pledger.contracts import interpreter
 from p2pledger.contracts.checker.expressions import check_call, check_key, check_value
 from p2pledger.contracts.checker.scope import Scope, resolve_type
-from p2pledger.contracts.limits import ITEMS_MAX, REASON_MAX, WRITE_BYTES_PER_STEP, WRITE_STEPS
+from p2pledger.contracts.limits import EMIT_STEPS, ITEMS_MAX, REASON_MAX, WRITE_BYTES_PER_STEP, WRITE_STEPS
 from p2pledger.contracts.program import Compiled
 from p2pledger.contracts.tree import Tree
 from p2pledger.contracts.values import BOOL, EMPTY, NONE
@@ -46,10 +46,11 @@ def _statement(tree: Tree, scope: Scope) -> Compiled:
             return Compiled(NONE, interpreter.delete(key.run), key.steps + _record_write(table.key.size, scope))
         case "emit", [operand]:
             scope.emit(tree)
+            scope.writes = True
             kind, run, steps = check_value(operand, scope)
             if not kind.fields:
                 raise operand.error(f"an event must be a row, but this is {kind}")
-            return Compiled(NONE, interpreter.emit(kind.name, run), steps + _record_write(kind.size, scope))
+            return Compiled(NONE, interpreter.emit(kind.name, run), steps + EMIT_STEPS + kind.size)
         case "if", [_, _] | [_, _, _]:
             return _if(tree, scope)
         case "for", [_, _]:

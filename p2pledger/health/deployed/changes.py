@@ -63,8 +63,15 @@ class ContractChanged(Record, frozen=True, tag=112):
     status: Status
 
 
-def check_change(name: str, change: Change, state: Values) -> tuple[str, ...]:
-    """Raise Rejected if a change is impossible. Otherwise return the names of the settings of its program, if any."""
+class Checked(Record, frozen=True):
+    """What a proposal keeps from the check of its program, so that votes never have to repeat that check."""
+
+    settings: tuple[str, ...] = ()
+    hook_steps: U64 = 0
+
+
+def check_change(name: str, change: Change, state: Values) -> Checked:
+    """Check a change and its program. Raise Rejected if it is impossible."""
     before = catalogue.deployment_of(name, state)
     if before is not None and before.status == "retired":
         raise Rejected(Code.E_STATE, f"{name} is retired, which is final; deploy under a new name")
@@ -74,28 +81,28 @@ def check_change(name: str, change: Change, state: Values) -> tuple[str, ...]:
         raise Rejected(Code.E_NOT_FOUND, f"nothing is deployed under the name {name}")
     if isinstance(change, Close) and (before.use, before.status) != ("template", "active"):
         raise Rejected(Code.E_STATE, f"only an active template can be closed, and {name} is not one")
-    return ()
+    return Checked()
 
 
-def _check_deploy(change: Deploy, before: Deployment | None, state: Values) -> tuple[str, ...]:
+def _check_deploy(change: Deploy, before: Deployment | None, state: Values) -> Checked:
     try:
         program = check(change.program)  # Not cached, or mere proposals could evict the programs that are in use.
     except InvalidInput as error:
         raise Rejected(Code.E_FORMAT, str(error)) from error
-    settings = _check_use(change, program)
+    checked = Checked(_check_use(change, program), _hook_steps(program))
     if before is None:
-        return settings
+        return checked
     if before.use == "template":
         raise Rejected(Code.E_STATE, "a template cannot be upgraded, because patients chose it; use a new name")
     if before.use != change.use:
         raise Rejected(Code.E_STATE, f"a {before.use} cannot become a {change.use}; use a new name")
-    if _deployment(change, before.version, settings) == before:
+    if _deployment(change, before.version, checked.settings) == before:
         raise Rejected(Code.E_DUP, f"this is already deployed, as version {before.version}")
     for table, old in catalogue.program_of(before.program, state).tables.items():
         new = program.tables.get(table)
         if new is None or (new.key, new.value) != (old.key, old.value):
             raise Rejected(Code.E_STATE, f"an upgrade must keep the table {table} with its types; add a new table")
-    return settings
+    return checked
 
 
 def _deployment(change: Deploy, version: int, settings: tuple[str, ...]) -> Deployment:
@@ -138,20 +145,28 @@ def _check_sentences(sentences: Sentences, settings: tuple[str, ...]) -> None:
             raise Rejected(Code.E_FORMAT, f"the {language} sentence must have exactly these placeholders: {wanted}")
 
 
-def require_room(name: str, change: Change, state: Values) -> None:
-    """Raise Refused(E_QUOTA) if a change would exceed a limit on the number of deployments."""
-    if not isinstance(change, Deploy) or catalogue.deployment_of(name, state) is not None:
+def _hook_steps(program: Program) -> int:
+    return sum(hook.steps for hook in program.hooks.values())
+
+
+def require_room(name: str, change: Change, checked: Checked, state: Values) -> None:
+    """Raise Refused(E_QUOTA) if a change would exceed a limit on the number of deployments or the policies' steps."""
+    if not isinstance(change, Deploy):
         return
-    if (
-        (change.use == "policy" and len(catalogue.policies(state)) >= catalogue.POLICIES_MAX)
-        or len(catalogue.decode_names(state.get(keys.LIVE))) >= catalogue.LIVE_MAX
+    if catalogue.deployment_of(name, state) is None and (
+        len(catalogue.decode_names(state.get(keys.LIVE))) >= catalogue.LIVE_MAX
         or len(catalogue.names(state)) >= catalogue.NAMES_MAX
     ):
         raise Refused(Code.E_QUOTA)
+    if change.use == "policy":
+        others = [catalogue.deployment_of(other, state) for other in catalogue.policies(state) if other != name]
+        steps = sum(_hook_steps(catalogue.program_of(one.program, state)) for one in others if one is not None)
+        if len(others) >= catalogue.POLICIES_MAX or steps + checked.hook_steps > catalogue.POLICY_STEPS_MAX:
+            raise Refused(Code.E_QUOTA)
 
 
 def apply(name: str, change: Change, settings: tuple[str, ...], state: Values) -> Outcome:
-    """Return the writes and the event of an adopted change. `settings` is the result of `check_change`."""
+    """Return the writes and the event of an adopted change."""
     before = catalogue.deployment_of(name, state)
     writes: dict[bytes, bytes | None] = {}
     if isinstance(change, Deploy):

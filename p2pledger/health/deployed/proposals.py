@@ -43,15 +43,16 @@ class ContractPropose(Metered, frozen=True, tag=112):
 
     Sent by a member that runs a validator, and counts as its vote. Refused with E_ROLE, E_FORMAT (the program is
     invalid or does not suit its use), E_NOT_FOUND, E_STATE (the deployment cannot change in this way), E_DUP (it is
-    already deployed or proposed) or E_QUOTA (too many open proposals, policies or deployments).
+    already deployed or proposed) or E_QUOTA (too many open proposals, policies, policies' steps or deployments).
     """
 
     name: Name
     change: Change
 
     def cost(self) -> int:
-        nodes = count_nodes(self.change.program) if isinstance(self.change, Deploy) else 0
-        return PROPOSAL_STEPS + NODE_STEPS * nodes
+        if not isinstance(self.change, Deploy):
+            return 0  # A flood of calls to a contract must not keep its retirement out.
+        return PROPOSAL_STEPS + NODE_STEPS * count_nodes(self.change.program)
 
     @property
     def digest(self) -> Bytes32:
@@ -73,8 +74,7 @@ class ContractProposal(Record, frozen=True):
     proposer: Bytes16
     operation: ContractPropose
     digest: Bytes32
-    settings: tuple[str, ...]
-    """The names of the program's settings, so that adopting it need not check the program again."""
+    checked: changes.Checked
     time_ms: Millis
     agree: Organisations = ()
     against: Organisations = ()
@@ -127,11 +127,11 @@ class ContractVoting:
             raise Refused(Code.E_DUP)
         if sum(type(one.operation.change) is type(operation.change) for one in own) >= OPEN_PER_MEMBER_MAX:
             raise Refused(Code.E_QUOTA)
-        settings = changes.check_change(operation.name, operation.change, state)
-        changes.require_room(operation.name, operation.change, state)
+        checked = changes.check_change(operation.name, operation.change, state)
+        changes.require_room(operation.name, operation.change, checked, state)
         board = board_of(state)
         number = board.newest + 1
-        made = ContractProposal(number, proposer, operation, digest, settings, call.time_ms, (proposer,))
+        made = ContractProposal(number, proposer, operation, digest, checked, call.time_ms, (proposer,))
         changed = Overlay(state)
         changed.apply(_keeping([*(one.number for one in others), number], state))
         changed.apply({ledger_keys.BOARD: encode(replace(board, newest=number))})
@@ -206,8 +206,8 @@ class ContractVoting:
 def _adopt(proposal: ContractProposal, state: StateView) -> Outcome:
     """Apply a change, and end every proposal about that name: they were checked against its former version."""
     name, change = proposal.operation.name, proposal.operation.change
-    changes.require_room(name, change, state)
-    applied = changes.apply(name, change, proposal.settings, state)
+    changes.require_room(name, change, proposal.checked, state)
+    applied = changes.apply(name, change, proposal.checked.settings, state)
     left = [one.number for one in open_proposals(state) if one.operation.name != name]
     return Outcome({**applied.writes, **_keeping(left, state)}, applied.events)
 

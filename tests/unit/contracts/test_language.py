@@ -119,7 +119,7 @@ def test_the_deepest_programs_need_a_fifth_of_pythons_stack(nested):
 def test_generated_programs_do_what_cpython_does_and_keep_their_steps():
     """The digest covers programs, steps and results. If steps or results change, so does protocol version 3."""
     digest, endings = survey(100)
-    assert digest == "5f35aa5301b9a9d7"
+    assert digest == "20404fb99454e922"
     assert endings["succeeded"] > 150 and len(endings) == 7, "every fault occurs"
 
 

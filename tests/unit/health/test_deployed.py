@@ -152,6 +152,16 @@ def test_the_limit_on_policies_holds_when_a_proposal_is_adopted(chain):
     assert vote(chain, early, WALD) == {Code.OK} and catalogue.policies(chain.state)[:2] == ("early", "p1")
 
 
+def test_the_policies_in_force_share_one_limit_of_steps(chain):
+    source = "t = Table[int, int]()\n@admits\ndef f(a: Access) -> None:\n" + "    t[0] = 0\n" * 16
+    heavy = replace(POLICY, program=translate(source))
+    chain.adopt("a", heavy)
+    chain.adopt("b", POLICY)
+    assert {chain.submit(BERG, ContractPropose(name, heavy)) for name in "bc"} == {Code.E_QUOTA}
+    chain.adopt("a", replace(heavy, outage="journal"))
+    assert chain.deployment("a").version == 2
+
+
 def test_a_template_is_closed_and_retired_but_never_upgraded(chain):
     chain.adopt("a", TEMPLATE)
     assert chain.deployment("a").settings == ("n",)
@@ -266,11 +276,15 @@ def test_the_largest_things_fit_the_ledgers_limits():
         name, Deploy("template", bytes(language.PROGRAM_BYTES_MAX), 2**62, "journal", sentences)
     )
     votes = (member,) * limits.VALIDATORS_MAX
-    stored = proposals.ContractProposal(2**62, member, operation, bytes(32), (name,) * 4, 2**62, votes, votes, 2**62)
+    stored = proposals.ContractProposal(
+        2**62, member, operation, bytes(32), changes.Checked((name,) * 4, 3_000), 2**62, votes, votes, 2**62
+    )
     assert max(len(encode(stored)), len(encode([name] * catalogue.NAMES_MAX))) <= limits.STATE_VALUE_BYTES_MAX
     assert (
         len(keys.rows(name) + b"t" * 33 + encode((bytes(32),) * language.KEY_PARTS_MAX)) <= limits.STATE_KEY_BYTES_MAX
     )
+    assert len(encode([encode(calls.ContractEmitted(name, bytes(32), name, bytes(300)))])) <= language.EMIT_STEPS + 300
+    assert ContractPropose(name, Retire()).cost() == 0
     most = proposals.PROPOSAL_STEPS + proposals.NODE_STEPS * language.NODES_MAX
     assert limits.PENDING_STEPS_MAX + most <= limits.BLOCK_STEPS_MAX
 
