@@ -14,6 +14,7 @@ import pytest
 from msgspec.structs import replace
 from starlette.applications import Starlette
 
+from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.erasure import EraseLetter
 from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
 from p2pledger.custodian.service import complaints
@@ -177,6 +178,25 @@ async def test_the_log_has_the_own_patients_and_staff_and_nobody_else(
         ]
         await hospital.asks(laptop, anna)
         assert "shorter periods" in (await hospital.post("log-export", 400, search={})).text
+
+
+@pytest.mark.slow
+async def test_a_block_that_is_executed_but_not_stored_yet_is_not_skipped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with hospital_in(tmp_path) as hospital:
+        anna, status = hospital.place.enrol("anna"), LedgerClient.status
+
+        async def ahead(ledger: LedgerClient) -> Any:
+            found = await status(ledger)
+            return replace(found, executed=found.executed + 1)
+
+        with monkeypatch.context() as patched:
+            patched.setattr(LedgerClient, "status", ahead)
+            await hospital.calls.follower.catch_up()
+        await hospital.asks(anna, anna)
+        page = (await hospital.post("log", search={})).json()
+        assert (page["total"], page["fromMs"]) == (1, 0)
 
 
 @pytest.mark.slow

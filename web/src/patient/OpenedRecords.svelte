@@ -14,6 +14,7 @@
   import Unlock from './Unlock.svelte'
 
   const { patient, line }: { patient: Patient; line: Line } = $props()
+  const UNFOLDED_MAX = 20
   /** Null if the vault has no list. */
   let found = $state.raw<{ entries: Entry[]; total: number } | null>()
 
@@ -38,14 +39,15 @@
   {@const bySection = Map.groupBy(found.entries, (one) => one.section)}
   {@const missing = found.total - found.entries.length}
   <p class="note {missing ? 'warning' : 'success'}" role="status">{missing ? words.entry.unnamed(words.count(missing)) : words.leases.proven}</p>
-  <dl>
-    {#each SECTIONS.filter((one) => bySection.has(one)) as section (section)}
-      <dt>{words.chart.sections[section]}</dt>
-      {#each bySection.get(section)! as entry (entry.record.key)}
-        <dd>{entry.title} <span class="soft small">{[entry.date && dateText(entry.date), !entry.isCurrent && entry.badges[0]?.text].filter(Boolean).join(' · ')}</span></dd>
+  {#each SECTIONS.filter((one) => bySection.has(one)) as section (section)}
+    {@const entries = bySection.get(section)!}
+    <details open={found.total <= UNFOLDED_MAX}>
+      <summary>{words.chart.sections[section]} ({entries.length})</summary>
+      {#each entries as entry (entry.record.key)}
+        <p>{entry.title} <span class="soft small">{[entry.date && dateText(entry.date), !entry.isCurrent && entry.badges[0]?.text].filter(Boolean).join(' · ')}</span></p>
       {/each}
-    {/each}
-  </dl>
+    </details>
+  {/each}
 {:else if found === null}
   <p class="note" role="status">{words.entry.noList}</p>
 {:else}
@@ -53,6 +55,5 @@
 {/if}
 
 <style>
-  dt { margin-top: 0.6rem; font-weight: 600; }
-  dd { margin: 0; overflow-wrap: anywhere; }
+  details { margin-left: 1rem; overflow-wrap: anywhere; }
 </style>

@@ -112,7 +112,7 @@
           {#each found.matches as match (match.key)}
             {@const { name, birthDate, gender } = identityOf(match.patient)}
             <tr>
-              <th scope="row">{name} <span class="soft small">{(words.chart.genders as Record<string, string>)[gender ?? ''] ?? gender}</span></th>
+              <th scope="row">{name} <span class="soft small">{gender}</span></th>
               <td class="number">{birthDate && dateText(birthDate)}</td>
               <td>{match.number}</td>
               <td><button class="quiet" class:danger={isEmergency} aria-label={told.charts.openOf(name)} onclick={() => find(match.key)}>{told.charts.open}</button></td>

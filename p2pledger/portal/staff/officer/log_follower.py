@@ -46,6 +46,9 @@ class LogFollower:
         async with self._turn:
             progress, lines = await trio.to_thread.run_sync(self.index.progress), list[LogLine]()
             tip = (await self.employer.ledger().status()).executed
+            if progress.height < tip:
+                # A node executes a block before it has stored it. Until then, that block would look archived.
+                tip = min(tip, (await self.employer.ledger().block()).header.height)
             while progress.height < tip:
                 progress, receipts = await self._next_block(progress)
                 lines += await self._lines_in(receipts)

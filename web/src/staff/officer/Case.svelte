@@ -21,7 +21,7 @@
       <dt>{told.fields.reader}</dt><dd><strong>{row.reader}</strong><br />{employmentOf(row)}</dd>
       <dt>{told.fields.when}</dt><dd>{shown.moment(row.timeMs)}</dd>
       <dt>{told.fields.purpose}</dt><dd>{row.purpose}</dd>
-      <dt>{told.fields.outcome}</dt><dd><span class="badge {OUTCOME_TONES[row.outcome]}">{told.log.outcomes[row.outcome]}</span> {row.why}</dd>
+      <dt>{told.fields.outcome}</dt><dd><span class="badge {OUTCOME_TONES[row.outcome]}">{told.log.outcomes[row.outcome]}</span> {row.outcome === 'emergency' ? '' : row.why}</dd>
       <dt>{told.fields.records}</dt><dd>{recordsOf(row)}</dd>
       {#if reason !== null && !omitsReason}<dt>{told.fields.reason}</dt><dd><q>{reason}</q></dd>{/if}
       {#if verdict}
