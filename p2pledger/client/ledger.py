@@ -67,6 +67,7 @@ from p2pledger.network.api import (
     StateReply,
 )
 from p2pledger.network.dry_run_api import JudgeAccess
+from p2pledger.network.patient_api import GetMergedConsents, MergedConsentsReply
 from p2pledger.network.status_api import ConditionReply, GetCondition, GetStatus, StatusReply
 from p2pledger.network.transport import TLS_OVER_TCP, Transport
 from p2pledger.primitives.codec import Record
@@ -197,8 +198,15 @@ class LedgerClient(Submitter):
 
     async def consents(self, pid: bytes) -> list[Consent]:
         """Return a patient's consents, including those that have ended. The reply is not verified."""
-        reply = await self.ask_unverified(GetConsents(_ID, pid), ConsentsReply)
-        return [decode_consent(data) for data in reply.consents]
+        try:
+            found = (await self.ask_unverified(GetConsents(_ID, pid), ConsentsReply)).consents
+        except Rejected as error:
+            if (
+                error.code is not Code.E_POLICY
+            ):  # Nodes refuse that request to keep old gateways from ignoring policies.
+                raise
+            found = (await self.ask_unverified(GetMergedConsents(_ID, pid), MergedConsentsReply)).identities[0].consents
+        return [decode_consent(data) for data in found]
 
     async def organisations(self) -> dict[bytes, tuple[str, str]]:
         """Return the (public name, kind) of every organisation, by id.

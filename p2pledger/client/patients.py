@@ -12,8 +12,9 @@ from p2pledger.health.enrolment.decisions import PatientConsents
 from p2pledger.health.enrolment.policy import decode_policy
 from p2pledger.health.enrolment.status import NO_STATUS, HistoryEntry, PatientStatus, decode_entry, decode_status
 from p2pledger.health.identity.directory import Identity
+from p2pledger.health.policies.conditions import decode_conditions
 from p2pledger.network.api import ConsentsReply, GetConsents
-from p2pledger.network.patient_api import IdentityState, MergedConsentsReply
+from p2pledger.network.patient_api import GetMergedConsents, IdentityState, MergedConsentsReply
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected
@@ -33,6 +34,17 @@ async def patient_consents(ledger: LedgerClient, pid: bytes, unconfirmed: Sequen
 
     `unconfirmed` lists identities that the custodian has merged with this one, even if the chain has not yet.
     """
+    try:
+        return await _without_policies(ledger, pid, unconfirmed)
+    except Rejected as error:
+        if error.code is not Code.E_POLICY:
+            raise
+    request = GetMergedConsents(0, Bytes16(pid), tuple(map(Bytes16, unconfirmed)))
+    return decode_consents(await ledger.ask_unverified(request, MergedConsentsReply))
+
+
+async def _without_policies(ledger: LedgerClient, pid: bytes, unconfirmed: Sequence[bytes]) -> PatientConsents:
+    """Use only requests that every release knows. Raises Rejected(E_POLICY) if policies apply to the patient."""
     own = await _identity_state(ledger, pid)
     others = dict.fromkeys([*unconfirmed, *(merge.pid for merge in decode_status(own.status).merged)])
     identities = (own, *[await _identity_state(ledger, other) for other in others])
@@ -58,7 +70,14 @@ def decode_consents(reply: MergedConsentsReply) -> PatientConsents:
     has_forms = any(status.paper for status in statuses.values())
     only_for = reply.custodian if has_forms and not decode_policy(reply.paper_policy).opens else None
     own, *others = (
-        PatientConsents(one.pid, [*map(decode_consent, one.consents)], frozenset(statuses[one.pid].paper), only_for)
+        PatientConsents(
+            one.pid,
+            [*map(decode_consent, one.consents)],
+            frozenset(statuses[one.pid].paper),
+            only_for,
+            conditional=frozenset(decode_conditions(one.conditions)),
+            outage_rule=reply.outage_rule,
+        )
         for one in reply.identities
     )
     heights = {bytes(merge.pid): merge.height for merge in statuses[reply.identities[0].pid].merged}

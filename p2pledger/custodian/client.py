@@ -7,11 +7,12 @@ from typing import Literal, TypeVar
 import trio
 
 from p2pledger.client.drafts import Draft
-from p2pledger.health.consent.contracts import Consent, decode_consent
+from p2pledger.health.consent.contracts import AccessRequest, Consent, decode_consent
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.enrolment.decisions import PatientConsents
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.network.api import Question, Reply
+from p2pledger.network.dry_run_api import FORESEE_MAX, CheckPolicies, PoliciesReply, PolicyCheck
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Shape, decode, encode
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
@@ -139,7 +140,7 @@ class DescribedChart:
     consents: Sequence[Consent]
     cards: Sequence[ConsentCard]
     held: PatientConsents | None = None
-    """The same consents with those of merged identities, if the patient has blocks, paper consents or merges."""
+    """The same consents with those of merged identities, if the patient has blocks, paper forms, merges or policies."""
     is_waiting: bool = False
     """Whether the chain has yet to confirm the patient's enrolment."""
 
@@ -151,7 +152,14 @@ class DescribedChart:
 
         def decoded(one: IdentityConsents) -> PatientConsents:
             consents = [decode_consent(data) for data in one.consents]
-            return PatientConsents(one.pid, consents, frozenset(one.paper), reply.paper_only_for)
+            return PatientConsents(
+                one.pid,
+                consents,
+                frozenset(one.paper),
+                reply.paper_only_for,
+                conditional=frozenset(one.conditional),
+                outage_rule=one.outage_rule,
+            )
 
         held = replace(decoded(reply.own), merged=[(height, decoded(other)) for height, other in reply.merged])
         cards = [ConsentCard.load(text) for text in reply.cards]
@@ -386,6 +394,17 @@ class CustodianClient:
         """Forward a query about one of the organisation's patients (GetLog, GetConsents and so on) to its node."""
         reply = await self.links.ask(self.address, AskNode(encode(question)), NodeReply)
         return decode(_REPLY, reply.reply, limits.CLIENT_REPLY_BYTES_MAX)
+
+    async def check_policies(self, reader: AccountKey, requests: Sequence[AccessRequest]) -> list[PolicyCheck]:
+        """Have the organisation's node judge a reader's requests about one patient by its last state."""
+        checks = list[PolicyCheck]()
+        for start in range(0, len(requests), FORESEE_MAX):
+            part = tuple(requests[start : start + FORESEE_MAX])
+            reply = await self.ask_node(CheckPolicies(0, part[0].pid, reader, part))
+            if not isinstance(reply, PoliciesReply) or len(reply.checks) != len(part):
+                raise Unavailable("this organisation's node did not judge the requests")
+            checks += reply.checks
+        return checks
 
     async def handles(self, pid: bytes, names: Sequence[tuple[HandleKind, str]]) -> tuple[bytes, ...]:
         """Return the handles for these classes, labels, records and the like in a patient's chart, in order."""

@@ -18,6 +18,7 @@ from p2pledger.demo.failure import kill_the_primary
 from p2pledger.demo.keys import generate_threshold_key, try_stolen_homes
 from p2pledger.demo.narrator import Narrator
 from p2pledger.demo.participants import AGENCY, DAY_MS, MEMBERS, A, B, DemoStage, all_clients, client_of, enter, now_ms
+from p2pledger.demo.policy import vote_and_deny
 from p2pledger.demo.proof import compare_stores, read_log, verify_offline
 from p2pledger.demo.record_access import Read, read_after_the_end, read_allergies
 from p2pledger.demo.records import ingest
@@ -48,7 +49,7 @@ async def tell(console: Console, folder: Path | None, keep: bool) -> None:
     narrator = Narrator(console)
     root = Path(tempfile.mkdtemp(prefix="p2pledger-demo-")) if folder is None else folder
     try:
-        with Cluster.create(root / "consortium", MEMBERS, params=RULES, keys_apart=True) as cluster:
+        with Cluster.create(root / "consortium", MEMBERS, params=RULES, keys_apart=True, rules=3) as cluster:
             stage = DemoStage(narrator, cluster, root, {name: cluster.wallet(name) for name, _ in MEMBERS})
             try:
                 await _play(stage)
@@ -71,6 +72,7 @@ async def _play(stage: DemoStage) -> None:
             await _register(stage)
             manifest = await ingest(stage)
             await _consent(stage, manifest)
+            await vote_and_deny(stage)
             read = await read_allergies(stage, manifest, served)
             await recover(stage, manifest)
             await read_after_the_end(stage, read, served)

@@ -144,7 +144,7 @@ class WalletDirectory:
 
     async def chart(self, pid: bytes) -> Chart:
         """What decides about others' access to the owner's records."""
-        return deciding(await self.office.chart(pid), self.ledger)
+        return deciding(await self.office.chart(pid), self.ledger, self.office)
 
 
 @asynccontextmanager

@@ -39,6 +39,7 @@ from p2pledger.health.identity import (
 from p2pledger.health.key_release import deposits, release_receipts
 from p2pledger.health.medicines import contracts as medicines_contracts
 from p2pledger.health.medicines import trade_keys
+from p2pledger.health.policies import conditions
 from p2pledger.health.records import batches, erasure, integrity, versions
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.primitives import limits
@@ -95,6 +96,7 @@ Operation: TypeAlias = (
     | desk_recovery.RecoveryOffer
     | desk_recovery.PatientReclaim
     | blocks.ReaderBlock
+    | conditions.ConsentGrantIf
     | merges.PatientMerge
     | merges.PatientSeparate
     | paper_policy.PaperConsentVote

@@ -78,6 +78,8 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0xB1   | study (16) ‖ number (4, BE)       | StudyVersion, from 1                              |
 | 0xB2   | study (16) ‖ number (4, BE)       | RecordedCut: a data cut                           |
 | 0xB3   | study (16) ‖ number (4, BE)       | RecordedRun: an analysis                          |
+| 0xC6   | pid (16)                          | the Conditions of the patient's consents          |
+| 0xC7   | access id (16)                    | PolicyResult                                      |
 """
 
 from p2pledger.primitives.crypto import sha256
@@ -108,6 +110,8 @@ PROXY_FOR = b"\x34"
 DECEASED = b"\x35"
 HAS_BLOCKS = b"\x36"
 RECOVERY_CODE = b"\x37"
+CONDITIONS = b"\xc6"
+POLICY_RESULT = b"\xc7"
 ACCESS = b"\x40"
 BROKEN_GLASS = b"\x41"
 REVIEW_DUE = b"\x42"
@@ -218,6 +222,14 @@ def recovery_code(code_key: bytes) -> bytes:
 
 def desk_recovery(pid: bytes) -> bytes:
     return DESK_RECOVERY + pid
+
+
+def conditions(pid: bytes) -> bytes:
+    return CONDITIONS + pid
+
+
+def policy_result(access_id: bytes) -> bytes:
+    return POLICY_RESULT + access_id
 
 
 def has_blocks(pid: bytes) -> bytes:

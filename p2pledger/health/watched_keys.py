@@ -9,7 +9,9 @@ from itertools import islice
 
 from p2pledger.health import queries, state_keys
 from p2pledger.health.access import break_glass
+from p2pledger.health.deployed import keys as deployed_keys
 from p2pledger.health.identity import credentials, directory, guardian_state
+from p2pledger.health.policies.conditions import conditions_of
 from p2pledger.health.records import erasure
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.primitives.ids import AccountKey, Bytes16
@@ -41,6 +43,9 @@ def of_patient(pid: bytes, state: StateView) -> Iterator[bytes]:
     held = guardian_state.guardianship_of(pid, state)
     if held is not None and held.pending is not None:
         yield state_keys.recovery(held.pending)
+    if conditions := conditions_of(pid, state):
+        yield state_keys.conditions(pid)
+        yield from map(deployed_keys.deployment, sorted({one.template for one in conditions.values()}))
     for prefix in (state_keys.consents(pid), state_keys.proxies(pid)):
         yield from (key for key, _ in state.scan(prefix))
     yield from (state_keys.erasure(key[-16:]) for key, _ in state.scan(state_keys.patient_erasures(pid)))

@@ -17,7 +17,7 @@ from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.moved import names_of
 from p2pledger.network import ledger_api
 from p2pledger.network.bulk_read_api import AffairsQuery, ValuesReply
-from p2pledger.network.dry_run_api import ForeseeReply, JudgeQuery
+from p2pledger.network.dry_run_api import ForeseeReply, JudgeQuery, PoliciesReply
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.network.feed_api import FeedReply, Subscribe
 from p2pledger.network.lease_api import LeaseQuery, LeasesChanged, LeasesReply
@@ -357,6 +357,7 @@ Reply: TypeAlias = (
     | PassagesReply
     | TraceReply
     | ForeseeReply
+    | PoliciesReply
     | HoldersReply
     | PackContentsReply
     | Outcomes

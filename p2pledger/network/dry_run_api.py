@@ -7,6 +7,7 @@ from msgspec import Meta
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16
+from p2pledger.primitives.limits import COSIGNERS_MAX
 
 FORESEE_MAX = 256
 """The most access requests per dry run. They take about 20 ms of the node's thread, interleaved with its other work."""
@@ -52,4 +53,34 @@ class ForeseeReply(Record, frozen=True, tag=63):
     """One for each request, in the same order."""
 
 
-JudgeQuery: TypeAlias = JudgeAccess | Foresee
+class CheckPolicies(Record, frozen=True, tag=118):
+    """Like `Foresee`, but answered from the node's last state and its clock, even without a quorum.
+
+    Members only. Reply: PoliciesReply. Nodes of release 0.2.0 and earlier end the session when they receive it.
+    """
+
+    id: U64
+    pid: Bytes16
+    """The patient of all the requests."""
+    reader: AccountKey
+    requests: Annotated[tuple[AccessRequest, ...], Meta(max_length=FORESEE_MAX)]
+    cosigners: Annotated[tuple[AccountKey, ...], Meta(max_length=COSIGNERS_MAX)] = ()
+
+
+class PolicyCheck(Record, frozen=True):
+    """How consents and policies together judge one request."""
+
+    code: int
+    """A `Code`. OK means that the access would be allowed."""
+    needs_quorum: bool
+    """Whether a policy forbids showing the records before the chain has decided."""
+
+
+class PoliciesReply(Record, frozen=True, tag=119):
+    """One judgement for each request, in the same order."""
+
+    id: U64
+    checks: tuple[PolicyCheck, ...]
+
+
+JudgeQuery: TypeAlias = JudgeAccess | Foresee | CheckPolicies

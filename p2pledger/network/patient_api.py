@@ -4,6 +4,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from p2pledger.health.deployed.catalogue import Outage
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Bytes16
@@ -27,6 +28,7 @@ class IdentityState(Record, frozen=True):
     pid: Bytes16
     status: bytes | None
     consents: tuple[bytes, ...]
+    conditions: bytes | None = None
 
 
 class MergedConsentsReply(Record, frozen=True, tag=87):
@@ -39,3 +41,5 @@ class MergedConsentsReply(Record, frozen=True, tag=87):
     """The state value of the consortium's policy on paper consents."""
     custodian: Bytes16 | None
     """The organisation that keeps the records of these identities, or None if the chain has none of them."""
+    outage_rule: Outage | None = None
+    """How the strictest consortium-wide policy treats an outage. None if there are no such policies."""

@@ -4,6 +4,7 @@ from typing import Annotated, TypeAlias
 
 from msgspec import Meta
 
+from p2pledger.health.deployed.catalogue import Outage
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import Bytes16, Height
 
@@ -97,6 +98,10 @@ class IdentityConsents(Record, frozen=True):
     """The encoded state values."""
     paper: tuple[Bytes16, ...]
     """The ids of those that the hospital recorded."""
+    conditional: tuple[Bytes16, ...] = ()
+    """The ids of those that have a condition."""
+    outage_rule: Outage | None = None
+    """How the strictest consortium-wide policy treats an outage. None if there are no such policies."""
 
 
 class PatientReply(Record, frozen=True, tag=96):

@@ -110,6 +110,14 @@ def test_the_contracts_guide_prints_what_it_shows(tmp_path):
     follow(ROOT / "docs" / "guides" / "contracts.md", tmp_path)
 
 
+@pytest.mark.process
+@pytest.mark.extended("observers")
+@pytest.mark.timeout(DEADLINE_S + 60)
+def test_the_policies_guide_prints_what_it_shows(tmp_path):
+    """Four real nodes adopt the three example policies, which then allow and deny."""
+    follow(ROOT / "docs" / "guides" / "policies.md", tmp_path)
+
+
 def follow(path: Path, tmp_path: Path) -> None:
     """Paste a page's commands, and compare their output with the page."""
     shift = free_ports() - FIRST_PORT

@@ -33,7 +33,7 @@ def test_the_chains_carry_out_every_operation_of_rules_2() -> None:
 def test_the_chains_give_every_code_that_contracts_have() -> None:
     """Those of the release, and all that have come since."""
     codes = {code for code in reached("two", 2) if isinstance(code, Code)}
-    of_version_three = {Code.E_CONTRACT, Code.E_OBJECTION}
+    of_version_three = {Code.E_CONTRACT, Code.E_OBJECTION, Code.E_POLICY}
     others = (NEW_NOT_OF_CONTRACTS, *NOT_OF_CONTRACTS.values(), of_version_three)
     assert codes == set(Code).difference(*others) | NOW_OF_CONTRACTS
 

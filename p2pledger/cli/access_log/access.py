@@ -13,6 +13,7 @@ from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.scopes import scope_options
 from p2pledger.cli.common.values import CompartmentValue, DurationValue, Hex, ref_of
+from p2pledger.cli.consents.templates import explain_decision
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.limits import ACCESS_MS_MAX
@@ -83,7 +84,7 @@ def access() -> None:
     "--with",
     "colleague",
     metavar="NAME|KEY",
-    help="The organisation or colleague who cosigns an emergency access. Writes a draft.",
+    help="The organisation or colleague who cosigns, for an emergency or a policy. Writes a draft.",
 )
 @click.option("--to", "target", type=FILE, help="With --with: write the draft to this file. [default: stdout]")
 @with_connection
@@ -178,7 +179,7 @@ def _show_answer(connection: Connection, receipt: "Receipt") -> None:
     decided = decision_of(receipt.executed)
     connection.session.show(
         {
-            "decision": words.decision(decided.decision),
+            "decision": explain_decision(connection, decided),
             "basis": words.basis(decided.basis, decided.consent_id),
             "purpose": words.purpose(decided.purpose),
             "access": decided.access_id,

@@ -9,6 +9,7 @@ import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.languages import language_option
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.scopes import scope_options
 from p2pledger.cli.common.values import (
@@ -23,13 +24,16 @@ from p2pledger.cli.common.values import (
 from p2pledger.cli.consents.consent_documents import end_of, import_, names
 from p2pledger.cli.consents.earlier_consents import grant_and_supersede
 from p2pledger.cli.consents.proxies import deceased, proxy
+from p2pledger.cli.consents.templates import condition_note, read_condition, templates
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
+from p2pledger.i18n import ENGLISH
 from p2pledger.primitives.errors import InvalidInput, Refused, Rejected
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
     from p2pledger.health.consent.contracts import Consent, ConsentGrant
+    from p2pledger.health.policies.conditions import Condition
     from p2pledger.wallet.consents import Compartment, ConsentCard, RepresentedPatient, Scope
     from p2pledger.wallet.keyring import Persona
 
@@ -47,6 +51,7 @@ consent.add_command(import_)
 consent.add_command(names)
 consent.add_command(proxy)
 consent.add_command(deceased)
+consent.add_command(templates)
 
 
 @consent.command("grant")
@@ -119,6 +124,8 @@ consent.add_command(deceased)
 @click.option(
     "--max-uses", type=click.IntRange(0), default=0, help="Maximum number of accesses. [default: 0, meaning no limit]"
 )
+@click.option("--condition", metavar="NAME[,SETTING=N]", help="Permit only if this is met. See 'consent templates'.")
+@language_option("Explain the condition in this language.")
 @click.option("--never-break-glass", is_flag=True, help="Forbid emergency access (breaking the glass).")
 @click.option("--to", "target", type=FILE, help="Write the consent card to this file. [default: stdout]")
 @with_connection
@@ -142,6 +149,8 @@ def grant(
     denied: tuple[bytes | str, ...],
     names_file: Path | None,
     capacity: Any,
+    condition: str | None,
+    language: str | None,
 ) -> None:
     """Grant a consent as the wallet's owner, or for somebody else with --as.
 
@@ -165,12 +174,7 @@ def grant(
     owner = connection.persona()
     patient = _grantor(owner, pid, capacity, connection.at)
     kind, reader = actor_of(connection, actor)
-    now = connection.time_ms(owner.signing)
-    # Backdate the start, because our clock may be ahead of the chain's by up to the tolerated drift. The consent cannot
-    # take effect before its block anyway.
-    start = now - connection.founding().parameters.drift_ms if from_ms is None else from_ms
-    end = until_ms if span_ms is None else span_ms + (now if from_ms is None else from_ms)
-    assert end is not None, "one of the two was given"
+    start, end = _period(connection, connection.time_ms(owner.signing), from_ms, until_ms, span_ms)
     operation, card = grant_consent(
         patient,
         reader,
@@ -189,9 +193,21 @@ def grant(
         max_uses=max_uses,
         btg="never" if never_break_glass else "policy",
     )
-    height = _submit_grant(connection, owner, operation, card, target)
+    height = _submit_grant(connection, owner, operation, card, target, read_condition(connection, condition, language))
     say(f"consent {card.consent_id.hex()} is in force since height {height}, proven")
     say(f"it ends {moment(end)}. Keep the card, and give the reader a copy")
+
+
+def _period(
+    connection: Connection, now: int, from_ms: int | None, until_ms: int | None, span_ms: int | None
+) -> tuple[int, int]:
+    """Return when a consent starts and ends."""
+    # Backdate the start, because our clock may be ahead of the chain's by up to the tolerated drift. The consent cannot
+    # take effect before its block anyway.
+    start = now - connection.founding().parameters.drift_ms if from_ms is None else from_ms
+    end = until_ms if span_ms is None else span_ms + (now if from_ms is None else from_ms)
+    assert end is not None, "one of the two was given"
+    return start, end
 
 
 def _labels(given: tuple[bytes | str, ...], names_file: Path | None, *, is_denied: bool) -> tuple[bytes, ...]:
@@ -222,7 +238,12 @@ def _labels(given: tuple[bytes | str, ...], names_file: Path | None, *, is_denie
 
 
 def _submit_grant(
-    connection: Connection, owner: "Persona", operation: "ConsentGrant", card: "ConsentCard", target: Path | None
+    connection: Connection,
+    owner: "Persona",
+    operation: "ConsentGrant",
+    card: "ConsentCard",
+    target: Path | None,
+    condition: "Condition | None",
 ) -> int:
     """Submit the grant and return its height. The card is written first, because the consent is useless without it."""
     from p2pledger.node.home.home import write_new
@@ -231,7 +252,7 @@ def _submit_grant(
         write_new(target, card.dump().encode(), 0o600)
 
     async def work(ledger: "LedgerClient") -> "Receipt":
-        return await grant_and_supersede(ledger, connection, operation, None, is_kept=False)
+        return await grant_and_supersede(ledger, connection, operation, None, is_kept=False, condition=condition)
 
     try:
         receipt = connection.ask(owner.signing, work)
@@ -314,6 +335,8 @@ def show(connection: Connection, cards: tuple[Path, ...], pid: bytes | None) -> 
       p2pledger consent show consent.card --wallet alice.wallet \\
           --at "City Hospital"
     """
+    from p2pledger.client.policies import chosen_templates
+
     asking, patient = connection.about(pid)
     opened = {card.consent_id: card for card in (read_card(path) for path in cards)}
 
@@ -322,6 +345,9 @@ def show(connection: Connection, cards: tuple[Path, ...], pid: bytes | None) -> 
 
     found = connection.ask(asking, work)
     rows = [_row(connection, one, opened.get(one.terms.consent_id)) for one in found]
+    conditions = connection.ask(asking, lambda ledger: chosen_templates(ledger, patient))
+    for row, one in zip(rows, found, strict=True):
+        row["what"] += condition_note(one, conditions, ENGLISH)
     connection.session.show_all(rows, _COLUMNS)
     closed = sum(one.terms.consent_id not in opened for one in found)
     if closed:

@@ -11,6 +11,7 @@ from p2pledger.primitives.errors import Rejected
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
     from p2pledger.health.consent.contracts import Consent, ConsentGrant
+    from p2pledger.health.policies.conditions import Condition
     from p2pledger.health.vocabulary import RevokeReason
     from p2pledger.records.vault import Vault
 
@@ -27,7 +28,13 @@ _OPENS_MORE = (
 
 
 async def grant_and_supersede(
-    ledger: "LedgerClient", connection: Connection, new: "ConsentGrant", name: str | None, *, is_kept: bool
+    ledger: "LedgerClient",
+    connection: Connection,
+    new: "ConsentGrant",
+    name: str | None,
+    *,
+    is_kept: bool,
+    condition: "Condition | None" = None,
 ) -> "Receipt":
     """Grant a consent, and revoke the consents that it replaces or contradicts.
 
@@ -35,6 +42,7 @@ async def grant_and_supersede(
     force.
     """
     from p2pledger.cli.common.clock import now_ms
+    from p2pledger.health.policies.conditions import ConsentGrantIf
     from p2pledger.primitives.limits import OPERATIONS_MAX
     from p2pledger.wallet.consent_replacement import contradicted, overruled, versions_of, wider
     from p2pledger.wallet.consents import revoke_consent
@@ -56,7 +64,7 @@ async def grant_and_supersede(
     while len(ended) >= OPERATIONS_MAX:
         await ledger.submit(*ended[:OPERATIONS_MAX])
         del ended[:OPERATIONS_MAX]
-    return await ledger.submit(*ended, new)
+    return await ledger.submit(*ended, new if condition is None else ConsentGrantIf(new, condition))
 
 
 async def end_versions(

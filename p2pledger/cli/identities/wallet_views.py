@@ -12,6 +12,7 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.languages import explainer_for, language_option, show_translated
 from p2pledger.cli.common.output import say
+from p2pledger.cli.consents.templates import condition_note
 from p2pledger.client.plurals import counted, for_people
 from p2pledger.client.time_display import moment
 from p2pledger.i18n import ENGLISH, Language
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from p2pledger.client.guardian_status import GuardianStatus
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.client.patients import PatientHistory
+    from p2pledger.client.policies import ChosenTemplate
     from p2pledger.health.consent.contracts import Consent
     from p2pledger.health.records.erasure import Erasure
     from p2pledger.wallet.consents import ConsentCard
@@ -63,7 +65,7 @@ def consents(connection: Connection, cards: tuple[Path, ...], language: str | No
     if explainer := explainer_for(connection, language):
         _show_translated_consents(connection, explainer, opened)
         return
-    members, paper = connection.members(), _paper_consents(connection)
+    members, paper, conditions = connection.members(), _paper_consents(connection), _conditions(connection)
     rows = []
     for number, (one, consent) in enumerate(_numbered(connection), start=1):
         card = _checked(opened.get(consent.terms.consent_id), consent)
@@ -72,6 +74,7 @@ def consents(connection: Connection, cards: tuple[Path, ...], language: str | No
             says["now"] = words.consent_status(consent, now_ms())
         if consent.terms.consent_id in paper:
             says["now"] += f" ({ENGLISH.say('terms.bases.paper')})"
+        says["now"] += condition_note(consent, conditions, ENGLISH)
         rows.append({"number": number, "at": _name(connection, one), **says})
     connection.session.show_all(rows, ["number", "at", "who", "what", "why", "until", "now"])
     if rows:
@@ -84,11 +87,13 @@ def _show_translated_consents(
     from p2pledger.audit.sentences import is_partial
 
     found, paper, rows = _numbered(connection), _paper_consents(connection), []
+    conditions = _conditions(connection)
     for number, (one, consent) in enumerate(found, start=1):
         card = _checked(opened.get(consent.terms.consent_id), consent)
         says = explainer.permission(consent, card)
         if consent.terms.consent_id in paper:
             says["now"] += f" {explainer.language.say('history.recorded')}"
+        says["now"] += condition_note(consent, conditions, explainer.language)
         rows.append({"number": number, "at": _name(connection, one), **says})
     show_translated(connection, explainer.language, rows, ["number", "at", "who", "what", "why", "now"])
     if any(is_partial(consent.terms) for _, consent in found):
@@ -316,6 +321,14 @@ def _warnings(found: "GuardianStatus | None") -> list[str]:
             f"FROZEN by your guardians until {moment(held.frozen_ms)}: you cannot grant consents or change your key"
         )
     return told
+
+
+def _conditions(connection: Connection) -> "dict[bytes, ChosenTemplate]":
+    """Return the conditions of the owner's consents, by consent id."""
+    from p2pledger.client.policies import chosen_templates
+
+    found = _at_each_organisation(connection, lambda ledger, one: chosen_templates(ledger, one.persona.did), "patient")
+    return {consent_id: chosen for _, conditions in found for consent_id, chosen in conditions.items()}
 
 
 def _paper_consents(connection: Connection) -> set[bytes]:

@@ -10,6 +10,7 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, cosigner, vault_of, with_connection
 from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.common.values import DurationValue, Hex, ref_of
+from p2pledger.cli.consents.templates import explain_decision
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import Code, InvalidInput
 
@@ -401,7 +402,6 @@ def _fuller_request(connection: Connection, reader: "Persona", **asked: "Any") -
 
 def _submit_request(connection: Connection, reader: "Persona", operation: "AccessRequest", ticket: "Ticket") -> int:
     """Submit the request, print the decision and return its code. Delete the ticket if access is denied."""
-    from p2pledger.audit import words
     from p2pledger.wallet.consents import decision_of
 
     async def work(ledger: "LedgerClient") -> "Receipt":
@@ -411,7 +411,7 @@ def _submit_request(connection: Connection, reader: "Persona", operation: "Acces
     receipt = connection.ask(reader.signing, work)
     decided = decision_of(receipt.executed)
     say(
-        f"{words.decision(decided.decision)}; height {receipt.executed.receipt.height}, "
+        f"{explain_decision(connection, decided)}; height {receipt.executed.receipt.height}, "
         f"line {decided.sequence} of the patient's log, access {decided.access_id.hex()}"
     )
     if not decided.is_allowed:

@@ -30,6 +30,7 @@ from p2pledger.health.enrolment.decisions import PatientConsents
 from p2pledger.health.enrolment.status import decode_status
 from p2pledger.health.identity.directory import Identity
 from p2pledger.network.api import ConsentsReply, GetAlerts, GetConsents, GetErasures, GetGuardians, GetLine, GetLog
+from p2pledger.network.dry_run_api import CheckPolicies
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape, decode, encode
 from p2pledger.primitives.errors import Code, Rejected
@@ -116,7 +117,7 @@ from p2pledger.vault.wire import Answer, Done
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import OrganisationWallet
 
-_AboutPatients: TypeAlias = GetLog | GetLine | GetConsents | GetAlerts | GetErasures | GetGuardians
+_AboutPatients: TypeAlias = GetLog | GetLine | GetConsents | GetAlerts | GetErasures | GetGuardians | CheckPolicies
 _ABOUT_PATIENTS: Shape[_AboutPatients] = Shape(_AboutPatients)
 
 _NOBODY = Bytes16(bytes(16))
@@ -344,6 +345,8 @@ class CustodianDispatcher:
         asked = _asked_of_node(question)
         if asked.pid is None or not await self._is_ours(asked.pid):
             raise Rejected(Code.E_ROLE, "an organisation can only ask about its own patients")
+        if isinstance(asked, GetConsents):  # Subscriptions only compare the list, so policies need not prevent this.
+            return NodeReply(encode(ConsentsReply(0, tuple(map(encode, await self._ledger().consents(asked.pid))))))
         return NodeReply(encode(await self._ledger().ask_unverified(asked, Record)))
 
     async def _is_ours(self, pid: bytes) -> bool:
@@ -358,7 +361,13 @@ class CustodianDispatcher:
 
 
 def _encoded(held: PatientConsents) -> IdentityConsents:
-    return IdentityConsents(held.pid, tuple(map(encode, held.consents)), tuple(sorted(held.paper)))
+    return IdentityConsents(
+        held.pid,
+        tuple(map(encode, held.consents)),
+        tuple(sorted(held.paper)),
+        tuple(sorted(held.conditional)),
+        held.outage_rule,
+    )
 
 
 def _asked_of_node(question: AskNode) -> _AboutPatients:
@@ -381,5 +390,6 @@ def _patient_in(question: CustodianRequest) -> Bytes16 | None:
         case KeepCard():
             return Bytes16(ConsentCard.load(question.card).pid)
         case AskNode():
-            return _asked_of_node(question).pid
+            asked = _asked_of_node(question)
+            return None if isinstance(asked, CheckPolicies) else asked.pid
     return None

@@ -13,7 +13,10 @@ import structlog
 import trio
 
 from p2pledger.custodian.client import CustodianClient, DescribedChart
+from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.network.dry_run_api import PolicyCheck
 from p2pledger.primitives.errors import PeerFault, Unavailable
+from p2pledger.primitives.ids import AccountKey
 from p2pledger.vault.custodian_wire import HandleKind
 from p2pledger.vault.enrolment_wire import EnrolledPatient, PatientEntry
 
@@ -33,6 +36,11 @@ class ReplyCache:
     def __init__(self) -> None:
         self._said: OrderedDict[Hashable, tuple[float, Any]] = OrderedDict()
         self._silent_until = float("-inf")
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether a request has just gone unanswered."""
+        return trio.current_time() < self._silent_until
 
     async def ask(self, question: Hashable, ask: Callable[[], Awaitable[T]]) -> T:
         """The answer, or that of the last hour while there is none. Raises what `ask` raises."""
@@ -68,6 +76,11 @@ class CachingCustodianClient(CustodianClient):
 
     async def chart_of(self, system: str, value: str) -> DescribedChart:
         return await self.said.ask(("chart", system, value), partial(CustodianClient.chart_of, self, system, value))
+
+    async def check_policies(self, reader: AccountKey, requests: Sequence[AccessRequest]) -> list[PolicyCheck]:
+        if self.said.is_silent:  # A judgement depends on the time and on counters, so it is never cached.
+            raise Unavailable("the vault service does not answer")
+        return await CustodianClient.check_policies(self, reader, requests)
 
     async def person(self, system: str, value: str) -> tuple[bytes, bytes] | None:
         return await self.said.ask(("person", system, value), partial(CustodianClient.person, self, system, value))

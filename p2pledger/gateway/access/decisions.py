@@ -82,6 +82,7 @@ class Decisions:
             await self._catch_up(ledger)
         is_outage = self.is_degraded or asker.is_waiting or any(one.is_early for one in requests)
         if is_outage:
+            requests = [await _without_quorum(one, asker) for one in requests]
             requests = [_shown_in_outage(one, asker, ledger) if one.is_foreseen else one for one in requests]
         signed = await self._signed(ledger, asker, requests)
         if not is_outage:
@@ -95,6 +96,7 @@ class Decisions:
                 return _outcome(requests, [self._is_allowed(outcome) for outcome in outcomes])
             self.is_degraded = True
             _log.warning("decisions_missing")
+            requests = [await _without_quorum(one, asker) for one in requests]
         if not may_wait:
             raise Ended(NO_LEDGER)
         await self._keep(asker, signed, requests)
@@ -207,6 +209,16 @@ def with_access_id(request: Request, access_id: bytes, asker: Requester, chain: 
     pop = sign_pop(asker.persona.signing, chain, old.reader_eph_x25519, access_id, old.scope_commit)
     slip = None if request.slip is None else replace(request.slip, access_id=access_id)
     return replace(request, operation=structs.replace(old, access_id=access_id, pop=pop), slip=slip)
+
+
+async def _without_quorum(request: Request, asker: Requester) -> Request:
+    """Have the node judge exactly this request if policies apply. Raise NO_LEDGER if one of them needs the chain."""
+    if request.governed_by is None or not request.is_foreseen:
+        return request
+    (check,) = await request.governed_by.check(asker, [request.operation])
+    if check.needs_quorum:
+        raise Ended(NO_LEDGER)
+    return replace(request, is_foreseen=check.code == Code.OK)
 
 
 def _shown_in_outage(request: Request, asker: Requester, ledger: LedgerClient) -> Request:

@@ -11,6 +11,7 @@ from p2pledger.client.requests import FAULTS
 from p2pledger.gateway.access.enrolment import Replies
 from p2pledger.gateway.access.precheck import Chart
 from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.policies.forecast import Case
 from p2pledger.primitives.errors import Code
 from p2pledger.records.chart_index import IndexEntry
 
@@ -45,6 +46,8 @@ class Lease:
     confirmed_s: float
     last_chart: Chart
     """The patient's consents when they were last seen. It only chooses how to look things up, and allows nothing."""
+    case: Case
+    """What policies saw when they admitted the lease."""
     lookups: Lookups = field(default_factory=Lookups)
     version: int | None = 0
     """See `WatchLeases`."""
@@ -84,7 +87,9 @@ class Lease:
         return not self.is_over
 
     def _needs_judging(self, now_s: float) -> bool:
-        return not self.is_over and now_s >= min(self.confirmed_s + self.trust_s, self._judged_s + JUDGE_EVERY_S)
+        # A policy can depend on the time and on its rows, neither of which the node reports.
+        every_s = JUDGE_EVERY_S if self.last_chart.policies is None else self.trust_s
+        return not self.is_over and now_s >= min(self.confirmed_s + self.trust_s, self._judged_s + every_s)
 
     async def _judge(self) -> None:
         version, asked_s, self.lookups = self.version, trio.current_time(), Lookups()

@@ -7,7 +7,7 @@ open leases at the node, and `lease_closer` closes them.
 
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 import trio
@@ -101,6 +101,16 @@ class Leases:
                 other.is_over = True
         return not lease.is_over
 
+    async def admitted(self, visit: Visit, pid: bytes, chart: Chart) -> Chart:
+        """Return the chart with what policies have admitted for a visit's leases, so that it is not counted twice."""
+        if chart.policies is None:
+            return chart
+        leases = [one for one in self.of(visit) if one.request.pid == pid]
+        for lease in leases:
+            lease.last_chart = chart
+        leased = frozenset([one.case for one in leases if await self.confirm(visit, one)])
+        return replace(chart, policies=replace(chart.policies, leased=leased))
+
     async def cover(self, visit: Visit, chart: Chart, index: ChartIndex) -> AccessOutcome | None:
         """Cover records that the consents allow with leases, opening some if necessary. Return None if that fails.
 
@@ -160,7 +170,10 @@ class Leases:
         # The log should not suggest that a program which is limited to claims could see the whole chart.
         classes = () if asker.remit.types else await self.directory.handles.classes(index.pid)
         planned = plan_leases(chart, asker, index, classes)
-        return [signed_lease(one, asker, chart.chain, ledger.account, ends_ms) for one in planned]
+        requests = [signed_lease(one, asker, chart.chain, ledger.account, ends_ms) for one in planned]
+        # A policy that limits the number of records refuses every lease, but may allow the single answer.
+        checks = await chart.check(asker, [one.operation for one in requests])
+        return [] if any(one.code for one in checks) else requests
 
     async def _decided(self, asker: Requester, chart: Chart, requests: Sequence[Request]) -> list[Lease] | None:
         assert self.own is not None
@@ -178,7 +191,10 @@ class Leases:
         self.pace.took(trio.current_time() - asked_s)
         ledger = self.ledgers.of(asker.persona.signing)
         allowed = [one.operation for one in requests if one.operation.access_id in outcome.access_ids]
-        return [Lease(one, ledger, self.own, self.settings.trust_s, asked_s, chart) for one in allowed]
+        return [
+            Lease(one, ledger, self.own, self.settings.trust_s, asked_s, chart, chart.case_of(asker, one))
+            for one in allowed
+        ]
 
     def _add(self, visit: Visit, opened: Sequence[Lease]) -> None:
         self._open[visit.key] = [*self.of(visit), *opened]

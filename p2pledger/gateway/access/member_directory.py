@@ -22,6 +22,7 @@ from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.cached_directory import ANSWER_S
 from p2pledger.gateway.access.enrolment import Replies, UpstreamPatients, is_fhir_id
 from p2pledger.gateway.access.handles import CompartmentHandles
+from p2pledger.gateway.access.policies import ChartPolicies
 from p2pledger.gateway.access.precheck import Chart, Colleague
 from p2pledger.gateway.access.single_flight import SingleFlight
 from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
@@ -233,7 +234,7 @@ class MemberDirectory:
 
     async def chart(self, pid: bytes) -> Chart:
         """Return the state that currently decides access to a patient, according to the organisation's node."""
-        return deciding(await self.office.chart(pid), self.ledger)
+        return deciding(await self.office.chart(pid), self.ledger, self.office)
 
     async def chart_of(self, patient: str) -> tuple[bytes | None, Chart]:
         """Return `pid` and `chart` in one request, unless the patient has to be enrolled first."""
@@ -241,7 +242,7 @@ class MemberDirectory:
         if found.pid is None and self.enrolment is not None and is_fhir_id(patient):
             await self.enrolment.enrol(patient)
             found = await self.office.chart_of(self.people, patient)
-        return found.pid, deciding(found, self.ledger)
+        return found.pid, deciding(found, self.ledger, self.office)
 
     async def index(
         self,
@@ -267,8 +268,11 @@ class MemberDirectory:
         await self.handles.of_type(_NOBODY, resource_type)
 
 
-def deciding(found: DescribedChart, ledger: LedgerClient) -> Chart:
+def deciding(found: DescribedChart, ledger: LedgerClient, office: CustodianClient) -> Chart:
     """Return the state that currently decides access to a patient, from the vault service's answer."""
     policy = ledger.epochs.charters.newest.parameters.default_policy
     setting = EvaluationContext(policy, ledger.time.now_ms())
-    return Chart(ledger.founding.chain, found.consents, found.cards, setting, found.held, found.is_waiting)
+    held, policies = found.held, None
+    if held is not None and held.has_policies:
+        policies = ChartPolicies(office.check_policies, held.conditional, may_journal=held.outage_rule != "deny")
+    return Chart(ledger.founding.chain, found.consents, found.cards, setting, held, found.is_waiting, policies)

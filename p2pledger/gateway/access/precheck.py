@@ -6,20 +6,24 @@ decision does. It works on unsigned trials, because keys and signatures would co
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+
+from msgspec import structs
 
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.access_marks import gateway_access_id
 from p2pledger.client.drafts import Draft
+from p2pledger.gateway.access.policies import ChartPolicies
 from p2pledger.gateway.auth.role_limits import EVERYTHING, RoleLimits
 from p2pledger.gateway.auth.tokens import Bearer
-from p2pledger.health.consent import evaluator
 from p2pledger.health.consent.contracts import AccessRequest, Consent, ConsentGrant, PolicyException
 from p2pledger.health.consent.evaluator import Decision, EvaluationContext, Reader
 from p2pledger.health.consent.purposes import Purpose
-from p2pledger.health.enrolment import decisions
 from p2pledger.health.enrolment.decisions import PatientConsents
+from p2pledger.health.policies import forecast
+from p2pledger.health.policies.forecast import Case
 from p2pledger.health.records.commitments import record_handle
+from p2pledger.network.dry_run_api import PolicyCheck
 from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.primitives.ids import AccountKey, ChainId, Millis
 from p2pledger.primitives.limits import BREAK_GLASS_RECORDS_MAX
@@ -36,8 +40,6 @@ KINDS_MAX = 8_192
 _NAMED_RECORDS_MAX = 256
 """How many records one request can list."""
 _BLANK = b"\xff" * 32
-_PARTLY = frozenset({Code.OK, Code.E_SCOPE, Code.E_LABEL})
-"""What a consent says that means this reader and this purpose, whatever it says of the record."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +69,8 @@ class Requester:
     """The chain would not know who asks, and must be told first."""
     caller: Bearer | None = None
     """Who signed in. The journal notes it, so that an access can be signed again after a long outage."""
+    guest_key: AccountKey | None = None
+    """The real key of another organisation's reader, whose persona only has a placeholder."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +86,8 @@ class Request:
     """What opens the reason for it."""
     is_early: bool = False
     """Whether the chain would refuse it, because the patient's enrolment has to be sent first."""
+    governed_by: "Chart | None" = None
+    """The patient's chart if policies apply. They must then agree before anything is shown without the chain."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,6 +145,34 @@ class Chart:
     is_waiting: bool = False
     """Whether the chain has yet to confirm the patient's enrolment."""
 
+    policies: ChartPolicies | None = None
+    """None if no policy or condition applies. Otherwise only a chart from `judged` knows what they refuse."""
+
+    async def judged(self, asker: Requester, index: ChartIndex) -> "Chart":
+        """Return this chart with what policies refuse of these records. Raises NO_LEDGER."""
+        chart = self
+        while (known := chart.policies) is not None and asker.purpose != "BTG":
+            # How many of the records the answer will have is not known yet, so limits on that are left to the chain.
+            probes = [structs.replace(one.operation, n_records=1) for one in chart.trials(asker, index)]
+            probes = [one for one in probes if chart.case_of(asker, one) not in known.leased]
+            checks = zip(probes, await chart.check(asker, probes), strict=True)
+            refused = {chart.case_of(asker, one) for one, check in checks if check.code != Code.OK}
+            if not refused:
+                break
+            chart = replace(chart, policies=replace(known, refused=known.refused | refused))  # Try other consents.
+        return chart
+
+    async def check(self, asker: Requester, requests: Sequence[AccessRequest]) -> Sequence[PolicyCheck]:
+        """Have the organisation's node judge these requests, if policies apply to them. Raises NO_LEDGER."""
+        if self.policies is None or asker.purpose == "BTG" or not requests:
+            return [PolicyCheck(Code.OK, needs_quorum=False)] * len(requests)
+        reader = None if asker.is_waiting or self.is_waiting else asker.guest_key or asker.persona.account
+        return await self.policies.check(reader, [(one, self.case_of(asker, one)) for one in requests])
+
+    def case_of(self, asker: Requester, request: AccessRequest) -> Case:
+        """Return what distinguishes a request for policies."""
+        return self.decide(asker, request).consent_id, bool(request.labels)
+
     def is_open_to(self, asker: Requester, ordinary: ChartIndex) -> bool:
         """Whether there may be anything to see. Depends on reader, patient and purpose, and on no record.
 
@@ -152,7 +186,6 @@ class Chart:
             return self._allows(asker, request)
         if self._is_objected_to(asker, ordinary, card):
             return False
-        actor, time_ms = evaluator.presented_actor(request.actor_opening, asker.reader), self.setting.time_ms
         if card is None:
             meant = [consent for consent in self._candidates(asker) if not consent.terms.actor_commits]
         else:
@@ -161,7 +194,7 @@ class Chart:
             if self.held is not None:  # A merged identity's excluded period denies any request that declares no months.
                 request = _unsigned(asker, ordinary, _Basis(card, declared=True))
             return self._allows(asker, request)
-        return any(evaluator.judge(consent, request, actor, time_ms) in _PARTLY for consent in meant)
+        return any(forecast.may_permit_part(consent, request, asker.reader, self.setting.time_ms) for consent in meant)
 
     def _is_objected_to(self, asker: Requester, ordinary: ChartIndex, card: ConsentCard | None) -> bool:
         """Return whether a paper objection, or one under a merged identity, denies even an ordinary record."""
@@ -240,6 +273,8 @@ class Chart:
         return request if request.is_foreseen else None
 
     def _denied(self, asker: Requester, index: ChartIndex) -> Trial:
+        if self.policies is not None and (by_consents := replace(self, policies=None).trials(asker, index)):
+            return by_consents[0]  # The log then names the policy, and not a missing consent.
         everything = frozenset(range(len(index.entries)))
         return self._trial(asker, index, everything, _Basis(None, declared=False))
 
@@ -260,16 +295,16 @@ class Chart:
             access_id=gateway_access_id(),
         )
         slip = slip_of(ticket, asker.reason, with_records=False)  # which have names for this answer only
-        return Request(operation, trial.places, self._allows(asker, operation), slip, self.is_waiting)
+        governed_by = None if self.policies is None else self
+        return Request(operation, trial.places, self._allows(asker, operation), slip, self.is_waiting, governed_by)
 
     def _allows(self, asker: Requester, operation: AccessRequest) -> bool:
         return self.decide(asker, operation).code is Code.OK
 
     def decide(self, asker: Requester, operation: AccessRequest) -> Decision:
         """Return the decision that the chain should make on a request, signed or not."""
-        if self.held is None:
-            return evaluator.decide(operation, asker.reader, self.consents, self.setting)
-        return decisions.decide(operation, asker.reader, self.held, self.setting)
+        refused = () if self.policies is None else self.policies.refused
+        return forecast.decide(operation, asker.reader, self.held or self.consents, self.setting, refused)
 
     @property
     def all_consents(self) -> list[Consent]:

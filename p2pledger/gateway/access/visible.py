@@ -6,7 +6,7 @@ chart might have, so neither the answer nor the log reveals that hidden records 
 
 import json
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.chart_labels import UNRESOLVED, LabelLookup
@@ -88,6 +88,12 @@ class PatientChart:
         """Whether there may be anything to see; depends on no record."""
         return self.rules.is_open_to(asker, self.ordinary)
 
+    async def is_open_by_policies(self, asker: Requester) -> bool:
+        """Like `is_open_to`, but False if policies refuse an ordinary record that the consents allow."""
+        if self.rules.policies is None or not self.rules.foresee(asker, self.ordinary):
+            return self.is_open_to(asker)
+        return bool((await self.rules.judged(asker, self.ordinary)).foresee(asker, self.ordinary))
+
     def nothing(self, asker: Requester) -> ChartSelection:
         """For an answer without records."""
         return ChartSelection(self.rules, asker, self.ordinary)
@@ -97,13 +103,14 @@ class PatientChart:
         places = await self._candidates(asker, lookup)
         items, labels = [lookup.items[place] for place in places], await lookup.complete(places)
         index = await self._index(items, deciding_consents(self.rules, asker), labels)
-        foreseen = self.rules.foresee(asker, index)
+        rules = await self.rules.judged(asker, index)
+        foreseen = rules.foresee(asker, index)
         withheld = [places[number] for number, own in enumerate(labels) if UNRESOLVED in own and number not in foreseen]
         # A warning about a record that is hidden whatever it inherits, for example by its class, would reveal it.
         is_incomplete = lookup.has_failed and bool(await self._allowed_by_own_labels(asker, lookup, withheld))
         remarks, allowed = (_WITHHELD,) if is_incomplete else (), sorted(foreseen)
         if not allowed:
-            return replace(self.nothing(asker), remarks=remarks)
+            return ChartSelection(await rules.judged(asker, self.ordinary), asker, self.ordinary, remarks=remarks)
         page = part.of(allowed, lambda place: name_of(items[place]))
         asked = page if 0 < len(page) < len(allowed) else allowed  # A bare total is logged as an access to all.
         shown, index = [items[place] for place in asked], index.at(asked)
@@ -112,7 +119,7 @@ class PatientChart:
             index = await self.directory.handles.plain_index(self.pid, shown, self.rules.consents, own)
         order = tuple(name_of(items[place]) for place in allowed)
         on_page = frozenset(range(len(page)))
-        return ChartSelection(self.rules, asker, index, shown, on_page, len(allowed), remarks, order)
+        return ChartSelection(rules, asker, index, shown, on_page, len(allowed), remarks, order)
 
     async def _index(
         self, items: Sequence[ExtractedResource], consents: Sequence[Consent], labels: Sequence[Sequence[str]]

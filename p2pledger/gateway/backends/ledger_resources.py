@@ -58,6 +58,10 @@ class LedgerRecords:
                 _consent(one, by_id.get(one.terms.consent_id), patient, self.office.organisation, chart.setting.time_ms)
                 for one in sorted(chart.consents, key=lambda one: -one.granted)
             ]
+            for one in found:
+                if chart.held is not None and bytes.fromhex(one["id"]) in chart.held.conditional:
+                    # A system that read only the provision would take the consent for wider than it is.
+                    one["modifierExtension"] = [{"url": "urn:p2pledger:fhir:has-condition", "valueBoolean": True}]
             waiting = [one for one in await self.office.proposed(pid) if one.document is not None]
             found = [proposed(one) for one in waiting] + found
         else:

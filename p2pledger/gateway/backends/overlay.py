@@ -129,7 +129,9 @@ class OverlayReading:
             await self._planned(chart, asker, pid, items, lookup.own)
             if await self.directory.merged(patient):  # A link that is new brings a duplicate's objections.
                 chart = await self.directory.chart(pid)
-            allowed, index = await self._planned(chart, asker, pid, items, await lookup.complete(range(len(items))))
+            chart, allowed, index = await self._planned(
+                chart, asker, pid, items, await lookup.complete(range(len(items)))
+            )
         selection = ChartSelection(chart, asker, index, allowed, frozenset(range(len(allowed))))
         return await self._read_selected(enquiry, patient, selection)
 
@@ -178,7 +180,8 @@ class OverlayReading:
     async def _chart(self, visit: Visit | None, pid: bytes, resource_type: str) -> PatientChart:
         if visit is None or self.leased is None:
             return await PatientChart.of(self.directory, pid, resource_type)
-        return await PatientChart.for_lease(self.directory, pid, resource_type, await self.leased.chart(visit, pid))
+        rules = await self.leased.leases.admitted(visit, pid, await self.leased.chart(visit, pid))
+        return await PatientChart.for_lease(self.directory, pid, resource_type, rules)
 
     async def _merged(self, visit: Visit | None, patient: str) -> tuple[str, ...]:
         if visit is None or self.leased is None:
@@ -192,15 +195,16 @@ class OverlayReading:
         pid: bytes,
         items: Sequence[ExtractedResource],
         labels: Sequence[Sequence[str]],
-    ) -> tuple[list[ExtractedResource], ChartIndex]:
-        """Return the records that should be allowed. If there are none, queue the denial and raise NOT_FOUND."""
+    ) -> tuple[Chart, list[ExtractedResource], ChartIndex]:
+        """Return the judged chart and the records that should be allowed, or queue the denial and raise NOT_FOUND."""
         index = await self.directory.index(pid, items, deciding_consents(chart, asker), labels)
+        chart = await chart.judged(asker, index)
         allowed = sorted(chart.foresee(asker, index))
         if not allowed:
             await self.decisions.later(asker, chart.plan(asker, index))
             await self.pace.wait()
             raise Ended(NOT_FOUND)
-        return [items[place] for place in allowed], index.at(allowed)
+        return chart, [items[place] for place in allowed], index.at(allowed)
 
     async def _chart_of(
         self, member: Practitioner | None, patient: str | None, resource_type: str
@@ -270,7 +274,7 @@ class OverlayReading:
             return enquiry.is_about(patient)
         pid, asker = await self.directory.pid(patient), requester(enquiry, member, self.directory, _ACCESS_MS)
         visit = self._visit(enquiry, member, patient)
-        return pid is not None and (await self._chart(visit, pid, resource_type)).is_open_to(asker)
+        return pid is not None and await (await self._chart(visit, pid, resource_type)).is_open_by_policies(asker)
 
     async def require_reader(self, enquiry: RecordQuery) -> None:
         """Raise Ended unless the caller is a patient, or is on the staff list and has a usable purpose."""
@@ -428,12 +432,13 @@ class OverlayReading:
             remarks += (*eligible.remarks, *foreseen.remarks)
         visible = [one for one in records if name_of(one.item) in allowed]
         page = part.of(visible, lambda one: name_of(one.item))
-        decisions = await self._decide_each(enquiry, member, [*page, *_only_counted(visible, page, part)])
+        asked = [*page, *_only_counted(visible, page, part)]
+        decisions = await self._decide_each(enquiry, member, asked)
         decided = {name_of(item) for one in decisions for item in one.items}
         shown = [one for one in page if name_of(one.item) in decided]
         return Visible(
             tuple(one.item for one in shown),
-            len(visible) - len(page) + len(shown),
+            len(visible) - sum(name_of(one.item) not in decided for one in asked),
             any(one.is_journalled for one in decisions),
             remarks=remarks,
             order=tuple(name_of(one.item) for one in visible),

@@ -121,7 +121,7 @@ class DiscoveryHandler:
         return pid if pid is not None and await self._is_open(pid, asker) else None
 
     async def _is_open(self, pid: bytes, asker: Requester) -> bool:
-        return (await PatientChart.of(self.directory, pid, "Patient")).is_open_to(asker)
+        return await (await PatientChart.of(self.directory, pid, "Patient")).is_open_by_policies(asker)
 
 
 async def _patient(upstream: Upstream, patient: str) -> ExtractedResource | None:

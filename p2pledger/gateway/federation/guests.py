@@ -40,4 +40,11 @@ class Guests:
         is_btg = question.purpose == "BTG"  # The reader's organisation checks the second factor, and cosigns.
         reader = Reader(found.did, found.organisation, found.roles, found.groups, found.may_break_glass, is_btg)
         persona = Persona(found.organisation, found.did, _NOBODY, BoxKey(bytes(32)))
-        return Requester(persona, reader, question.purpose, now_ms + _OFFER_MS, b"given there" if is_btg else None)
+        return Requester(
+            persona,
+            reader,
+            question.purpose,
+            now_ms + _OFFER_MS,
+            b"given there" if is_btg else None,
+            guest_key=question.reader,
+        )

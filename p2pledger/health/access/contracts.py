@@ -237,8 +237,14 @@ def consents_for(request: AccessRequest, state: StateView) -> list[Consent]:
     return [] if named is None else [named]
 
 
-def decision_outcome(request: AccessRequest, decision: Decision, call: Call, state: StateView) -> Outcome:
-    """Return the writes and events for an access decision: the log entry, the stored access and the counters."""
+def decision_outcome(
+    request: AccessRequest, decision: Decision, call: Call, state: StateView, logged: AccessRequest | None = None
+) -> Outcome:
+    """Return the writes and events for an access decision: the log entry, the stored access and the counters.
+
+    If `logged` is given, the log entry has its compartments and labels instead of the request's.
+    """
+    logged = logged or request
     identity = directory.identity_by_key(call.author, state)
     before, code = log.head(request.pid, state), int(decision.code)
     line = log.LogLine(
@@ -256,8 +262,8 @@ def decision_outcome(request: AccessRequest, decision: Decision, call: Call, sta
         decision=code,
         basis=decision.basis,
         consent_id=decision.consent_id,
-        compartments=request.compartments,
-        labels=request.labels,
+        compartments=logged.compartments,
+        labels=logged.labels,
         n_records=request.n_records,
         scope_commit=request.scope_commit,
         reason_commit=request.reason_commit,

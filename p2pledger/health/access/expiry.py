@@ -22,7 +22,7 @@ from p2pledger.primitives.ids import Millis
 from p2pledger.primitives.limits import ACCESS_KEPT_MS, ACCESS_MS_MAX
 from p2pledger.state.view import StateView, Writes
 
-ROWS = (state_keys.RELEASED,)
+ROWS = (state_keys.RELEASED, state_keys.POLICY_RESULT)
 """The prefixes of the other rows that are deleted with an access. Their keys continue with the access id."""
 EXPIRED_PER_BLOCK = 256
 """A block deletes this many accesses, and two more for each that it decides, so that expiry keeps up with any load."""

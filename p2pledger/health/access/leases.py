@@ -19,7 +19,6 @@ from p2pledger.health.access import break_glass, log
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.access.contracts import Access, AccessDecided
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.health.enrolment import decisions
 from p2pledger.health.identity import directory
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import Domain, tagged_hash
@@ -105,18 +104,10 @@ def is_held_by(lease: Access, account: bytes) -> bool:
     return lease.decision == Code.OK and lease.request.reader_eph_x25519 == account
 
 
-def request_access(operation: AccessRequest, call: Call, state: StateView) -> Outcome:
-    """Execute `AccessRequest`, but leave the compartments out of a wide lease's line, which is kept for ever."""
-    if not is_lease(operation) or operation.labels or len(operation.compartments) <= LISTED_COMPARTMENTS_MAX:
-        return decisions.request_access(operation, call, state)
-    access_contracts.require_decidable(operation, call, state)
-    decision = decisions.evaluate(operation, call.author, call.time_ms, state, call.cosigners)
-    if decision.code != Code.OK:
-        return access_contracts.decision_outcome(operation, decision, call, state)
-    logged = access_contracts.decision_outcome(replace(operation, compartments=()), decision, call, state)
-    code, basis = int(decision.code), decision.basis
-    access = Access(operation, call.author, call.height, code, basis, decision.consent_id, call.cosigners)
-    return Outcome({**logged.writes, state_keys.access(operation.access_id): encode(access)}, logged.events)
+def as_logged(allowed: AccessRequest) -> AccessRequest:
+    """Leave the compartments out of a wide lease's log line, which is kept for ever."""
+    is_wide = is_lease(allowed) and not allowed.labels and len(allowed.compartments) > LISTED_COMPARTMENTS_MAX
+    return replace(allowed, compartments=()) if is_wide else allowed
 
 
 def close(operation: LeaseClose, call: Call, state: StateView) -> Outcome:
@@ -178,6 +169,5 @@ def _counted(operation: LeaseClose, lease: Access, call: Call, state: StateView)
 
 
 CONTRACTS: Contracts = {
-    AccessRequest: request_access,
     LeaseClose: close,
 }

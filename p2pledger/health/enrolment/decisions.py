@@ -1,6 +1,6 @@
 """Decide an access request for a patient who has blocks, paper consents or merged identities (docs/consents.md).
 
-The contract, the validators' key release and the gateway's precheck all call `decide`. It adds four rules to those of
+`policies/judge.py` calls `decide` before it asks any policy. It adds four rules to those of
 `consent/evaluator.py`, and gives the evaluator's result for a patient to whom none of them applies.
 
 - A block, also one under a merged identity, overrides every consent and the default policy, but not breaking the glass.
@@ -16,17 +16,17 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from p2pledger.execution.contract import Call, Contracts, Outcome
 from p2pledger.health import parameters
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.consent import blocks, evaluator, proxies, record_versions
 from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.consent.contracts import AccessRequest, Consent, PolicyException
 from p2pledger.health.consent.evaluator import Decision, EvaluationContext, Reader
+from p2pledger.health.deployed.catalogue import Outage
 from p2pledger.health.enrolment import claims
 from p2pledger.health.enrolment.policy import policy_of
 from p2pledger.health.enrolment.status import require_patient, status_of
-from p2pledger.health.records import versions
+from p2pledger.health.policies.conditions import conditions_of, used_up
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Height
 from p2pledger.state.view import StateView
@@ -45,6 +45,16 @@ class PatientConsents:
     """The custodian, if paper consents open records only to its staff. None if they open them to anybody."""
     merged: Sequence[tuple[Height, "PatientConsents"]] = ()
     """The consents of each merged identity, with the height of the merge."""
+    conditional: frozenset[bytes] = frozenset()
+    """The ids of the consents that have a condition."""
+    outage_rule: Outage | None = None
+    """Tells a gateway that there are consortium-wide policies, and how the strictest of them treats an outage."""
+
+    @property
+    def has_policies(self) -> bool:
+        """Whether a policy or a condition can deny what `decide` allows."""
+        unrevoked = (one.terms.consent_id for one in self.consents if one.revoked is None)
+        return self.outage_rule is not None or not self.conditional.isdisjoint(unrevoked)
 
     def is_paper(self, consent: Consent) -> bool:
         """Return whether the hospital recorded this consent."""
@@ -53,7 +63,7 @@ class PatientConsents:
     @property
     def is_plain(self) -> bool:
         """Whether none of this module's rules applies, so that the evaluator alone can decide."""
-        return not (self.paper or self.merged or any(map(blocks.is_block, self.consents)))
+        return not (self.paper or self.merged or self.has_policies or any(map(blocks.is_block, self.consents)))
 
     @property
     def candidates(self) -> list[Consent]:
@@ -114,7 +124,8 @@ def decide(request: AccessRequest, reader: Reader, held: PatientConsents, settin
         return _decide_over(objections, question, held)
     if decision.basis == "policy":  # The default policy applies only where no identity's consents have replaced it.
         for _, other in held.merged:
-            theirs = _decide_alone(question.about(other.pid), other, other.candidates)
+            # Nobody asks the conditions of another identity, so they count as failed.
+            theirs = _decide_alone(question.about(other.pid), other, used_up(other.candidates, other.conditional))
             if theirs.code != Code.OK:
                 return replace(theirs, code=Code.E_OBJECTION)
     return decision
@@ -146,7 +157,7 @@ def _objections(question: _Question, held: PatientConsents) -> Iterator[_Objecti
         if held.is_paper(consent) and question.is_denied_by(consent):
             yield _Objection(_denial(consent, held), consent.granted, is_merged=False)
     for height, other in held.merged:
-        for consent in other.consents:
+        for consent in used_up(other.consents, other.conditional):
             if question.is_denied_by(_without_handles(consent, question.request)):
                 yield _Objection(_denial(consent, other), max(height, consent.granted), is_merged=True)
 
@@ -204,7 +215,8 @@ def consents_of(pid: bytes, state: StateView) -> PatientConsents:
 
     def load(member: bytes, merged: Sequence[tuple[Height, PatientConsents]] = ()) -> PatientConsents:
         paper = frozenset(status_of(member, state).paper)
-        return PatientConsents(member, consent_contracts.load_all(member, state), paper, only_for, merged)
+        consents, conditional = consent_contracts.load_all(member, state), frozenset(conditions_of(member, state))
+        return PatientConsents(member, consents, paper, only_for, merged, conditional)
 
     return load(pid, [(merge.height, load(merge.pid)) for merge in status_of(pid, state).merged])
 
@@ -228,16 +240,3 @@ def evaluate(
         return plain
     setting = EvaluationContext(parameters.of(state).default_policy, time_ms, proxies.is_deceased(request.pid, state))
     return decide(request, reader, consents_of(request.pid, state), setting)
-
-
-def request_access(operation: AccessRequest, call: Call, state: StateView) -> Outcome:
-    """Execute `AccessRequest` as protocol version 2 does, but with paper consents and merges."""
-    access_contracts.require_decidable(operation, call, state)
-    named = replace(operation, records=versions.by_first(operation.records, state)) if operation.records else operation
-    decision = evaluate(named, call.author, call.time_ms, state, call.cosigners)
-    return access_contracts.decision_outcome(named, decision, call, state)
-
-
-CONTRACTS: Contracts = {
-    AccessRequest: request_access,
-}

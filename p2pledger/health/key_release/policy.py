@@ -24,10 +24,11 @@ from p2pledger.health.access.contracts import Access
 from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.evaluator import Decision
-from p2pledger.health.enrolment import decisions
 from p2pledger.health.identity import directory
 from p2pledger.health.key_release import deposits
 from p2pledger.health.key_release.scope_check import check_declared
+from p2pledger.health.policies import judge
+from p2pledger.health.policies.hooks import Question
 from p2pledger.health.records import batches, versions
 from p2pledger.health.records.commitments import RecordProof, RecordRef, check_record, scope_commit
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
@@ -160,9 +161,9 @@ def judge_access(state: StateView, access_id: bytes, now: ReleaseClock) -> Code:
         return Code.E_EXPIRED
     before = _without_own_use(decided, state)
     for time_ms in sorted({now.block_ms, now.earliest_ms}):
-        decision = decisions.evaluate(decided.request, decided.author, time_ms, before, decided.cosigners)
-        if decision.code != Code.OK:
-            return decision.code
+        code = judge.recheck(decided, time_ms, before)
+        if code != Code.OK:
+            return code
     return Code.OK
 
 
@@ -182,7 +183,8 @@ def foresee(state: StateView, request: AccessRequest, reader: AccountKey, now: R
         return Decision(Code.E_QUOTA, "none")
     named = replace(request, records=versions.by_first(request.records, state))
     first, *later = [
-        decisions.evaluate(named, reader, time_ms, state) for time_ms in sorted({now.block_ms, now.earliest_ms})
+        judge.decide(Question(named, reader, time_ms), state).decision
+        for time_ms in sorted({now.block_ms, now.earliest_ms})
     ]
     return next((decision for decision in later if decision.code != Code.OK), first)
 

@@ -13,6 +13,7 @@ import trio
 from p2pledger.health import state_keys
 from p2pledger.health.access import leases
 from p2pledger.health.consent import contracts as consent_contracts
+from p2pledger.health.deployed import keys as deployed_keys
 from p2pledger.health.enrolment.status import status_of
 from p2pledger.health.identity import credentials, directory
 from p2pledger.network.lease_api import GetLeases, LeaseQuery, LeasesChanged, LeasesReply, LeaseStatus, WatchLeases
@@ -27,13 +28,17 @@ ABOUT_SOMEBODY = frozenset(
     + state_keys.PATIENT_STATUS
     + state_keys.CONSENT
     + state_keys.HAS_BLOCKS
+    + state_keys.CONDITIONS
     + state_keys.PROXY
     + state_keys.DECEASED
     + state_keys.GUARDIANSHIP
     + state_keys.KEY_OWNER
 )
 """The first bytes of the state keys that decide an access, and whose next 16 bytes say whom they are about."""
-ABOUT_EVERYBODY = frozenset(state_keys.RULES + state_keys.PAPER_POLICY)
+ABOUT_EVERYBODY = frozenset(
+    state_keys.RULES + state_keys.PAPER_POLICY + deployed_keys.POLICIES + deployed_keys.DEPLOYMENT
+)
+"""The rows of policies are not watched: a gateway has a lease under a policy judged again every second."""
 _REMEMBERED_MAX = 65_536
 _SLICE = 256
 """Leases that are looked at before other tasks get a turn."""

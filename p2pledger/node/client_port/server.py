@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 
 from p2pledger.engine.diagnosis import ProblemKind
-from p2pledger.health import queries
+from p2pledger.health import queries, state_keys
 from p2pledger.health.access.log import decode_line
 from p2pledger.health.medicines import stock
 from p2pledger.health.records import integrity
@@ -17,6 +17,7 @@ from p2pledger.node.client_port.feed import Feed
 from p2pledger.node.client_port.lease_watch import LeaseWatch
 from p2pledger.node.client_port.ledger_server import LedgerServer
 from p2pledger.node.client_port.merged_consents import merged_consents
+from p2pledger.node.client_port.policy_checks import check_policies, require_no_policies
 from p2pledger.node.keys.deposits import DepositHandler
 from p2pledger.node.keys.share_release import ShareReleaseHandler
 from p2pledger.primitives import limits
@@ -129,6 +130,9 @@ class Server(LedgerServer):
                         "decisions, readers must request access",
                     )
                 return await self.releasing.foresee(request)
+            case dry_run_api.CheckPolicies():
+                time_ms = max(self.engine.executor.last.time_ms, self.receipts.now().wall_ms)
+                return await check_policies(session.account, request, lambda: self.engine.executor.state, time_ms)
             case TraceCommits():
                 return self._trace(session, request)
             case api.GetErasures():
@@ -155,6 +159,7 @@ class Server(LedgerServer):
         executor, pid = self.engine.executor, request.pid
         if not queries.may_see_consents(session.account, pid, executor.last.time_ms, executor.state):
             raise Rejected(Code.E_ROLE, f"key {session.account.hex()} may not see information about pid {pid.hex()}")
+        require_no_policies(session.account, pid, executor.state)
         return api.ConsentsReply(request.id, queries.consents_of(pid, executor.state))
 
     async def _demand_reader(self, session: Session, access_id: bytes) -> None:
@@ -215,7 +220,10 @@ class Server(LedgerServer):
         return medicine_api.HoldersReply(request.id, tuple(rows))
 
     def _demand_state(self, session: Session, key: bytes) -> None:
-        if not queries.may_read_state(session.account, key, self.engine.executor.state):
+        state, time_ms = self.engine.executor.state, self.engine.executor.last.time_ms
+        if key[:1] == state_keys.CONDITIONS and queries.may_see_consents(session.account, key[1:], time_ms, state):
+            return  # This adds proxies, whose powers depend on the time.
+        if not queries.may_read_state(session.account, key, state):
             raise Rejected(Code.E_ROLE, "only member organisations and the people it concerns may read this state")
 
     def _log(self, session: Session, request: api.GetLog) -> api.Reply:

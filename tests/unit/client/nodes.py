@@ -52,11 +52,13 @@ from p2pledger.network.api import (
 )
 from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer, Decided, Session
+from p2pledger.network.dry_run_api import CheckPolicies
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.network.patient_api import GetMergedConsents
 from p2pledger.node.client_port.feed import Feed
 from p2pledger.node.client_port.merged_consents import merged_consents
+from p2pledger.node.client_port.policy_checks import check_policies, require_no_policies
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Nonce
@@ -132,7 +134,10 @@ class HonestNode:
             case GetOrganisations():
                 known = queries.organisations(chain.state)
                 return OrganisationsReply(request.id, tuple((one.id, one.name, one.kind) for one in known))
+            case CheckPolicies():
+                return await check_policies(session.account, request, lambda: chain.state, chain.now_ms)
             case GetConsents():
+                require_no_policies(session.account, request.pid, chain.state)
                 return ConsentsReply(request.id, queries.consents_of(request.pid, chain.state))
             case GetMergedConsents():
                 return merged_consents(session.account, request, chain.state)

@@ -119,4 +119,4 @@ def test_the_node_watches_every_kind_of_state_that_judging_a_lease_reads(world: 
             return world.state.scan(prefix, start)
 
     assert judge_access(Recording(), LEASE_ID, ReleaseClock(world.now_ms, world.now_ms, 0, 0)) is Code.OK
-    assert read - ABOUT_SOMEBODY - ABOUT_EVERYBODY == set(state_keys.ACCESS)
+    assert read - ABOUT_SOMEBODY - ABOUT_EVERYBODY == set(state_keys.ACCESS + state_keys.POLICY_RESULT)

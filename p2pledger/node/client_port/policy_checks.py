@@ -1,0 +1,47 @@
+"""Judge requests for gateways, which have neither the policies nor their rows, and turn away those that do not ask."""
+
+from collections.abc import Callable
+
+import trio
+from msgspec.structs import replace
+
+from p2pledger.health import queries
+from p2pledger.health.consent import contracts as consent_contracts
+from p2pledger.health.policies import judge
+from p2pledger.health.policies.conditions import conditions_of
+from p2pledger.health.policies.hooks import Question
+from p2pledger.health.records import versions
+from p2pledger.network.dry_run_api import CheckPolicies, PoliciesReply, PolicyCheck
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.ids import AccountKey
+from p2pledger.state.view import StateView
+
+
+async def check_policies(
+    account: AccountKey, query: CheckPolicies, latest: Callable[[], StateView], time_ms: int
+) -> PoliciesReply:
+    """Answer `CheckPolicies`, letting other tasks run between its requests. Raises Rejected(E_ROLE)."""
+    if not queries.may_see_all(account, latest()):
+        raise Rejected(Code.E_ROLE, f"key {account.hex()} is not a member's; only members may preview decisions")
+    checks = []
+    for request in query.requests:
+        await trio.lowlevel.checkpoint()
+        state = latest()
+        named = replace(request, pid=query.pid, records=versions.by_first(request.records, state))
+        judged = judge.decide(Question(named, query.reader, time_ms, query.cosigners), state)
+        checks.append(PolicyCheck(int(judged.decision.code), judge.needs_quorum(judged, state)))
+    return PoliciesReply(query.id, tuple(checks))
+
+
+def require_no_policies(account: AccountKey, pid: bytes, state: StateView) -> None:
+    """Raise Rejected(E_POLICY) if a member asks for bare consents that do not decide alone.
+
+    A gateway of release 0.2.0 would show records on their strength during an outage. Patients still get theirs.
+    """
+    if not queries.may_see_all(account, state):
+        return
+    conditional = (consent_contracts.load(pid, one, state) for one in conditions_of(pid, state))
+    if judge.outage_rule(state) is not None or any(one is not None and one.revoked is None for one in conditional):
+        raise Rejected(
+            Code.E_POLICY, "policies apply to this patient, and this program would ignore them; upgrade it to 0.3.0"
+        )
