@@ -33,7 +33,8 @@ class _Client(httpx2.AsyncClient):
 
     def __init__(self, pool: PooledTransport, auth: httpx2.Auth | None) -> None:
         super().__init__(auth=auth, transport=pool, follow_redirects=False, trust_env=False)
-        self._pool, self._header_auth = pool, auth if isinstance(auth, HeaderAuth) else None
+        self._pool = pool
+        self._header_auth: HeaderAuth | None = auth if isinstance(auth, HeaderAuth) else None
         self._needs_httpx = auth is not None and self._header_auth is None
 
     async def get_directly(self, url: str, headers: dict[str, str], failure: Fault) -> _Answer | None:

@@ -71,3 +71,15 @@ def test_a_transaction_reads_its_own_changes_and_keeps_all_or_none(tmp_path, mon
                 raise KeyboardInterrupt
             stored = expected
         assert dict(tables.all("cards")) == stored
+
+
+def test_a_kept_connection_sees_writes_holds_no_lock_and_follows_a_restore(tmp_path, monkeypatch):
+    monkeypatch.setattr(database, "_WAIT_S", 0)
+    path, backup = tmp_path / "office.db", tmp_path / "backup.db"
+    tables = Tables(path, CUSTODIAN)
+    for value in b"first", b"second":
+        Tables(path, CUSTODIAN).put("cards", {b"ann": value})
+        assert tables.get("cards", b"ann") == tables.get("cards", b"ann") == value
+    Tables(backup, CUSTODIAN).put("cards", {b"ann": b"restored"})
+    backup.replace(path)
+    assert tables.get("cards", b"ann") == b"restored"

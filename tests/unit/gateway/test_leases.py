@@ -16,6 +16,7 @@ from p2pledger.health.access.leases import is_close, is_opening
 from p2pledger.health.identity.credentials import CredentialIssue, CredentialRevoke
 from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.wallet.consents import Scope, grant_consent
+from tests.unit.gateway.enrolling import link, person
 from tests.unit.gateway.frozen_time import FrozenTime
 from tests.unit.gateway.place import DEFAULT_LEASES, HOUR_MS, NO_LEASES, Place, ids, observation, place_in
 from tests.unit.gateway.test_overlay import HIV
@@ -131,6 +132,20 @@ async def test_a_lease_ends_with_its_readers_credential(place: Place, frozen_tim
     frozen_time.now_s += 0.75
     await until(lambda: lease.is_over)
     assert (await place.get(SEARCH)).status_code == 403
+
+
+async def test_an_opening_looks_for_merges_once_and_a_new_link_counts_after_a_second(
+    place: Place, frozen_time: FrozenTime
+) -> None:
+    place.patient("twin", observation("twins"))
+    for name in "ann", "twin":
+        place.consent(name)
+    before = requests(place)
+    assert ids(await place.get(SEARCH)) == ids(await place.get(SEARCH)) == ["pulse"]
+    assert (requests(place) - before)["office: EnrolPatients"] == 1
+    place.behind.put(person("ann", link=[link("replaces", "twin")]))
+    frozen_time.now_s += 1
+    assert ids(await place.get(SEARCH)) == ["pulse", "twins"]
 
 
 async def test_beside_an_old_node_a_revocation_still_holds_after_a_second(

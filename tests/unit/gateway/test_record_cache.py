@@ -93,3 +93,10 @@ def test_no_label_outlives_the_bytes_bundle_or_table_that_it_came_from() -> None
         assert policy.own_labels(item, None)[0] == {"HIV"}
     assert LabellingPolicy((CodeTable.of("own", [("s", "1", ("PSY",))]),)).own_labels(plain, None)[0] == {"PSY"}
     assert policy.own_labels(first(cache, bundle(ENTRY)), None)[0] == set()
+
+
+def test_a_list_is_recognised_in_a_later_search_but_its_paging_is_read_anew() -> None:
+    cache = RecordCache()
+    heads = [f'"id": "{year}", "meta": {{"lastUpdated": "{year}"}}, "total": {year},' for year in (2026, 2027)]
+    (item, _), (again, end) = (cache.read(bundle(ENTRY, head=head).encode()) for head in heads)
+    assert again is item and end.head["total"] == 2027
