@@ -13,8 +13,8 @@ from p2pledger.i18n import Language
 from p2pledger.primitives.errors import InvalidInput
 
 _STYLE = (
-    "@page{margin:25mm}body{font:12pt/1.5 sans-serif;max-width:160mm;margin:auto}"
-    "address{font-style:normal;white-space:pre-line;margin:15mm 0}h1{font-size:15pt}"
+    "@page{margin:15mm 25mm}body{font:12pt/1.3 sans-serif;max-width:160mm;margin:auto}"
+    "address{font-style:normal;white-space:pre-line;margin:10mm 0}h1{font-size:15pt}"
     ".code{font:bold 17pt monospace;border:1px solid;padding:4mm;text-align:center}"
     "svg{width:35mm;height:35mm}"
 )

@@ -58,7 +58,7 @@ async def show_pages(console: Console, folder: Path | None, describe_proposals: 
         stage.narrator.step(1, "Four organisations found a consortium")
         _add_fallback_nodes(cluster)
         await cluster.start()
-        wallet = await live_story(stage)
+        wallet = await live_story(stage, PATIENT_NUMBERS[A])
         await _add_second_hospital(stage, wallet)
         await _read_at_second_hospital(stage)
         Complaints(tables_of(stage, A)).add(Complaint(LineRef(stage.patient[A].did, 2), COMPLAINT, now_ms()))

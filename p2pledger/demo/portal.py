@@ -31,7 +31,7 @@ REASON = "unconscious after a fall"
 PARAMETERS = {"heartbeat_ms": 2_000, "recovery_delay_min_ms": 1_000}
 
 
-async def live_story(stage: DemoStage) -> Wallet:
+async def live_story(stage: DemoStage, number: str | None = None) -> Wallet:
     """Create a demo patient with some history, and return the patient's wallet.
 
     The history has an allowed read, a denied request, an emergency access and an erasure request.
@@ -51,7 +51,7 @@ async def live_story(stage: DemoStage) -> Wallet:
         chain = stage.cluster.founding.chain
         names = sign_names(employer.account, employer.organisation, chain, [(doctor.did, DOCTOR)])
         (stage.folder / "names").write_bytes(names)
-        await _visits(stage, await ingest(stage))
+        await _visits(stage, await ingest(stage, number))
     (stage.folder / "records.copy").write_bytes(sealed_copy(stage.vault(A), stage.patient[A].did))
     return wallet
 

@@ -14,12 +14,18 @@ BULK = ("Patient", "AllergyIntolerance", "Immunization", "Condition", "Device")
 RESOURCES = {"Fidel_Bins": 182, "Trenton_Turner": 173}
 
 
-async def ingest(stage: DemoStage) -> Manifest:
-    """Ingest two sample Bundles and a bulk export, and return the manifest of the main patient's records."""
+async def ingest(stage: DemoStage, number: str | None = None) -> Manifest:
+    """Ingest two sample Bundles and a bulk export, and return the manifest of the main patient's records.
+
+    `number` replaces that patient's medical record number, which is a UUID in the sample.
+    """
     narrator = stage.narrator
     narrator.step(4, "A hospital encrypts records in its own store, the vault; only a hash goes on the ledger")
     charts = {"Fidel_Bins": stage.patient[A].patient, "Trenton_Turner": await _another_patient(stage, "Trenton_Turner")}
-    bundles = {name: _sealed_bundle(stage, name, patient) for name, patient in charts.items()}
+    samples = {name: bundle_of(name) for name in charts}
+    if number is not None:
+        samples["Fidel_Bins"] = _with_number(samples["Fidel_Bins"], number)
+    bundles = {name: _sealed_bundle(stage, name, samples[name], patient) for name, patient in charts.items()}
     bulk = await _sealed_bulk(stage)
     async with trio.open_nursery() as nursery:
         for prepared in (*bundles.values(), *bulk):
@@ -43,13 +49,19 @@ async def ingest(stage: DemoStage) -> Manifest:
     return manifest
 
 
-def _sealed_bundle(stage: DemoStage, name: str, patient: Patient) -> PreparedBatch:
+def _with_number(sample: bytes, number: str) -> bytes:
+    bundle = json.loads(sample)
+    bundle["entry"][0]["resource"]["identifier"] = [{"value": number}]
+    return json.dumps(bundle).encode()
+
+
+def _sealed_bundle(stage: DemoStage, name: str, bundle: bytes, patient: Patient) -> PreparedBatch:
     """Encrypt a Bundle for the hospital and the patient, with a capsule of each record's key for the validators."""
     assert stage.joint_key is not None, "the threshold key must exist before the first record"
     capsules = Capsules.to_key(stage.joint_key.key, stage.cluster.founding.chain)
     with stage.narrator.progress(name) as progress:
         return prepare_bundle(
-            bundle_of(name), IngestContext(stage.organisations[A].custodian, capsules=capsules), patient, progress
+            bundle, IngestContext(stage.organisations[A].custodian, capsules=capsules), patient, progress
         )
 
 

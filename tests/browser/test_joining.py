@@ -225,7 +225,7 @@ def test_a_doctors_code_opens_the_chart_in_all_his_browsers_until_he_is_blocked(
     patient.scans(doctor)
     patient.can_use(f"{WEBER} may read my records that are not sensitive")
     patient.press("I allow this")
-    patient.can_use(f"{A} knows of it")
+    patient.can_use(f"{A} has been told")
     doctor.sees("Latex allergy")
     doctor.can_use("Permission given")
     assert patient.steps == 2
@@ -262,7 +262,7 @@ def test_a_doctors_code_opens_the_chart_in_all_his_browsers_until_he_is_blocked(
     patient.choose(WEBER)
     patient.can_use("Is your doctor not in the list?")
     patient.press("I allow this")
-    patient.sees("knows of it")
+    patient.sees("has been told")
     patient.page.evaluate(FORGET_NAMES)
     patient.go("Who may look")
     expect(patient.page.locator(".cards li:not(.over) h2")).to_have_text([WEBER, WEBER])
@@ -277,9 +277,9 @@ def test_the_words_lock_out_the_old_phone_and_names_and_records_follow(
     old.scans(doctor)
     doctor.page.close()
     old.press("I allow this")
-    old.sees("knows of it")
+    old.sees("has been told")
     allows(old, f"Staff of {B}")
-    old.sees("knows of it")
+    old.sees("has been told")
     words = backs_up(old)
 
     def types_words(typed: str) -> Visitor:

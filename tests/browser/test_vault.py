@@ -123,7 +123,7 @@ def test_a_permission_for_kinds_opens_those_and_no_others(world: World, patient:
     patient.choose("Vaccinations")
     patient.can_use("a part of my records (Medicines and Vaccinations)")
     patient.unlocks("I allow this")
-    patient.can_use(f"{A} knows of it.")
+    patient.can_use(f"{A} has been told.")
     patient.go("Who may look")
     patient.unfolds("If they ask you for a file")
     text = patient.saves("Save their file").read_text()

@@ -40,7 +40,7 @@ class Graph:
         return relay
 
     def restart(self, node: int, serial: int) -> None:
-        """A new life of one router; `serial` is what it knows of its earlier ones."""
+        """A new life of one router; `serial` is what it has been tolds earlier ones."""
         others = [other for edge in sorted(self._edges) if node in edge for other in edge if other != node]
         for other in others:
             self.send(other, self.routers[other].link_down(self.ids[node]))

@@ -1,6 +1,7 @@
 <!-- The registration desk: find the patient, check who she is, and give her a code (p2pledger/portal/staff/desk.py). -->
 <script lang="ts">
   import { onMount } from 'svelte'
+  import { dateText } from '../clinical/fhir'
   import { hex, unhex } from '../core/bytes'
   import { type Persona } from '../core/keyring'
   import { type Ledger } from '../ledger'
@@ -87,7 +88,7 @@
   <Title text={patient.addressee[0] ?? told.desk.patient(patient.number)} />
   <dl class="facts card">
     <dt>{told.fields.number}</dt><dd>{patient.number}</dd>
-    {#if patient.birthDate}<dt>{told.fields.birthDate}</dt><dd>{patient.birthDate}</dd>{/if}
+    {#if patient.birthDate}<dt>{told.fields.birthDate}</dt><dd>{dateText(patient.birthDate)}</dd>{/if}
     {#if patient.addressee.length > 1}<dt>{told.desk.address}</dt><dd>{patient.addressee.slice(1).join(', ')}</dd>{/if}
     <dt>{told.desk.portal}</dt><dd>{told.desk.states[hasJoined ? 'claimed' : issued?.expiresMs ? 'unclaimed' : patient.state]}</dd>
   </dl>
