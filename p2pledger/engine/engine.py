@@ -6,7 +6,7 @@ pools and the router. Each of them makes its own decisions, and the engine passe
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from typing import assert_never
 
 from p2pledger import messages as wire
@@ -185,23 +185,13 @@ class Engine:
 
     def handle(self, event: on.EngineEvent, now: Now) -> list[EngineEffect]:
         """Process an event and return the effects to perform, in order."""
-        return self._handle(event, now, is_last=True)
-
-    def handle_all(self, events: Sequence[on.EngineEvent], clock: Callable[[], Now]) -> list[EngineEffect]:
-        """Process a group of events, and look for due work only once after a run of messages that changed little."""
-        done: list[EngineEffect] = []
-        for number, event in enumerate(events, start=1):
-            done += self._handle(event, clock(), is_last=number == len(events))
-        return done
-
-    def _handle(self, event: on.EngineEvent, now: Now, is_last: bool) -> list[EngineEffect]:
         if self._stopped:
             return []
-        self._timers.now = now
+        self._timers.now, self._is_mere_vote = now, False
         done: list[EngineEffect] = []
         try:
             done.extend(self._dispatch(event, now))
-            if is_last or not _may_wait(event, done):
+            if not (self._is_mere_vote and all(isinstance(effect, on.VerifyMessage) for effect in done)):
                 done += self._after()
         except RootMismatch as error:
             # Persist the earlier writes, so that the ledger ends just below the disputed header, but send nothing.
@@ -209,6 +199,10 @@ class Engine:
         except ForkError as error:
             return [*(effect for effect in done if isinstance(effect, Write)), *self._halt_on_fork(error)]
         return done
+
+    def handle_all(self, events: Iterable[on.EngineEvent], clock: Callable[[], Now]) -> list[EngineEffect]:
+        """Process several events, each at the time that `clock` then gives."""
+        return [effect for event in events for effect in self.handle(event, clock())]
 
     def _halt(self, error: RootMismatch) -> list[EngineEffect]:
         """Stop the node, and record the divergence so that it stays stopped across restarts (P22)."""
@@ -566,9 +560,3 @@ class Engine:
                     yield Note("primary_unfair", (("view", complaint.view),))
                     yield from self._tell(complaint)
                 yield from self._following.act()
-
-
-def _may_wait(event: on.EngineEvent, effects: list[EngineEffect]) -> bool:
-    """Tell whether a message was only counted or queued. Anything more may be a checkpoint or the end of an epoch."""
-    is_message = isinstance(event, (on.FromPeer, on.MessageVerified, on.BatchVerified))
-    return is_message and all(isinstance(effect, (on.VerifyMessage, on.VerifyBatch)) for effect in effects)
