@@ -3,10 +3,11 @@
 import sys
 from collections.abc import Callable, Sequence
 
-from bench.micro import blocks, disk, epochs, headers, intake, medicines, port, release, shares, tree, vitals
+from bench.micro import blocks, disk, epochs, headers, intake, medicines, policies, port, release, shares, tree, vitals
 
 BENCHMARKS: dict[str, Callable[[Sequence[str]], None]] = {
     "port": port.main,
+    "policies": policies.main,
     "shares": shares.main,
     "release": release.main,
     "disk": disk.main,

@@ -106,7 +106,7 @@ class Bench:
         last, executor = self.executor.last, self.executor
         effects, states = executor.roots_between(last.executed_height, executor.executed)
         return Header(
-            version=PROTOCOL_VERSION,
+            version=self.founding.genesis.version,
             chain=self.founding.chain,
             epoch=last.epoch,
             height=Height(last.height + 1),
@@ -133,9 +133,9 @@ class Bench:
         return spent_s
 
 
-def prepare(folder: Path) -> tuple[Bench, Population]:
+def prepare(folder: Path, rules: int = PROTOCOL_VERSION) -> tuple[Bench, Population]:
     """Create a chain and register its people."""
-    cluster = Cluster.create(folder / "consortium", 4, name="Micro")
+    cluster = Cluster.create(folder / "consortium", 4, name="Micro", rules=rules)
     founders: list[OrganisationWallet] = [cluster.wallet(name) for name in cluster.names]
     origin = load_node_keys(Layout(cluster.members[cluster.names[0]].home)).node
     bench = Bench(folder, cluster.founding, origin)

@@ -156,9 +156,7 @@ class AccessLog:
                         else organisations.get(line.organisation, line.organisation.hex()),
                         purpose=document_terms.purpose(language, line.purpose),
                         outcome=_outcome(line),
-                        why=_denial(line, language)
-                        if line.decision
-                        else document_terms.basis(language, line.basis, None),
+                        why=_why(line, language),
                         records=0 if line.compartments == (NO_RECORD,) else line.n_records,
                         classes=classes_in(line, custodian),
                     )
@@ -209,6 +207,11 @@ def _reader(line: LogLine, names: Mapping[StaffId, str], language: Language) -> 
     if line.basis == "proxy":
         return language.say("staff.log.readers.proxy")
     return language.say("staff.log.readers.organisation" if line.actor == line.organisation else "looked.stranger")
+
+
+def _why(line: LogLine, language: Language) -> str:
+    why = _denial(line, language) if line.decision else document_terms.basis(language, line.basis, None)
+    return " ".join([f"{why}.", *document_terms.policies(language, line)]) if line.policies else why
 
 
 def _denial(line: LogLine, language: Language) -> str:
