@@ -13,7 +13,7 @@ from msgspec import Meta
 from p2pledger.chain.block import Header
 from p2pledger.chain.closing_statement import ClosingStatement, check_closing
 from p2pledger.chain.epoch_config import NextEpochConfig
-from p2pledger.chain.genesis import Genesis, PublicName, SignedGenesis
+from p2pledger.chain.genesis import Genesis, PublicName, SignedGenesis, check_application_name
 from p2pledger.chain.statement import BlockStatement, signing_bytes
 from p2pledger.chain.validators import Validator, ValidatorSet
 from p2pledger.primitives import limits
@@ -106,6 +106,23 @@ class SignedNextGenesis(SignedGenesis, frozen=True):
     """A recovered chain's genesis with the signature of every new member."""
 
     genesis: NextGenesis
+
+
+class NextApplicationGenesis(NextGenesis, frozen=True):
+    """The genesis of a recovered chain that runs the members' own application, as the old chain did."""
+
+    application: PublicName
+
+    def check(self) -> None:
+        """Check the genesis and the application's name. Raise InvalidInput if either is invalid."""
+        super().check()
+        check_application_name(self.application)
+
+
+class SignedNextApplicationGenesis(SignedNextGenesis, frozen=True):
+    """A `NextApplicationGenesis` with the signature of every new member."""
+
+    genesis: NextApplicationGenesis
 
 
 def closings_needed(validators: ValidatorSet) -> int:

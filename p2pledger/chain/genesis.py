@@ -180,6 +180,11 @@ class Genesis(Record, frozen=True):
         return ChainId(tagged_hash(Domain.GENESIS, encode(self)))
 
     @property
+    def application_name(self) -> str:
+        """The name of the members' own application, or "" if this kind of genesis has none."""
+        return getattr(self, "application", "")
+
+    @property
     def base(self) -> tuple[Height, BlockHash]:
         """The height and parent hash of the genesis block."""
         return Height(0), BlockHash(bytes(32))
@@ -342,7 +347,11 @@ def parse_genesis(data: bytes) -> SignedGenesis:
 
 def _shape(data: bytes) -> type[SignedGenesis]:
     """Choose the type to decode a genesis as. The protocol version comes first in every version of the format."""
-    from p2pledger.chain.continuation import NextGenesis, SignedNextGenesis  # avoids an import cycle
+    from p2pledger.chain.continuation import (  # avoids a cycle
+        NextGenesis,
+        SignedNextApplicationGenesis,
+        SignedNextGenesis,
+    )
 
     try:
         (version, *rest), *_ = decode(tuple[tuple[Any, ...], ...], data, GENESIS_BYTES_MAX)
@@ -350,6 +359,8 @@ def _shape(data: bytes) -> type[SignedGenesis]:
         return SignedGenesis  # Not a genesis of any version; decoding will report why.
     if isinstance(version, int) and version > PROTOCOL_VERSION:
         raise UnknownRules(version, PROTOCOL_VERSION, first=1)
+    if len(rest) == len(NextGenesis.__struct_fields__):
+        return SignedNextApplicationGenesis
     if len(rest) + 1 != len(NextGenesis.__struct_fields__):
         return SignedGenesis
     return SignedApplicationGenesis if isinstance(rest[-1], str) else SignedNextGenesis
@@ -372,7 +383,7 @@ class VerifiedGenesis:
     @property
     def application(self) -> str:
         """The name of the members' own application, or "" if the chain runs the health application."""
-        return self.genesis.application if isinstance(self.genesis, ApplicationGenesis) else ""
+        return self.genesis.application_name
 
     @cached_property
     def names(self) -> Mapping[NodeId, str]:

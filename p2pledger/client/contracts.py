@@ -1,8 +1,10 @@
 """Use a consortium's deployed contracts: propose them, call them, prove their rows and decode their events."""
 
 from collections.abc import AsyncGenerator, AsyncIterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
+
+import trio
 
 from p2pledger.client.feed import Notice
 from p2pledger.client.ledger import LedgerClient, Receipt
@@ -17,6 +19,9 @@ from p2pledger.health.deployed.proposals import ContractProposal, ContractPropos
 from p2pledger.health.identity.organisation_proposals import decode_numbers
 from p2pledger.primitives.errors import Declined, InvalidInput, ProofError, Rejected
 from p2pledger.primitives.ids import Height
+
+CHECKPOINT_WAIT_S = 10.0
+"""How long to wait for a checkpoint that proves a recent change, before returning the value at the last one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +72,7 @@ class Contract:
     async def row(self, table: str, key: Any) -> tuple[Height, Any]:
         """Return a checkpoint's height and the row at that height, or None. Both presence and absence are proven."""
         schema = self.table(table)
-        height, data = await self.ledger.state(self.row_key(table, key))
+        height, data = await _recent_state(self.ledger, self.row_key(table, key))
         return height, None if data is None else with_field_names(schema.decode(data), schema.value)
 
 
@@ -91,15 +96,29 @@ async def follow_events(
 ) -> AsyncGenerator[tuple[Notice, str, dict[str, Any]], None]:
     """Yield (notice, event's name, fields by name) for one contract, from a feed of the topic `contract`.
 
+    Until a call's last event, `notice.next` stays at that call, so resuming there repeats events but never skips one.
     A deployment, upgrade or retirement has the name `contract-changed`, which no row of a program can have.
     """
-    decoder = EventDecoder(ledger)
+    decoder, left = EventDecoder(ledger), 0
     async for notice in notices:
         match notice.event:
             case ContractEmitted() as event if event.name == name:
-                yield notice, event.row, await decoder.fields(event)
+                left = (left or len(notice.item.executed.known)) - 1
+                yield replace(notice, next=notice.place) if left else notice, event.row, await decoder.fields(event)
             case changes.ContractChanged() as change if change.name == name:
                 yield notice, "contract-changed", {"version": change.version, "status": change.status}
+
+
+async def _recent_state(ledger: LedgerClient, key: bytes) -> tuple[Height, bytes | None]:
+    """Return a proven value like `LedgerClient.state`, but wait for the next checkpoint if the node has a newer one."""
+    height, value = await ledger.state(key)
+    latest = await ledger.current(key)
+    if value != latest:
+        tip, deadline = (await ledger.status()).height, trio.current_time() + CHECKPOINT_WAIT_S
+        while value != latest and height < tip and trio.current_time() < deadline:
+            await trio.sleep(0.1)
+            height, value = await ledger.state(key)
+    return height, value
 
 
 async def fetch_encoded_program(ledger: LedgerClient, digest: bytes) -> bytes:
@@ -118,13 +137,13 @@ async def fetch_program(ledger: LedgerClient, digest: bytes) -> Program:
 async def fetch_deployment(ledger: LedgerClient, name: str) -> Deployment | None:
     """Return what is deployed under a name, or None, as proven at the last checkpoint."""
     catalogue.check_name(name)
-    _, data = await ledger.state(keys.deployment(name))
+    _, data = await _recent_state(ledger, keys.deployment(name))
     return None if data is None else catalogue.decode_deployment(data)
 
 
 async def list_deployments(ledger: LedgerClient) -> dict[str, Deployment]:
     """Return all deployments by name, including retired ones."""
-    names = catalogue.decode_names((await ledger.state(keys.NAMES))[1])
+    names = catalogue.decode_names((await _recent_state(ledger, keys.NAMES))[1])
     return {name: found for name in names if (found := await fetch_deployment(ledger, name)) is not None}
 
 
@@ -141,7 +160,7 @@ async def propose(ledger: LedgerClient, name: str, change: changes.Change) -> Re
     catalogue.check_name(name)
     if not await ledger.can(ContractPropose):
         raise InvalidInput("contracts need protocol version 3; see 'p2pledger chain upgrade status'")
-    known = {keys.deployment(name): (await ledger.state(keys.deployment(name)))[1]}
+    known = {keys.deployment(name): (await _recent_state(ledger, keys.deployment(name)))[1]}
     if (before := catalogue.deployment_of(name, known)) is not None:
         known[keys.program(before.program)] = await fetch_encoded_program(ledger, before.program)
     try:
@@ -153,7 +172,7 @@ async def propose(ledger: LedgerClient, name: str, change: changes.Change) -> Re
 
 async def fetch_proposal(ledger: LedgerClient, number: int) -> ContractProposal | None:
     """Return an open proposal about a deployment, or None, as proven at the last checkpoint. Members only."""
-    _, data = await ledger.state(keys.proposal(number))
+    _, data = await _recent_state(ledger, keys.proposal(number))
     return None if data is None else proposals.decode_proposal(data)
 
 

@@ -12,7 +12,7 @@ from operator import or_
 from typing import Any
 
 from p2pledger.chain.epoch_config import NextEpochConfig
-from p2pledger.chain.genesis import VerifiedGenesis, check_application_name
+from p2pledger.chain.genesis import Card, VerifiedGenesis, check_application_name
 from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.execution import epoch_configs, keys
 from p2pledger.execution.contract import Application, Call, Contracts, Duty, LedgerHistory, Outcome, Pruning
@@ -82,6 +82,16 @@ class PlainApplication(Application):
         _check_keys(initial)
         return {**state.freeze(), **epoch_configs.founding_writes(founding), **initial}
 
+    def continuing_writes(self, founding: VerifiedGenesis, state: StateView) -> Writes:
+        """Return the writes that register a recovered chain's new members. Raise InvalidInput for a conflict."""
+        changed = Overlay(state)
+        for card in founding.genesis.cards:
+            try:
+                changed.apply(self._member_writes(card, changed))
+            except Refused as error:
+                raise InvalidInput(f"the old chain knows the id or account of {card.name!r} as another's") from error
+        return changed.freeze()
+
     def decode(self, operations: bytes) -> Sequence[Record]:
         """Decode a transaction's operations. Raise Rejected(E_FORMAT) for anything that is not a list of them."""
         try:
@@ -138,6 +148,9 @@ class PlainApplication(Application):
 
     def admitted(self, newcomer: CandidateValidator, call: Call, state: StateView) -> Writes:
         """Return the writes that register a new member. Raise Refused(E_DUP) if its id or account is in use."""
+        return self._member_writes(newcomer, state)
+
+    def _member_writes(self, newcomer: Card | CandidateValidator, state: StateView) -> Writes:
         if self.organisation_of(newcomer.account, state) == newcomer.organisation:
             return {}
         if _is_taken(newcomer.account, state) or any(one == newcomer.organisation for _, one in state.scan(_MEMBER)):

@@ -20,14 +20,18 @@ from p2pledger.execution.contract import Application, Rulebook
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 if TYPE_CHECKING:
-    from p2pledger.node.home.home import Home
+    from p2pledger.node.home.home import Home, Layout
 
 _REQUIRED = ("genesis_writes", "decode", "execute", "may_send", "next_charter")
 
 
 def rules_of(home: "Home") -> Rulebook:
     """Return the application for each protocol version. Raise ConfigError unless it is the one in the genesis."""
-    wanted, reference = home.founding.application, home.config.node.application
+    return load_rules(home.founding.application, home.config.node.application, home.layout)
+
+
+def load_rules(wanted: str, reference: str, layout: "Layout") -> Rulebook:
+    """Load what the setting `node.application` refers to. Raise ConfigError unless its name is `wanted`."""
     if not wanted:
         if reference:
             raise ConfigError(
@@ -40,10 +44,10 @@ def rules_of(home: "Home") -> Rulebook:
     if not reference:
         raise ConfigError(
             f'this chain runs the application {wanted!r}. Install its code, and set application = "module:NAME" '
-            f"under [node] in {home.layout.config}"
+            f"under [node] in {layout.config}"
         )
     try:
-        found = load_object(reference, home.layout.root)
+        found = load_object(reference, layout.root)
         application = _application_of(found, reference)
     except InvalidInput as error:
         raise ConfigError(f"node.application: {error}") from error

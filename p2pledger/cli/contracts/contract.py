@@ -146,8 +146,8 @@ def row(connection: Connection, name: str, table: str, key: str) -> None:
 def events(connection: Connection, name: str, start: "Cursor | None", count: int | None) -> None:
     """Follow a contract's events and changes, each one proven.
 
-    Only members can follow events. Each line starts with the position after its transaction. Pass that to --from to
-    resume later, at any node.
+    Only members can follow events. Each line starts with a position. Pass it to --from to resume later, at any node. If
+    you stopped between two events of one call, that call's events are repeated.
     """
     from p2pledger.cli.contracts.display import describe_event
     from p2pledger.client.contracts import follow_events, open_contract

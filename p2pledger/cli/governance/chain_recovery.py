@@ -150,7 +150,7 @@ def assemble(
     prepared = prepare(home, closings, cards, name, begins_ms, parse_pairs(parameters), shown)
     prepared.write_inheritance(file)
     write_new(target, encode(prepared.genesis))
-    _show(session, prepared.genesis, unreadable_records_in(prepared.end.rows))
+    _show(session, prepared.genesis, None if home.founding.application else unreadable_records_in(prepared.end.rows))
     _warn_of_missing_lines(prepared.end.missing_lines)
     say(
         f"written to {target} and {file}. Next: send both files to each member of the new chain, who runs 'chain "
@@ -180,18 +180,18 @@ def sign(session: CommandContext, genesis: Path, file: Path, target: Path | None
     """
     from p2pledger.cli.common.clock import machine_ms
     from p2pledger.node.chain_recovery import state_handover
+    from p2pledger.node.chain_recovery.new_chain import rules_for, unreadable_records_in
     from p2pledger.node.chain_recovery.new_chain import sign as sign_refounding
-    from p2pledger.node.chain_recovery.new_chain import unreadable_records_in
     from p2pledger.node.genesis.ceremony import signature_to_json
     from p2pledger.node.home.home import write_new
-    from p2pledger.rules import KNOWN
 
     made = read_next(genesis)
     _, rows = state_handover.read(file, made.continues.chain)
     signature = sign_refounding(session.home, made, file, machine_ms(), session.organisation_keys)
-    for line in signing_notes(made, unreadable_records_in(rows), session.layout().genesis.exists()):
+    unreadable = None if made.application_name else unreadable_records_in(rows)
+    for line in signing_notes(made, unreadable, session.layout().genesis.exists()):
         say(line)
-    lines = state_handover.read_lines(file, KNOWN, made, rows)
+    lines = state_handover.read_lines(file, rules_for(made, session.layout()), made, rows)
     _warn_of_missing_lines(0 if lines is None else lines.missing)
     if not yes and not click.confirm("Sign the new genesis?", err=True):
         raise InvalidInput("cancelled; nothing was signed")
@@ -327,7 +327,7 @@ def _lost(shut: "UnreadableRecords") -> dict[str, Any]:
     return {"records shut": shut.records, "in batches": shut.batches, "joint keys lost": shut.joint_keys}
 
 
-def signing_notes(made: "NextGenesis", shut: "UnreadableRecords", has_executed: bool) -> list[str]:
+def signing_notes(made: "NextGenesis", shut: "UnreadableRecords | None", has_executed: bool) -> list[str]:
     """Return the notes to show a member before it signs the genesis of a recovered chain.
 
     `has_executed` is true if the member has the old chain's ledger.
@@ -339,7 +339,9 @@ def signing_notes(made: "NextGenesis", shut: "UnreadableRecords", has_executed: 
             "this member's own execution agrees" if has_executed else "the members that have closed vouch for its state"
         ),
         f"missing: {', '.join(member.name for member in continued.missing) or 'nobody'}",
-        f"{counted(shut.records, 'record')} in {counted(shut.batches, 'batch', 'batches')} and "
+        f"the new chain runs the application {made.application_name!r}"
+        if shut is None
+        else f"{counted(shut.records, 'record')} in {counted(shut.batches, 'batch', 'batches')} and "
         f"{counted(shut.joint_keys, 'threshold key')} lose their last key shares. No reader can decrypt these records "
         "until their custodians run 'record reseal --all'",
         f"the new chain starts at {moment(made.created_ms)}, unless somebody proves that the old chain has a later "

@@ -222,10 +222,10 @@ def _read_unsigned(path: Path) -> Genesis:
 
 def read_any(path: Path) -> tuple[Genesis, bool]:
     """Return the genesis in a file and whether it is signed. Raise InvalidInput if the file is not a genesis."""
-    from p2pledger.chain.continuation import NextGenesis
+    from p2pledger.chain.continuation import NextApplicationGenesis, NextGenesis
 
     data = _read(path)
-    for shape in (Genesis, NextGenesis, ApplicationGenesis):
+    for shape in (Genesis, NextGenesis, ApplicationGenesis, NextApplicationGenesis):
         with suppress(InvalidInput):
             return decode(shape, data, GENESIS_BYTES_MAX), False
     signed: SignedGenesis = parse_genesis(data)
@@ -248,6 +248,6 @@ def _check_is_first(made: Genesis, command: str) -> None:
 def _summary(session: CommandContext, made: Genesis) -> dict[str, Any]:
     is_for_people = session.form == "table"
     created = {"created": moment(made.created_ms)} if is_for_people else {"created_ms": made.created_ms}
-    own = {"application": made.application} if isinstance(made, ApplicationGenesis) else {}
+    own = {"application": made.application_name} if made.application_name else {}
     summary = {"consortium": made.name, "chain": made.chain, "members": len(made.cards), "rules": made.version}
     return {**summary, **own, **created}

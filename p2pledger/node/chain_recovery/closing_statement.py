@@ -14,6 +14,8 @@ from p2pledger.chain.statement import Claim
 from p2pledger.consensus.journal import ClosedRecord, LockRecord, ViewRecord
 from p2pledger.consensus.messages import Certificate
 from p2pledger.engine.ports import PutJournal
+from p2pledger.execution.plain import PlainApplication
+from p2pledger.node.application import rules_of
 from p2pledger.node.genesis.files import bytes_of, fields_of
 from p2pledger.node.home.home import Home, RemoteConsensusKey
 from p2pledger.node.home.ledger import stopped_ledger
@@ -50,10 +52,10 @@ def close(home: Home) -> ClosingStatementFile:
     Calling this function again returns the same statement. Raises ConfigError if the node is running, has never signed,
     no longer has its consensus key, or has signed more than its vote journal records.
     """
-    if home.founding.application:
+    if home.founding.application and not all(isinstance(one, PlainApplication) for one in rules_of(home).values()):
         raise ConfigError(
             f"this chain runs the application {home.founding.application!r}, and only a chain of the health "
-            "application can be recovered. Nothing was closed"
+            "application or of a PlainApplication can be recovered. Nothing was closed"
         )
     if home.layout.ended.exists():
         raise ConfigError(

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from msgspec.structs import asdict, replace
 
-from p2pledger.chain.continuation import Continuation, NextGenesis, SignedNextGenesis, TipProof
+from p2pledger.chain.continuation import Continuation, NextApplicationGenesis, NextGenesis, SignedNextGenesis, TipProof
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.genesis import SignedCard, VerifiedGenesis, check_card, sign_card
 from p2pledger.chain.member_names import check_names_differ
@@ -23,8 +23,10 @@ from p2pledger.consensus.messages import Certificate
 from p2pledger.engine.epochs import load_epoch_configs
 from p2pledger.engine.executor import StateRows, genesis_flush
 from p2pledger.engine.lines.export import VerifiedLines
+from p2pledger.execution.contract import Rulebook
 from p2pledger.health.chain_recovery import UnreadableRecords, unreadable_after_recovery
 from p2pledger.network.certificates import check_certificate as check_transport
+from p2pledger.node.application import load_rules, rules_of
 from p2pledger.node.chain_recovery import state_handover
 from p2pledger.node.chain_recovery.closing_statement import ClosingStatementFile
 from p2pledger.node.chain_recovery.old_chain import Blocks, OldChainResult, execute_old
@@ -110,9 +112,11 @@ def prepare(
     sorted_cards = tuple(sorted((check_card(card) for card in cards), key=lambda card: card.organisation))
     present = {key: str(value) for key, value in asdict(charter.parameters).items()}
     settings = parse_parameters({**present, **(parameters or {})})
-    made = NextGenesis(max(KNOWN), name, Millis(begins_ms), settings, sorted_cards, continued)
+    rules, application = rules_of(home), home.founding.application
+    fields = (max(rules), name, Millis(begins_ms), settings, sorted_cards, continued)
+    made = NextApplicationGenesis(*fields, application) if application else NextGenesis(*fields)
     made.check()
-    _check_state(made, end.rows)
+    _check_state(made, end.rows, rules)
     return RecoveryGenesis(made, end)
 
 
@@ -135,9 +139,16 @@ def _proof(certificate: Certificate) -> TipProof:
     return TipProof(certificate.kind, certificate.view, votes)
 
 
-def _check_state(genesis: NextGenesis, rows: StateRows) -> None:
+def rules_for(genesis: NextGenesis, layout: Layout) -> Rulebook:
+    """Return the application of a recovered chain. Raise ConfigError if it is not the one in the home's settings."""
+    if not genesis.application_name:
+        return KNOWN
+    return load_rules(genesis.application_name, load_config(layout.config, os.environ).node.application, layout)
+
+
+def _check_state(genesis: NextGenesis, rows: StateRows, rules: Rulebook) -> None:
     """Raise InvalidInput unless `rows` is the state that the genesis names and the new members can be added to it."""
-    genesis_flush(KNOWN, VerifiedGenesis(SignedNextGenesis(genesis, ())), rows)
+    genesis_flush(rules, VerifiedGenesis(SignedNextGenesis(genesis, ())), rows)
 
 
 def unreadable_records_in(rows: StateRows) -> UnreadableRecords:
@@ -162,9 +173,12 @@ def sign(
             "assemble it again with a later date"
         )
     blocks, rows = state_handover.read(file, genesis.continues.chain)
-    _check_state(genesis, rows)
-    lines = state_handover.read_lines(file, KNOWN, genesis, rows)
     layout = Layout(existing_home(root), organisation_keys)
+    if layout.genesis.exists() and load_founding(layout).application != genesis.application_name:
+        raise InvalidInput("the new genesis names a different application than the old chain ran: do not sign")
+    rules = rules_for(genesis, layout)
+    _check_state(genesis, rows, rules)
+    lines = state_handover.read_lines(file, rules, genesis, rows)
     if layout.genesis.exists():
         _check_by_own_ledger(Home.load(root, os.environ, organisation_keys=organisation_keys), genesis, blocks, lines)
     return sign_as_member(root, genesis, organisation_keys)
@@ -207,8 +221,9 @@ def install(
             "cannot be installed yet"
         )
     _, rows = state_handover.read(file, genesis.continues.chain)
-    _check_state(genesis, rows)
-    state_handover.read_lines(file, KNOWN, genesis, rows)
+    rules = rules_for(genesis, layout)
+    _check_state(genesis, rows, rules)
+    state_handover.read_lines(file, rules, genesis, rows)
     with exclusive_lock(layout.lock):
         if layout.genesis.exists():
             installed = load_founding(layout)

@@ -8,6 +8,7 @@ from p2pledger.chain.batch import parse_batch
 from p2pledger.chain.block import Header
 from p2pledger.chain.continuation import FormerMember
 from p2pledger.chain.epoch_config import EpochConfigs, NextEpochConfig
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import parse
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.consensus.epoch_change import EpochChangeProof
@@ -19,13 +20,13 @@ from p2pledger.engine.executor import Executor, StateRows
 from p2pledger.engine.lines.export import VerifiedLines
 from p2pledger.execution.epoch_configs import adopted
 from p2pledger.health.identity import directory
+from p2pledger.node.application import rules_of
 from p2pledger.node.chain_recovery.state_handover import LastBodies, first_flush
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import stopped_ledger
 from p2pledger.node.home.stores import closing_mark
 from p2pledger.primitives.errors import ConfigError, Divergence, InvalidInput, UnusableStore
 from p2pledger.primitives.ids import BlockHash, Height
-from p2pledger.rules import KNOWN
 from p2pledger.state import tree
 from p2pledger.state.view import StateView
 from p2pledger.storage.ledger import LmdbLedgerStore
@@ -79,10 +80,11 @@ def execute_old(home: Home, claim: Certificate, brought: Blocks | None = None, f
         finish_replacing(home.state)
         state = LmdbStateStore(home.state, home.founding.chain, home.map_size)
         stack.callback(state.close)
+        rules = rules_of(home)
         if state.is_new:
-            state.flush(first_flush(KNOWN, home))
+            state.flush(first_flush(rules, home))
         charters = load_epoch_configs(home.founding, ledger)
-        executor = Executor(charters, KNOWN, ledger, state)
+        executor = Executor(charters, rules, ledger, state)
         stack.callback(executor.close)
         open_blocks = _open_blocks(ledger, claim, brought or {})
         try:
@@ -148,11 +150,19 @@ def _final_state(
 ) -> OldChainResult:
     tip, state = executor.last, executor.state
     following = adopted(state) if tip.next_validators_hash is not None else None
-    members = members_of(charters.at(Height(tip.height + 1)).validators, state)
+    validators, founding = charters.at(Height(tip.height + 1)).validators, charters.founding
+    members = _members_by_card(validators, founding) if founding.application else members_of(validators, state)
     found = None if executor.logs is None else VerifiedLines(executor.logs, state, executor.line_source())
     lines = list(found or ())
     missing = 0 if found is None else found.missing
     return OldChainResult(charters, history, tip, following, members, list(state.scan(b"")), blocks, lines, missing)
+
+
+def _members_by_card(validators: ValidatorSet, founding: VerifiedGenesis) -> tuple[FormerMember, ...]:
+    """Name the members of a chain that has no directory. One that joined after the genesis is named by its id."""
+    names = {card.organisation: card.name for card in founding.genesis.cards}
+    owners = sorted({seat.organisation for seat in validators.members})
+    return tuple(FormerMember(owner, names.get(owner, owner.hex())) for owner in owners)
 
 
 def members_of(validators: ValidatorSet, state: StateView) -> tuple[FormerMember, ...]:

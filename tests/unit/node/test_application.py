@@ -48,6 +48,12 @@ def test_a_recorded_genesis_keeps_its_bytes_and_its_chain_id() -> None:
     assert named("counters 1").hex() == data
 
 
+def test_a_recorded_genesis_of_a_recovered_chain_still_names_its_application() -> None:
+    data, chain = RECORDED.with_name("recovered_application_genesis.hex").read_text().split()
+    founding = VerifiedGenesis(parse_genesis(bytes.fromhex(data)))
+    assert (founding.application, founding.chain.hex()) == ("counters 1", chain)
+
+
 def test_the_founders_signatures_cover_the_application() -> None:
     signed = parse_genesis(named("counters 1"))
     with pytest.raises(InvalidInput, match="not signed by"):
@@ -60,7 +66,7 @@ def test_a_node_runs_the_application_in_its_settings(tmp_path: Path) -> None:
     home = home_of(tmp_path, COUNTERS)
     assert {name_of(one) for one in rules_of(home).values()} == {home.founding.application} == {"counters 1"}
     with pytest.raises(ConfigError, match="Nothing was closed"):
-        close(home)
+        close(home_of(tmp_path / "other", "p2pledger.sim.application:RegisterApplication"))
 
 
 @pytest.mark.parametrize(
