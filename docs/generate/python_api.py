@@ -12,6 +12,7 @@ from docs.generate.markdown import code, one_line, paragraphs, table
 
 _MODULES = (
     *("client.ledger", "client.links", "client.epochs", "client.feed", "client.export"),
+    *("client.contracts", "contracts.testing"),
     *("wallet.keyring", "wallet.consents"),
     *("records.reader", "records.chart_index", "records.vault"),
     *("custodian.ingest.seal", "custodian.ingest.commit"),
