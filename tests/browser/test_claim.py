@@ -63,6 +63,7 @@ def test_a_patient_claims_her_record_with_a_code(visit: Visit, tmp_path: Path) -
                 patient.can_use(answer)
             patient.type("Your code", code.lower())
             patient.press("Continue")
+            patient.page.get_by_label("If I lose my phone").check()
             patient.unlocks("Claim my record")
             patient.can_use("What was recorded for you")
             for text in ("decided by a paper form", "There is an objection.", "In the merged record", "Claimed this"):

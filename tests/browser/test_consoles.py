@@ -201,7 +201,7 @@ def accounts(houses: Houses, officer: Visitor) -> None:
     officer.choose("Accounting as a web page")
     assert "Größe unbekannt" in officer.saves("Save the file").read_text()
     officer.choose("Every line, for spreadsheets")
-    assert officer.saves("Save the file").read_text().count(B) >= 6
+    assert officer.saves("Save the file").read_text().count(B) == 5, "three requests in the story, and two charts"
     officer.choose("With proofs, for 'p2pledger verify'")
     chain = houses.world.stage.cluster.founding.chain
     houses.world.types("verify", officer.saves("Save the file"), "--genesis", chain.hex())
