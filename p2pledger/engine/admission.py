@@ -159,13 +159,16 @@ class Admission:
 
     def admit(self, transaction: Transaction, now: Now) -> None:
         """Add a transaction with verified signatures to the mempool, or raise Rejected."""
+        self._admit(transaction, now, steps_of(self._executor.application, (transaction,)))
+
+    def _admit(self, transaction: Transaction, now: Now, steps: int) -> None:
         sender = self._sender(transaction.body.sender)
         if sender is None or transaction.id not in self._previewed:
             self.precheck(transaction, now)
         else:
             self._previewed.remove(transaction.id)
             self._check_nonce(transaction.body, sender)  # Execution catches any other change since the preview.
-        self.mempool.add(transaction, now.monotonic_ms, steps_of(self._executor.application, (transaction,)))
+        self.mempool.add(transaction, now.monotonic_ms, steps)
 
     def answer(self, event: Submitted, now: Now) -> Answer:
         """Try to admit each submitted transaction, and return the results."""
@@ -176,9 +179,11 @@ class Admission:
             )
             return Answer(event.ticket, [refusal] * len(event.transactions))
         refusals: list[Rejected | None] = []
+        application = self._executor.application
+        is_any_metered = steps_of(application, event.transactions) > 0
         for transaction in event.transactions:
             try:
-                self.admit(transaction, now)
+                self._admit(transaction, now, steps_of(application, (transaction,)) if is_any_metered else 0)
                 refusals.append(None)
             except Rejected as refusal:
                 refusals.append(refusal.with_traceback(None))  # The traceback would form a cycle with this list.

@@ -7,6 +7,7 @@ verified, but relies on no other admission check, because a faulty node can put 
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import cache
 
 from p2pledger.chain.batch import Batch
 from p2pledger.chain.block import Header
@@ -212,12 +213,13 @@ class _Run:
 
     def _outcome_of(self, operation: Record, call: Call, is_validator: bool) -> Outcome:
         """Execute one operation. Validators' nodes may send only duties, and nobody else may send duties."""
-        if isinstance(operation, ValidatorEvidence):
-            return evidence.record(operation, call, self.state)
-        if isinstance(operation, Duty) != is_validator:
-            raise Refused(Code.E_ROLE)
-        if isinstance(operation, Metered):
-            self._spend(operation.cost())
+        if is_validator or not _is_ordinary(type(operation)):
+            if isinstance(operation, ValidatorEvidence):
+                return evidence.record(operation, call, self.state)
+            if isinstance(operation, Duty) != is_validator:
+                raise Refused(Code.E_ROLE)
+            if isinstance(operation, Metered):
+                self._spend(operation.cost())
         outcome = self.application.execute(operation, call, self.state)
         _check_writes(outcome.writes)
         return outcome
@@ -231,7 +233,7 @@ class _Run:
     def _call(self, transaction: Transaction) -> Call:
         body, header = transaction.body, self.header
         judge = self.judge
-        proofs = transaction.proofs_by(judge)
+        proofs = transaction.proofs and transaction.proofs_by(judge)
         return Call(
             self.chain, header.height, header.time_ms, transaction.id, body.sender, body.cosigners, judge, proofs
         )
@@ -271,6 +273,12 @@ class _Run:
         return BlockEffects(
             receipts, self.receipt_keys, writes, leaves, root, self.alarms, self.state.memory, self.lines
         )
+
+
+@cache
+def _is_ordinary(kind: type) -> bool:
+    """Tell whether a kind of operation goes straight to its contract. The cache is cheaper than three type checks."""
+    return not issubclass(kind, ValidatorEvidence | Duty | Metered)
 
 
 def _check_writes(writes: Writes) -> None:

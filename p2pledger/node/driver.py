@@ -71,6 +71,10 @@ EVENTS_AT_ONCE = 256
 """The maximum number of events that the driver handles in one group. Each pass of its loop handles two groups: one
 before and one after the inline signature checks.
 """
+LARGE_BLOCK_TRANSACTIONS, PASSES_AFTER_LARGE_BLOCK = 100, 4
+"""After a large block, the other tasks get this many passes of the event loop: enough to send the receipts, to read the
+requests that arrived meanwhile and to start verifying them. Otherwise each of these steps would wait for another block.
+"""
 INBOX_HIGH = 4_096
 """With this many events waiting, the driver stops reading from links."""
 FLOOR_EVERY_HEIGHTS = 64
@@ -155,6 +159,7 @@ class Driver:
     _floor_at: int = 0
     _block_at: float = 0.0
     """When the last block was executed; 0 before the first."""
+    _passes_owed: int = 0
     _flushes: deque[Flush | WriteLines] = field(default_factory=deque)
     _flush_wake: trio.Event = field(default_factory=trio.Event)
 
@@ -223,6 +228,9 @@ class Driver:
             if len(self._inbox) < INBOX_HIGH:
                 self._room.set()
             await self._perform(effects)
+            while self._passes_owed:
+                self._passes_owed -= 1
+                await trio.lowlevel.checkpoint()
 
     async def _news(self) -> None:
         """Wait until there is something to do. Always lets other tasks run first."""
@@ -364,6 +372,8 @@ class Driver:
             case BlockExecuted():
                 self._note_block(effect)
                 self.on_executed(effect)
+                if len(effect.receipts) >= LARGE_BLOCK_TRANSACTIONS:
+                    self._passes_owed = PASSES_AFTER_LARGE_BLOCK
             case Flush() | WriteLines():
                 self._flushes.append(effect)
                 self._flush_wake.set()
@@ -435,7 +445,7 @@ class Driver:
         self._block_at = at
         self.metrics.consensus_block_transactions.observe(len(effect.receipts))
         self.metrics.execution_transactions.inc(len(effect.receipts))
-        for code, count in Counter(executed.receipt.code for executed in effect.receipts).items():
+        for code, count in Counter([executed.receipt.code for executed in effect.receipts]).items():
             refused = self.metrics.execution_refused.get(code)  # type: ignore[call-overload]
             if refused is not None:
                 refused.inc(count)

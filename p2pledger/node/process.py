@@ -97,3 +97,8 @@ def connections_that_fit(wanted: int, others: int) -> int:
     if room < wanted:
         log.warning("connections_limited", wanted=wanted, allowed=room, open_files_max=allowed)
     return room
+
+
+def usable_cpus() -> int:
+    """Return the number of CPUs on which this process may run, which `taskset` or a container may have restricted."""
+    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1

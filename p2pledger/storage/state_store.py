@@ -403,7 +403,7 @@ class LmdbStateSnapshot:
         if value is not ABSENT:
             return value
         try:
-            return self._txn.get(key, db=self._state)
+            return self._txn.get(key, None, self._state)  # A keyword argument would be slower.
         except lmdb.Error as error:
             raise failed(f"reading table {STATE}", error) from error
 
@@ -487,7 +487,7 @@ class LmdbStateSnapshot:
         if not key:
             return None
         try:
-            return self._txn.get(key, db=self._table[table])
+            return self._txn.get(key, None, self._table[table])
         except lmdb.Error as error:
             raise failed(f"reading table {table}", error) from error
 
