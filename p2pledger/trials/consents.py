@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.policies import chosen_templates
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import decode_consent
 from p2pledger.health.consent.purposes import covers
@@ -45,6 +46,7 @@ async def withdrawn(ledger: LedgerClient, cards: Mapping[str, ConsentCard], time
             raise ProofError(f"the consent of {participant} is not on the chain; if it is new, try again in a minute")
         consent = decode_consent(data)
         card.check(consent.terms)
-        if not consent.is_in_force(time_ms):
+        chosen = (await chosen_templates(ledger, card.pid)).get(card.consent_id)
+        if not consent.is_in_force(time_ms) or (chosen is not None and chosen.template.status == "retired"):
             found.add(participant)
     return frozenset(found)

@@ -162,6 +162,17 @@ class Chart:
             chart = replace(chart, policies=replace(known, refused=known.refused | refused))  # Try other consents.
         return chart
 
+    async def is_closed_by_policies(self, asker: Requester, ordinary: ChartIndex) -> bool:
+        """Return whether policies refuse the reader under every consent, whatever records the patient has."""
+        if self.policies is None or self.policies.leased or asker.purpose == "BTG":
+            return False
+        probes = [one.operation for one in self.trials(asker, ordinary)]
+        for card in (None, *self.cards):  # A narrow consent does not cover the ordinary record.
+            request = _unsigned(asker, ordinary, _Basis(card, declared=False))
+            meant = (one.terms for one in self.consents if card is None or card.consent_id == one.terms.consent_id)
+            probes += (probe for terms in meant if self._allows(asker, probe := _within(terms, request)))
+        return bool(probes) and all(one.code for one in await self.check(asker, probes))
+
     async def check(self, asker: Requester, requests: Sequence[AccessRequest]) -> Sequence[PolicyCheck]:
         """Have the organisation's node judge these requests, if policies apply to them. Raises NO_LEDGER."""
         if self.policies is None or asker.purpose == "BTG" or not requests:
@@ -338,6 +349,20 @@ def _unsigned(asker: Requester, part: ChartIndex, basis: _Basis) -> AccessReques
         records=tuple(sorted(named.records)),
         authors=tuple(sorted(named.authors)),
         encounters=tuple(sorted(named.encounters)),
+    )
+
+
+def _within(terms: ConsentGrant, request: AccessRequest) -> AccessRequest:
+    """Return the request for what a consent describes, instead of for its own records."""
+    return structs.replace(
+        request,
+        basis=terms.consent_id,
+        compartments=terms.compartments or request.compartments,
+        classes=terms.classes or request.classes,
+        months=terms.months or request.months,
+        records=terms.records,
+        authors=terms.authors,
+        encounters=terms.encounters,
     )
 
 

@@ -89,10 +89,8 @@ class PatientChart:
         return self.rules.is_open_to(asker, self.ordinary)
 
     async def is_open_by_policies(self, asker: Requester) -> bool:
-        """Like `is_open_to`, but False if policies refuse an ordinary record that the consents allow."""
-        if self.rules.policies is None or not self.rules.foresee(asker, self.ordinary):
-            return self.is_open_to(asker)
-        return bool((await self.rules.judged(asker, self.ordinary)).foresee(asker, self.ordinary))
+        """Like `is_open_to`, but False if policies refuse everything that the consents allow."""
+        return self.is_open_to(asker) and not await self.rules.is_closed_by_policies(asker, self.ordinary)
 
     def nothing(self, asker: Requester) -> ChartSelection:
         """For an answer without records."""

@@ -379,7 +379,7 @@ class OverlayReading:
         asker = requester(enquiry, member, self.directory, _ACCESS_MS)
         with self.accesses.coming(asker, pid):
             chart = await self._chart(self._visit(enquiry, member, patient), pid, resource_types[0])
-            is_open = chart.is_open_to(asker)
+            is_open = await chart.is_open_by_policies(asker)
             if is_open:
                 items, remarks = await self._found(enquiry, member, resource_types, patient, parameters, fetched)
                 selection = await self._select(chart, asker, patient, part.ranked(items), part)

@@ -42,12 +42,12 @@ async def adopt(place: Place, name: str, change: Change) -> None:
     assert not open_numbers(place.chain.state)
 
 
-async def consent_if(place: Place, source: str, *settings: int) -> None:
+async def consent_if(place: Place, source: str, *settings: int, months: tuple[int, int] | None = None) -> None:
     await adopt(place, "chosen", deployment(source, "template"))
     ann, now_ms = place.people["ann"], place.chain.now_ms
     period = (now_ms - 1000, now_ms + 48 * HOUR_MS)
     terms, card = grant_consent(
-        ann, ann.organisation, (), ["TREAT"], *period, kind="organisation", scope=Scope(labels=())
+        ann, ann.organisation, (), ["TREAT"], *period, kind="organisation", scope=Scope(labels=(), months=months)
     )
     place.submit(ann, ConsentGrantIf(terms, Condition("chosen", settings)))
     await place.running.directory.office.keep_card(card)
@@ -139,6 +139,13 @@ async def test_a_limit_on_records_is_not_avoided_by_a_lease_or_an_outage(place: 
     assert await statuses(place) == [403, 200] and not any(map(is_opening, place.log("ann")))
     place.node.is_stuck = True
     assert await statuses(place) == [403, 200]
+
+
+async def test_a_narrow_consent_whose_condition_fails_gives_a_refusal_and_not_an_empty_list(place: Place) -> None:
+    await consent_if(place, requiring(f"access.time_ms < {place.chain.now_ms + HOUR_MS}"), months=(200101, 200112))
+    assert (await place.get(SEARCH)).status_code == 200
+    place.chain.now_ms += HOUR_MS
+    assert (await place.get(SEARCH)).status_code == 403
 
 
 async def test_an_older_gateway_gets_no_consents_and_a_current_one_tries_the_next(place: Place) -> None:

@@ -4,6 +4,7 @@ import pytest
 
 from p2pledger.health import state_keys
 from p2pledger.network import api
+from p2pledger.network.dry_run_api import CheckPolicies
 from p2pledger.network.patient_api import GetMergedConsents
 from p2pledger.node.client_port.server import Server
 from p2pledger.primitives.crypto import SigningKey
@@ -19,6 +20,8 @@ ABSENT = id16("nobody")
 QUESTIONS = {
     "consents": lambda pid: api.GetConsents(1, pid),
     "merged consents": lambda pid: GetMergedConsents(1, pid),
+    "policies": lambda pid: CheckPolicies(1, pid, AccountKey(bytes(32)), ()),
+    "conditions": lambda pid: api.GetState(1, state_keys.conditions(pid)),
     "alerts": lambda pid: api.GetAlerts(1, pid),
     "log": lambda pid: api.GetLog(1, pid),
     "line": lambda pid: api.GetLine(1, pid, 1),

@@ -7,6 +7,7 @@ import { sha256 } from './crypto'
 import { ENROLMENT_VERSION, type Status, readStatus } from './enrolment'
 import { BLOCK_MARK } from './readers'
 import { type Row, bytes, capped, maybe, number, row, text } from './rows'
+import { type Condition, readCondition } from './templates'
 import { type Values } from './values'
 
 export interface Permission {
@@ -29,6 +30,7 @@ export interface Permission {
   toMs: number
   isRevoked: boolean
   isUsedUp: boolean
+  condition?: Condition
   emergency: 'policy' | 'named' | 'never'
 }
 export interface Proxy { person: Bytes; powers: readonly ('consent' | 'read' | 'erase')[]; toMs: number; isOwnChoice: boolean }
@@ -136,6 +138,7 @@ export function readAffairs(values: Values, pid: Bytes, account: Bytes = new Uin
   const status = readStatus(values, pid)
   const permissions = values.all('consent', pid).map((one) => readPermission(one, status?.paper ?? []))
   demand(permissions.length === (maybe(row, values.get('consentCount', pid))?.[0] ?? 0), 'a permission is left out')
+  for (const one of permissions) one.condition = readCondition(values, pid, one.consent)
   const { height, provenMs } = values
   const rules = row(values.get('rules'))
   const guarded = maybe(row, values.get('guardianship', pid))

@@ -1,6 +1,6 @@
 /** A patient's access log: lines that hash up to a proven head, so that none is missing (p2pledger/health/access/log.py). */
 
-import { type Bytes, demand, equal, hex, utf8 } from './bytes'
+import { type Bytes, concat, demand, equal, hex, utf8 } from './bytes'
 import { unpack } from './codec'
 import { tagged } from './crypto'
 import { Code } from './errors'
@@ -30,6 +30,8 @@ export interface Line {
   outageMs: number | null
   /** Whether the request names only a placeholder, because the reader's console found no records to ask for. */
   isEmpty?: boolean
+  /** All policies that agreed, or the one that refused with its reason. */
+  policies?: { name: string; reason: string | null }[]
   /** Set for a gateway's lease. Once that is closed, `head` fixes the list of shown records, and `records` counts them. */
   lease?: { head: Bytes | null }
 }
@@ -62,6 +64,20 @@ export async function wholeLog(head: Row | null, ask: (line: number, report: num
   return { lines: lines.slice(0, count), releases: releases.slice(0, reported) }
 }
 
+/** Read the note that follows a line's labels, in handles marked "p2pn" (p2pledger/health/access/policy_notes.py). */
+function policiesIn(labels: readonly Bytes[], decision: number): Line['policies'] {
+  const pieces = labels.slice(labels.findLastIndex((one) => markOf(one) !== '7032706e') + 1)
+  if (!pieces.length || (decision !== 0 && decision !== Code.policy)) return undefined
+  const data = concat(...pieces.map((one) => one.subarray(4)))
+  try {
+    const verdicts = row(unpack(data.subarray(0, data.lastIndexOf(0x80)))).map(row)
+    return verdicts.map(([name, , reason]) => ({ name: text(name), reason: maybe(text, reason) }))
+      .filter(({ name, reason }) => /^[a-z][a-z0-9-]{0,31}$/.test(name) && (reason === null) === (decision === 0))
+  } catch {
+    return undefined // Before protocol version 3, a reader could choose labels that only look like a note.
+  }
+}
+
 function chained(pid: Bytes, items: readonly Bytes[], purpose: string, [count, end]: Row): Row[] {
   let previous: Bytes = START
   const rows = items.map((item, at) => {
@@ -83,6 +99,7 @@ export function checkLog(pid: Bytes, head: Row | null, log: LogParts): Line[] {
     pid, number: number(line[1]), timeMs: number(line[4]), access: bytes(line[6]), person: maybe(bytes, line[8]),
     organisation: bytes(line[9]), purpose: text(line[10]), decision: number(line[11]), basis: text(line[12]),
     consent: maybe(bytes, line[13]), records: number(line[16]), scope: bytes(line[17]), reason: maybe(bytes, line[18]),
+    policies: policiesIn(row(line[15]).map(bytes), number(line[11])),
     isEmpty: row(line[14]).length === 1 && equal(bytes(row(line[14])[0]), NO_RECORD),
     isReleased: released.has(hex(bytes(line[6]))) || [GATEWAY, OUTAGE, LEASE].includes(markOf(bytes(line[6]))),
   }))

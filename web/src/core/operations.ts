@@ -59,6 +59,7 @@ export function grant(patient: Persona, wanted: Consent, drawn: Chance): { opera
   return { operation, card }
 }
 
+export const withCondition = (granted: Value, template: string, settings: readonly number[]): Value => [118, granted, [template, settings]]
 export const revoke = (consentId: Bytes, reason: RevokeReason = 'withdrawn'): Value => [21, consentId, reason]
 export const nameProxy = (pid: Bytes, proxy: Bytes, powers: readonly string[], fromMs: number, toMs: number): Value =>
   [22, pid, proxy, 'attorney', powers, fromMs, toMs, commit(random(32), 'application/octet-stream', EVIDENCE)]

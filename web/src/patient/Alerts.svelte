@@ -14,6 +14,7 @@
   const { pid, provenMs, recovery, guardianship, deskRecovery } = $derived(patient.view)
   const ageMs = $derived(patient.checkedMs - provenMs)
   const isDoubtful = $derived(patient.isLate || ageMs > OLD_MS || patient.trouble !== null)
+  const hasLostCondition = $derived(patient.view.permissions.some((one) => one.condition?.template.status === 'retired' && !one.isRevoked && !one.isUsedUp && one.toMs > provenMs))
   const about = $derived(isNamed ? `${patient.house.name}: ` : '')
 </script>
 
@@ -25,6 +26,7 @@
 {/if}
 {#if isDoubtful}<Servers ledger={patient.ledger} members={patient.view.members} own={patient.persona.organisation} again={patient.renew} />{/if}
 {#if guardianship?.frozenMs}<p class="note alarm">{about}{words.errors.frozen} {words.may.until(shown.day(guardianship.frozenMs))}</p>{/if}
+{#if hasLostCondition}<p class="note warning">{about}{words.policies.notice} <a href="#may">{words.may.title}</a></p>{/if}
 <Earlier {patient} />
 {#if deskRecovery?.dueMs}
   <div class="note alarm" role="alert">

@@ -4,6 +4,7 @@
   import { type Bytes, hex, unhex } from '../core/bytes'
   import { Explained } from '../core/errors'
   import { chance } from '../core/operations'
+  import { type Condition } from '../core/templates'
   import { chanceOfVisit } from '../core/visit'
   import { saveAs } from '../files'
   import Choice from '../parts/Choice.svelte'
@@ -12,6 +13,8 @@
   import Trouble from '../parts/Trouble.svelte'
   import { DAY_MS, shown, words } from '../words'
   import { type Shelves, partOf } from './chart'
+  import ConditionChoice from './ConditionChoice.svelte'
+  import { sentenceOf } from './conditions'
   import { type Terms, deliver, give, undeliveredOf } from './granting'
   import Kinds from './Kinds.svelte'
   import { type Patient } from './patient.svelte'
@@ -24,7 +27,7 @@
   const { person, reader, visit, children }: { person: Person; reader?: Reader; visit?: Bytes; children: Snippet } = $props()
   const told = words.allow
   const DAYS = { day: 1, month: 30, year: 365 }
-  const { TREAT, HRESCH, HPAYMT } = words.purposes
+  const { TREAT, ETREAT, HRESCH, HPAYMT } = words.purposes
   const { plain, all } = words.extents
 
   interface Outcome { patient: Patient; id: string; error?: unknown; undeliveredCard?: string | null }
@@ -32,8 +35,9 @@
   let unticked = $state.raw<readonly Patient[]>([])
   let what = $state<'plain' | 'all' | 'kinds'>('plain')
   let picked = $state.raw<Shelves>({})
-  let why = $state<'TREAT' | 'HRESCH' | 'HPAYMT'>('TREAT')
+  let why = $state<'TREAT' | 'ETREAT' | 'HRESCH' | 'HPAYMT'>('TREAT')
   let long = $state<keyof typeof DAYS>('day')
+  let condition = $state.raw<Condition | null | undefined>(null)
   let outcomes = $state.raw<Outcome[]>([])
 
   const patients = $derived(person.patients.filter((one) => !unticked.includes(one)))
@@ -69,7 +73,7 @@
   }
 
   async function agree() {
-    const terms = { ...scope(), purposes: [why], toMs }
+    const terms = { ...scope(), purposes: [why], toMs, condition }
     const results = await Promise.all(patients.map((one) => giveAt(one, reader!, terms)))
     if (results.every((one) => one.error)) throw results[0]!.error
     outcomes = results
@@ -87,8 +91,9 @@
   {#if what === 'kinds'}
     {#key only}{#if only}<Kinds patient={only} pick={(some) => (picked = some)} />{:else}<p class="note info">{told.oneHospital}</p>{/if}{/key}
   {/if}
-  {#if !visit}<Choice question={told.why} answers={{ TREAT, HRESCH, HPAYMT }} bind:chosen={why} />{/if}
+  {#if !visit}<Choice question={told.why} answers={{ TREAT, ETREAT, HRESCH, HPAYMT }} bind:chosen={why} />{/if}
   <Choice question={told.long} answers={told.spans} bind:chosen={long} />
+  <ConditionChoice patient={person.patients[0]!} pick={(one) => (condition = one)} />
 {/snippet}
 
 {#if outcomes.length}
@@ -112,8 +117,11 @@
 {:else}
   {@render children()}
   {#if !visit}{@render questions()}{/if}
-  {@const isComplete = reader && extent && patients.length > 0}
-  <p class="sentence">{isComplete ? told.sentence(reader.name, extent, words.purposes[why], shown.moment(toMs)) : told.answerAll}</p>
+  {@const isComplete = reader && extent && patients.length > 0 && condition !== undefined}
+  <p class="sentence">
+    {isComplete ? told.sentence(reader.name, extent, words.purposes[why], shown.moment(toMs)) : told.answerAll}
+    {#if isComplete && condition}{words.policies.condition(sentenceOf(condition.template, condition.values))}{/if}
+  </p>
   {#if isComplete && person.hasSeveral}<p class="note">{told.keptBy(shown.list(patients.map((one) => one.house.name)))}</p>{/if}
   {#if visit}<details><summary>{told.change}</summary>{@render questions()}</details>{/if}
   {#if isComplete}<Unlock action={told.agree} use={agree} />{/if}

@@ -34,6 +34,7 @@
   </p>
   <p class="what">{what(line)}</p>
   {#if explanation?.classes.length}<p>{told.kinds(listOf(explanation.classes, told.classes))}</p>{/if}
+  {#each line.policies ?? [] as { name, reason }}<p>{reason === null ? words.policies.agreed(name) : words.policies.refused(name, reason)}</p>{/each}
   {#if line.basis === 'paper'}<p>{words.history.basis}</p>{/if}
   <p>{reviewOf(view, line)}</p>
   <p class="soft">{shown.moment(line.timeMs)} · {purposeOf(line.purpose)}{recordOf(view, line.pid)}</p>

@@ -11,6 +11,7 @@
   import { shown, words } from '../words'
   import At from './At.svelte'
   import { type Shelves, extentOf } from './chart'
+  import { sentenceOf } from './conditions'
   import { type Undelivered, deliver, undeliveredOf } from './granting'
   import Hospitals from './Hospitals.svelte'
   import { type Patient } from './patient.svelte'
@@ -76,7 +77,7 @@
   function groupOf(entry: Entry): string {
     const { patient, permission: one } = entry
     const isUsual = nameOf(entry) && (one.isBlock || !restricts(one)) && !one.isPaper && !recordOf(patient.view, one.pid)
-    return isUsual ? JSON.stringify([one.isBlock ? hex(one.actors![0]!) : nameOf(entry), termsOf(entry), one.toMs]) : hex(one.consent)
+    return isUsual ? JSON.stringify([one.isBlock ? hex(one.actors![0]!) : nameOf(entry), termsOf(entry), one.toMs, one.condition]) : hex(one.consent)
   }
 
   /** An entry that is ended on this screen keeps its place, so that the patient sees what she has done. */
@@ -138,6 +139,8 @@
         {#each new Set((open.length ? open : entries).map((entry) => entry.patient)) as at (at.id)}<At {person} patient={at} />{/each}
       </p>
       {#if open.length || !one.isBlock}<p>{termsOf(first)}</p>{/if}
+      {#if one.condition}<p>{words.policies.condition(sentenceOf(one.condition.template, one.condition.values))}</p>{/if}
+      {#if open.length && one.condition?.template.status === 'retired'}<p class="note warning">{words.policies.retired}</p>{/if}
       {#if one.isPaper}
         <p>{words.history.recorded}{recordOf(patient.view, one.pid)}</p>
       {:else if recordOf(patient.view, one.pid)}

@@ -3,7 +3,8 @@
 import { hex } from '../core/bytes'
 import { type Value } from '../core/codec'
 import { Code, Explained, Refused } from '../core/errors'
-import { type Chance, type Consent, grant } from '../core/operations'
+import { type Chance, type Consent, grant, withCondition } from '../core/operations'
+import { type Condition } from '../core/templates'
 import { handCard } from '../core/vault'
 import { keep, kept } from '../keep'
 import { words } from '../words'
@@ -13,7 +14,7 @@ import { type Reader } from './readers'
 const KEEP_NOTE = [180, 23] as const
 const TRIES = 3
 
-export type Terms = Pick<Consent, 'compartments' | 'isPlain' | 'purposes' | 'toMs'>
+export type Terms = Pick<Consent, 'compartments' | 'isPlain' | 'purposes' | 'toMs'> & { condition?: Condition | null }
 /** What the vault has yet to get for one consent. The card comes first, because the reader needs it. */
 export interface Undelivered { card: string | null; note: Value }
 
@@ -31,7 +32,9 @@ export async function give(patient: Patient, reader: Reader, terms: Terms, drawn
   const note = [drawn.consentId, [drawn.actorSalt, reader.kind, reader.handle], reader.signed ?? null, reader.device ?? null]
   await keep(`given/${patient.id}`, { ...given, [id]: { whom: reader.name, card } })
   await setUndelivered(patient, id, { card, note })
-  await patient.sign(operation).catch((error) => {
+  const { condition } = terms
+  await patient.sign(condition ? withCondition(operation, condition.template.name, condition.values) : operation).catch((error) => {
+    if (condition && error instanceof Refused && error.code === Code.state) throw new Explained(words.policies.closed)
     throw error instanceof Refused && error.code === Code.duplicate ? new Explained(words.allow.usedCode) : error
   })
 }
