@@ -158,11 +158,12 @@ def compare(choices: bytes) -> tuple[bytes, list[Any]]:
     source = generate(choices)
     try:
         data = translate(source)
+        printed = to_source(data)
     except InvalidInput as error:
         assert "limit" in str(error), error
         raise
     results = by_interpreter(data)
-    assert results == by_cpython(source) == by_cpython(to_source(data)), source
+    assert results == by_cpython(source) == by_cpython(printed), source
     return data, results
 
 

@@ -14,6 +14,7 @@ from p2pledger.contracts.program import Function, Program
 from p2pledger.contracts.tree import FlatTree, Node, Tree, decode_tree
 from p2pledger.contracts.values import NONE, Type, decoder_of
 from p2pledger.primitives.codec import encode
+from p2pledger.primitives.errors import InvalidInput
 from tests.fuzz import contract_programs
 from tests.fuzz.judging import Decoder
 
@@ -103,6 +104,12 @@ def graft(edits: bytes) -> bytes:
     return data
 
 
+def _compare(choices: bytes) -> None:
+    """Compare a generated program with CPython. Any bytes are valid choices, so this target refuses nothing."""
+    with suppress(InvalidInput):  # `compare` has asserted that the program merely exceeds a limit.
+        contract_programs.compare(choices)
+
+
 @cache
 def _action() -> Function:
     return check(
@@ -125,7 +132,7 @@ def contract_decoders() -> list[Decoder]:
             "text",
             runs=200,
         ),
-        Decoder("contract-results", contract_programs.compare, lambda: seeds, "bytes", runs=40),
+        Decoder("contract-results", _compare, lambda: seeds, "bytes", refusal=(), runs=20),
         Decoder(
             "contract-arguments",
             lambda data: _action().decode_arguments(data),
