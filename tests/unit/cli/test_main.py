@@ -179,7 +179,7 @@ def test_completion_asks_through_the_environment():
         timeout=60,
         check=False,
     )
-    assert done.stdout.split() == ["plain,config", "plain,consent"]
+    assert done.stdout.split() == ["plain,config", "plain,contract", "plain,consent"]
 
 
 def test_what_goes_into_a_file_is_utf_8():

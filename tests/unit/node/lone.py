@@ -19,6 +19,7 @@ from p2pledger.engine.events import (
     LinesWritten,
     Now,
     OwnSigned,
+    ProofWanted,
     SignMessage,
     Stop,
     Submitted,
@@ -124,6 +125,7 @@ class Lone:
         while self.engine.executor.executed == before or self.engine.executor.has_unpublished_roots(
             self.engine.executor.last.executed_height
         ):
+            self.perform(self.engine.handle(ProofWanted(self.engine.executor.executed), self.now))
             self.wait_ms(20)
         return Height(before + 1)
 
