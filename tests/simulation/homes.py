@@ -96,7 +96,9 @@ class World:
         secrets.token_bytes = self.chance.randbytes  # type: ignore[assignment]
         members = [(name, "hospital") for name in NAMES]
         parameters = {"timeout_ms": "300", "checkpoint_interval": "5"}
-        create_consortium(self.folder, members, name="Old", created_ms=WALL_START_MS - 1, parameters=parameters)
+        create_consortium(
+            self.folder, members, name="Old", created_ms=WALL_START_MS - 1, parameters=parameters, rules=2
+        )
 
     def home(self, name: str, names: Sequence[str] = NAMES, folder: Path | None = None) -> Home:
         """With the addresses of those who are members now."""

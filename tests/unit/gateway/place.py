@@ -295,6 +295,7 @@ async def place_in(
     `other` and `provider`: its real FHIR server and identity provider. `genesis` can give `rules` and `parameters`.
     """
     members = [(NAMES[0], "hospital"), (NAMES[1], "hospital"), (NAMES[2], "insurer"), (NAMES[3], "agency")]
+    genesis.setdefault("rules", 2)
     made = create_consortium(folder / "homes", members, name="Town", created_ms=GENESIS_MS, base_port=0, **genesis)
     homes = [Home.load(one.home, {}) for one in made]
     home, chain = homes[0], WatchedChain(homes)
