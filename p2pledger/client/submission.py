@@ -16,7 +16,7 @@ import trio
 
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.receipt import Executed
-from p2pledger.chain.transaction import Transaction, parse, sign
+from p2pledger.chain.transaction import Transaction, parse, parse_all, sign
 from p2pledger.client.bulk import BulkSubmission, UnprovenOutcome, UnprovenResult, requests
 from p2pledger.client.commit_tracing import trace_commits
 from p2pledger.client.epochs import Epochs
@@ -198,7 +198,7 @@ class Submitter(Asker):
                 width = await self._room_in_window(min(len(operations) - start, limits.BATCH_TRANSACTIONS_MAX))
                 some = operations[start : start + width]
                 try:
-                    signed = [parse(await self.sign(*each)) for each in some]
+                    signed = parse_all([await self.sign(*each) for each in some])
                 except Unavailable as error:
                     for place in range(start, start + width):
                         settle(place, error)
@@ -230,7 +230,7 @@ class Submitter(Asker):
             if told is not None:
                 told(place, outcome)
 
-        await self._decide([parse(one) for one in data], prove, settle)
+        await self._decide(parse_all([*map(bytes, data)]), prove, settle)
         return [outcomes[place] for place in range(len(data))]
 
     async def _decide_in_time(

@@ -31,7 +31,7 @@ def root(entries: Sequence[bytes]) -> bytes:
 
 def leaf_hashes(entries: Sequence[bytes]) -> list[bytes]:
     """Return the `leaf_hash` of each entry."""
-    return hash_each(LEAF, entries)
+    return hash_each(LEAF, [*entries])
 
 
 def _hash_each(prefix: bytes, items: Sequence[bytes]) -> list[bytes]:
