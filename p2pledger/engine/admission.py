@@ -131,7 +131,7 @@ class Admission:
         return known
 
     def _check_nonce(self, body: Body, sender: "_Sender") -> None:
-        if not sender.window.allows(body.nonce):
+        if sender.window.use(body.nonce) is None:
             raise Rejected(Code.E_NONCE, f"nonce {body.nonce} is used or outside the window of this sender")
 
     def _check_stranger(self, operations: Sequence[Record], call: Call, state: StateView) -> None:

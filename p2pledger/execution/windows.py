@@ -39,24 +39,20 @@ class UsedNumbers(Value, frozen=True):
         behind = self.highest - number
         return number >= 1 and 0 <= behind < WINDOW and not self.unused >> behind & 1
 
-    def allows(self, number: int) -> bool:
-        """Tell whether `number` can be used: it is unused, and neither too old nor too far ahead."""
-        behind = self.highest - number
-        if behind < 0:
-            return behind >= -WINDOW
-        return number >= 1 and behind < WINDOW and self.unused >> behind & 1 == 1
-
     def use(self, number: int) -> "UsedNumbers | None":
         """Return the window with `number` marked as used, or None if it is used already, too old or too far ahead."""
         ahead = number - self.highest
         if ahead == 1 and not self.unused:  # the common case
             return UsedNumbers(number, 0)
-        if not self.allows(number):
+        if number < 1 or ahead > WINDOW:
             return None
         if ahead > 0:
             between = (1 << ahead) - 2  # the numbers jumped over; bit 0 is `number` itself
             return UsedNumbers(number, (self.unused << ahead | between) & _MASK)
-        return UsedNumbers(self.highest, self.unused & ~(1 << -ahead))
+        behind = -ahead
+        if behind >= WINDOW or not self.unused >> behind & 1:
+            return None
+        return UsedNumbers(self.highest, self.unused & ~(1 << behind))
 
     def encode(self) -> bytes:
         """Return the window's canonical encoding, which is only a few bytes if no number was skipped."""

@@ -232,9 +232,9 @@ def test_two_transactions_with_one_nonce_do_not_wait_together(without: Without) 
 @pytest.mark.parametrize(
     ("check", "changes", "code"),
     [
-        (Check(Admission.precheck, "if body.chain != self._chain"), {"chain": ChainId(bytes(32))}, Code.E_CHAIN),
-        (Check(Admission.precheck, "if body.expires_ms < time_ms"), {"expires_ms": 1}, Code.E_TX_EXPIRED),
-        (Check(Admission.precheck, "if body.expires_ms > time_ms +"), {"expires_ms": 2**50}, Code.E_TX_EXPIRED),
+        (Check(Admission._precheck, "if body.chain != self._chain"), {"chain": ChainId(bytes(32))}, Code.E_CHAIN),
+        (Check(Admission._precheck, "if body.expires_ms < time_ms"), {"expires_ms": 1}, Code.E_TX_EXPIRED),
+        (Check(Admission._precheck, "if body.expires_ms > time_ms +"), {"expires_ms": 2**50}, Code.E_TX_EXPIRED),
         (
             Check(Admission._check_stranger, "if not is_let_in"),
             {"sender": seeded_key("stranger")},
