@@ -12,6 +12,8 @@ from p2pledger.demo.portal import DOCTOR
 from p2pledger.health import state_keys
 from p2pledger.network.bulk_read_api import GetAffairs, ValuesReply
 from p2pledger.primitives.codec import encode
+from p2pledger.wallet.keyring import Wallet
+from tests.browser.conftest import Visit
 from tests.browser.visitor import Visitor
 from tests.browser.world import World
 
@@ -116,14 +118,17 @@ def test_every_lie_is_told_and_hides_nothing(world: World, patient: Visitor) -> 
         assert patient.page.get_by_text(UNPROVEN).count() == 0, lie
 
 
-def test_a_forged_name_an_old_proof_and_another_ledger_are_not_believed(patient: Visitor) -> None:
+def test_a_forged_name_an_old_proof_and_another_ledger_are_not_believed(world: World, visit: Visit) -> None:
     """A proof that the device has no newer one for is old by its clock."""
+    patient = visit(world.address)  # A new device, because one that has verified a name remembers it.
     page = patient.page
-    patient.sees(DOCTOR)
     page.route("**/names/*", lambda route: route.fulfill(json={**route.fetch().json(), "name": "Dr Nobody"}))
-    patient.renews()
+    patient.restores(Wallet.load(world.stage.folder / "wallets" / "patient").phrase)
     patient.sees(f"Somebody at {B}")
     patient.misses("Dr Nobody")
+    page.unroute("**/names/*")
+    patient.renews()
+    patient.sees(DOCTOR)
     page.evaluate("ms => { Date.now = () => ms }", now_ms() + 3_600_000)
     patient.renews()
     patient.sees("Anything newer is missing.")

@@ -2,7 +2,7 @@
 
 import { type Bytes, equal, hex } from '../core/bytes'
 import { Code } from '../core/errors'
-import { type Line } from '../core/log'
+import { type Line, isByGateway } from '../core/log'
 import { memberOf, staffId } from '../names'
 import { shown, words } from '../words'
 import { type View, isEmergency } from './view'
@@ -38,6 +38,8 @@ export function what(line: Line): string {
   }
   const outcome = outcomeOf(line)
   if (line.isEmpty && !line.isReleased && outcome !== 'refused') return words.entry.nothing
+  // A gateway logs a search that found nothing as a request for one record.
+  if (outcome === 'emergency' && line.records === 1 && isByGateway(line)) return words.entry.searched
   return outcome === 'refused' ? `${told.refused} ${REASONS[line.decision] ?? ''}` : told[outcome](words.count(line.records))
 }
 
