@@ -35,7 +35,7 @@ def test_an_officer_reviews_broken_glass_and_the_patient_sees_it(world: World, v
     officer.choose("Not justified")
     officer.type("Findings", "The patient was awake.")
     assert "was awake" in officer.saves("Save the findings and sign").read_text()
-    officer.sees("No emergency access waits")
+    officer.sees("No emergency access is waiting")
     patient.renews_until("Reviewed: not justified.")
     world.types("identity", "suspend", "--subject", did)
     officer.press("Check again")
