@@ -24,7 +24,7 @@ from p2pledger.cli.common.values import (
 from p2pledger.cli.consents.consent_documents import end_of, import_, names
 from p2pledger.cli.consents.earlier_consents import grant_and_supersede
 from p2pledger.cli.consents.proxies import deceased, proxy
-from p2pledger.cli.consents.templates import condition_note, read_condition, templates
+from p2pledger.cli.consents.templates import read_condition, templates, with_condition
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.i18n import ENGLISH
@@ -347,7 +347,7 @@ def show(connection: Connection, cards: tuple[Path, ...], pid: bytes | None) -> 
     rows = [_row(connection, one, opened.get(one.terms.consent_id)) for one in found]
     conditions = connection.ask(asking, lambda ledger: chosen_templates(ledger, patient))
     for row, one in zip(rows, found, strict=True):
-        row["what"] += condition_note(one, conditions, ENGLISH)
+        row["state"] = with_condition(row["state"], one, conditions, ENGLISH)
     connection.session.show_all(rows, _COLUMNS)
     closed = sum(one.terms.consent_id not in opened for one in found)
     if closed:

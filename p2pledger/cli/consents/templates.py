@@ -63,14 +63,16 @@ def read_condition(connection: Connection, text: str | None, language: str | Non
     return chosen.condition
 
 
-def condition_note(consent: "Consent", conditions: "Mapping[bytes, ChosenTemplate]", language: Language) -> str:
-    """Return the text to append to a consent's status: its condition, and a notice if the template is retired."""
+def with_condition(
+    status: str, consent: "Consent", conditions: "Mapping[bytes, ChosenTemplate]", language: Language
+) -> str:
+    """Add a consent's condition to its status. If the template is retired, a notice replaces the status."""
     chosen = conditions.get(consent.terms.consent_id)
     if chosen is None:
-        return ""
+        return status
     note = language.say("policies.condition", sentence=chosen.sentence(language.code))
     is_void = chosen.template.status == "retired" and consent.revoked is None
-    return f" ({note} {language.say('policies.retired')})" if is_void else f" ({note})"
+    return f"{note} {language.say('policies.retired')}" if is_void else f"{status} ({note})"
 
 
 def explain_decision(connection: Connection, decided: "AccessDecided") -> str:

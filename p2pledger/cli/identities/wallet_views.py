@@ -12,7 +12,7 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.languages import explainer_for, language_option, show_translated
 from p2pledger.cli.common.output import say
-from p2pledger.cli.consents.templates import condition_note
+from p2pledger.cli.consents.templates import with_condition
 from p2pledger.client.plurals import counted, for_people
 from p2pledger.client.time_display import moment
 from p2pledger.i18n import ENGLISH, Language
@@ -74,7 +74,7 @@ def consents(connection: Connection, cards: tuple[Path, ...], language: str | No
             says["now"] = words.consent_status(consent, now_ms())
         if consent.terms.consent_id in paper:
             says["now"] += f" ({ENGLISH.say('terms.bases.paper')})"
-        says["now"] += condition_note(consent, conditions, ENGLISH)
+        says["now"] = with_condition(says["now"], consent, conditions, ENGLISH)
         rows.append({"number": number, "at": _name(connection, one), **says})
     connection.session.show_all(rows, ["number", "at", "who", "what", "why", "until", "now"])
     if rows:
@@ -93,7 +93,7 @@ def _show_translated_consents(
         says = explainer.permission(consent, card)
         if consent.terms.consent_id in paper:
             says["now"] += f" {explainer.language.say('history.recorded')}"
-        says["now"] += condition_note(consent, conditions, explainer.language)
+        says["now"] = with_condition(says["now"], consent, conditions, explainer.language)
         rows.append({"number": number, "at": _name(connection, one), **says})
     show_translated(connection, explainer.language, rows, ["number", "at", "who", "what", "why", "now"])
     if any(is_partial(consent.terms) for _, consent in found):
