@@ -229,6 +229,10 @@ class OperationDecoder:
         return Rejected(Code.E_FORMAT, str(error))
 
 
+_METERED = {kind for kind in get_args(AnyOperation) if issubclass(kind, Metered)}
+_ALONE = frozenset({consent_contracts.AccessRequest, leases.LeaseClose, *_METERED})
+
+
 def _check_together(operations: tuple[AnyOperation, ...]) -> None:
     if not operations:
         raise Rejected(Code.E_FORMAT, "the transaction has no operations")
@@ -236,16 +240,12 @@ def _check_together(operations: tuple[AnyOperation, ...]) -> None:
         raise Rejected(
             Code.E_TOO_LARGE, f"the transaction has {len(operations)} operations, the limit is {limits.OPERATIONS_MAX}"
         )
-    if len(operations) > 1 and not {consent_contracts.AccessRequest, leases.LeaseClose}.isdisjoint(
-        map(type, operations)
-    ):
+    if len(operations) > 1 and not _ALONE.isdisjoint(map(type, operations)):
         raise Rejected(
             Code.E_ALONE,
-            f"the transaction has {len(operations)} operations, but a lease's close or an access request must be the "
-            "only one",
+            f"the transaction has {len(operations)} operations, but a contract's call or proposal, a lease's close or "
+            "an access request must be the only one",
         )
-    if len(operations) > 1 and any(isinstance(operation, Metered) for operation in operations):
-        raise Rejected(Code.E_ALONE, "a contract's call or proposal must be the only operation in its transaction")
 
 
 _ALL = OperationDecoder(get_args(AnyOperation))
