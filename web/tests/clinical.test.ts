@@ -11,7 +11,7 @@ import { SECTIONS, SELECTORS, type Section } from '../src/clinical/sections'
 import { type Page, type Source } from '../src/clinical/source'
 import { utf8 } from '../src/core/bytes'
 
-vi.hoisted(() => vi.stubGlobal('location', { search: '?staff' }))
+vi.hoisted(() => vi.stubGlobal('navigator', { languages: ['en-GB'] }))
 
 const coded = (code: string) => ({ coding: [{ system: 'http://loinc.org', code }] })
 const recordOf = (resource: Json) => ({ key: JSON.stringify(resource), mediaType: 'application/fhir+json', data: utf8(JSON.stringify(resource)) })
