@@ -294,7 +294,7 @@ build/tools/.containers:
 test-containers: $(VENV)/.remote $(VENV)/.dev build/tools/.containers pages  ## validate the Helm chart and the Compose file, and run their services; needs root
 	PATH="$(CURDIR)/build/tools/bin:$$PATH" $(PYTEST) --group containers
 
-bench-pairs: $(VENV)/.bench  ## beside CometBFT (needs Go) and release 0.1.0, five times in turn, 20 minutes
+bench-pairs: $(VENV)/.bench  ## beside CometBFT tuned for throughput and for latency (needs Go), five times in turn, 15 minutes
 	$(PY) -m bench run pairs $(BENCH_ARGS)
 
 packages: $(VENV)/.dev pages  ## dist/: wheel, source and, with dpkg-deb, a Debian package; with portal and native code, so it needs Rust

@@ -22,6 +22,10 @@ from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, Unavailabl
 
 PROGRESS_S = 0.25
 CONNECT_S_MAX = 60.0
+BACKLOG_STEP_S = 0.02
+"""How often an open loop queues transactions while every session is backlogged. Waking for each one would take CPU time
+from the overloaded nodes, and send nothing sooner.
+"""
 
 
 class Client:
@@ -140,7 +144,8 @@ class Client:
                 self.lateness.append(now_s - due[self.next])
                 self._send_next()
             if self.next < len(due):
-                await trio.sleep(max(0.0, due[self.next] - self.now_s()))
+                is_backlogged = all(session.is_backlogged for session in self.sessions.values())
+                await trio.sleep(max(BACKLOG_STEP_S if is_backlogged else 0.0, due[self.next] - self.now_s()))
 
     async def _keep_full(self) -> None:
         """Run a closed loop, in which each reply triggers the next transaction, until time or transactions run out."""

@@ -3,11 +3,13 @@
 import tomllib
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import get_args
 
 import msgspec
 
 from bench.floor import Floor, mean_floor
-from bench.series import group, network_of
+from bench.scenario import COMETBFT_TUNINGS, Baseline
+from bench.series import Figure, group, latency_ms, network_of, total_cpu_us_per_tx
 from bench.stats import median, ratio
 from bench.summary import PointResult, mean_of
 
@@ -97,7 +99,8 @@ def _peaks(points: Points, workload: str = "minimal", n: int = N, operations: in
 
 def at_load(points: Points, load: float) -> PointResult | None:
     """Return the first minimal open loop on four validators at this multiple of the peak, without faults or delays."""
-    fitting = [one for one in points if one.load == load and one.n == N and one.workload == "minimal"]
+    own = [one for one in points if one.load_of.partition("/")[0] not in get_args(Baseline)]
+    fitting = [one for one in own if one.load == load and one.n == N and one.workload == "minimal"]
     return next((one for one in fitting if not (one.faults or network_of(one) or one.release)), None)
 
 
@@ -161,13 +164,6 @@ def _latency_ms(load: float, what: str, is_proof: bool = False) -> Callable[[Poi
     return figure
 
 
-def _latency_units(load: float, what: str) -> Callable[[Points], float | None]:
-    def figure(points: Points) -> float | None:
-        return ratio(_latency_ms(load, what)(points), latency_unit_ms(at_load(points, load)))
-
-    return figure
-
-
 def _cpu_at(n: int) -> Callable[[Points], float | None]:
     def figure(points: Points) -> float | None:
         return ratio(_mean(peak(points, n=n), "cpu_us_per_tx"), _mean(peak(points), "cpu_us_per_tx"))
@@ -196,12 +192,9 @@ def _rss_grown(points: Points) -> float | None:
     return ratio(_mean(_grown(points, LATE), "own_bytes"), MIB)
 
 
-def _threads(points: Points) -> float | None:
-    def with_threads(count: int) -> PointResult | None:
-        wanted = {"verify.threads": count}
-        return next((one for one in points if one.n == 1 and one.settings == wanted and one.loop == "closed"), None)
-
-    return ratio(_throughput(with_threads(2)), _throughput(with_threads(1)))
+def _two_cores(points: Points) -> float | None:
+    peaks = {one.stage: one.throughput for one in points if one.n == 1 and one.loop == "closed"}
+    return ratio(peaks.get("two-cores"), peaks.get("one-core"))
 
 
 def _catch_up(points: Points) -> float | None:
@@ -236,9 +229,21 @@ def _in_turn(ours: Points, theirs: Points, figure: Callable[[PointResult], float
     return median([value for value in found if value is not None]) if any(found) else None
 
 
-def _cometbft(points: Points, name: str) -> Points:
-    found = [one for one in points if (one.stage, one.point) == ("cometbft", name)]
-    return [one for one in found if one.servers in (None, N) and not network_of(one)]
+def _by_cometbft(name: str, figure: Figure, best: Callable[[list[float]], float]) -> Callable[[Points], float | None]:
+    """Divide our figure by that of CometBFT's better configuration. Open loops count only at the same rate."""
+
+    def compared(points: Points) -> float | None:
+        found = [one for one in points if one.stage in COMETBFT_TUNINGS and one.point == name]
+        theirs = [one for one in found if one.servers in (None, N) and not network_of(one)]
+        values = [value for one in theirs if (value := figure(one)) is not None]
+        if not values:
+            return None
+        rate = theirs[0].wanted_rate
+        alike = (one for one in points if (one.n, one.workload, one.wanted_rate) == (N, "minimal", rate))
+        ours = peak(points) if rate is None else next(filter(is_plain, alike), None)
+        return None if ours is None else ratio(figure(ours), best(values))
+
+    return compared
 
 
 def _baseline(points: Points, name: str) -> PointResult | None:
@@ -246,9 +251,7 @@ def _baseline(points: Points, name: str) -> PointResult | None:
 
 
 def _tx_per_cpu_s(point: PointResult) -> float | None:
-    """Return transactions per second of CPU time, counting all validators together."""
-    each = _mean(point, "cpu_us_per_tx")
-    return ratio(1e6, point.servers_us_per_tx if each is None else each * point.n)
+    return ratio(1e6, total_cpu_us_per_tx(point))
 
 
 def _quarter_p50_by(points: Points, theirs: Points) -> float | None:
@@ -283,12 +286,6 @@ def _by_baseline(name: str) -> Callable[[Points], float | None]:
     return figure
 
 
-def _floor_by_pysyncobj(points: Points) -> float | None:
-    floor = floor_of(peak(points))
-    baseline = _throughput(_baseline(points, "pysyncobj"))
-    return None if floor is None else ratio(floor.tps, baseline)
-
-
 FIGURES: dict[str, Callable[[Points], float | None]] = {
     "verify_share": lambda points: _mean(peak(points), "verify_share"),
     "checks_per_signature": _worst_checks,
@@ -299,7 +296,6 @@ FIGURES: dict[str, Callable[[Points], float | None]] = {
         for name, load in (("quarter", 0.25), ("half", 0.5))
         for what in ("p50", "p99")
         for kind, figure in (
-            ("units", _latency_units(load, f"{what}_s")),
             ("ms", _latency_ms(load, f"{what}_s")),
             ("proof_ms", _latency_ms(load, f"{what}_s", is_proof=True)),
         )
@@ -311,13 +307,14 @@ FIGURES: dict[str, Callable[[Points], float | None]] = {
     "growth_bytes": lambda points: _mean(_grown(points, LATE), "written_bytes_per_tx"),
     "rss_idle_mib": _rss_idle,
     "rss_grown_mib": _rss_grown,
-    "threads": _threads,
+    "two_cores": _two_cores,
     "catch_up": _catch_up,
     "crashed_backup": _crashed_backup,
     "primary_gap_s": _primary_gap,
-    "by_cometbft": lambda points: _in_turn(_peaks(points), _cometbft(points, "peak"), _throughput),
-    "cpu_by_cometbft": lambda points: _in_turn(_peaks(points), _cometbft(points, "peak"), _tx_per_cpu_s),
-    "p50_by_cometbft": lambda points: _quarter_p50_by(points, _cometbft(points, "quarter")),
+    "by_cometbft": _by_cometbft("peak", _throughput, max),
+    "cpu_by_cometbft": _by_cometbft("peak", _tx_per_cpu_s, max),
+    "p50_by_cometbft": _by_cometbft("quarter", latency_ms("p50_s"), min),
+    "p99_by_cometbft": _by_cometbft("quarter", latency_ms("p99_s"), min),
     "by_release": lambda points: _in_turn(_peaks(points), _released(points, "peak"), _throughput),
     "p50_python_by_release": _only(_p50_by_release, is_native=False),
     "cpu_by_release": _by_release("cpu_us_per_tx"),
@@ -328,7 +325,6 @@ FIGURES: dict[str, Callable[[Points], float | None]] = {
         _mean(_grown(points, LATE), "written_bytes_per_tx"), RELEASED_GROWN_BYTES
     ),
     "by_pysyncobj": _by_baseline("pysyncobj"),
-    "floor_by_pysyncobj": _floor_by_pysyncobj,
     "by_etcd": _by_baseline("etcd"),
 }
 """The functions that compute the figures named in goals.toml."""

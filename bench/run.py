@@ -18,7 +18,7 @@ import trio
 from bench.baselines import run_baseline, run_external
 from bench.environment import describe, uncommitted_changes
 from bench.progress import ProgressDisplay
-from bench.scenario import Scenario, Stage
+from bench.scenario import Point, Scenario, Stage
 from bench.stage_runner import StageRunner
 from bench.summary import PointResult
 from bench.validators import NAMESPACE
@@ -57,6 +57,29 @@ class RunRecord:
     def seed_of(self, turn: int) -> int:
         """Return a round's seed. Each round has its own, so that the rounds are independent samples."""
         return self.scenario.seed + turn
+
+    def of_round(self, turn: int) -> list[PointResult]:
+        """Return the points that a round has measured so far."""
+        return [one for one in self.points if one.round == turn]
+
+    def with_rates(self, stage: Stage, n: int, turn: int) -> Stage:
+        """Set the rate of each point whose load refers to a baseline or to an earlier stage of this round.
+
+        If that reference has no result, for example because Go is missing, skip the point and note why.
+        """
+        alike = [one for one in self.of_round(turn) if (one.n or one.servers or n) == n]
+        throughputs = {f"{one.stage}/{one.point}": one.throughput for one in alike}
+        points: list[Point] = []
+        skipped: set[str] = set()
+        for point in stage.points:
+            if point.load is None or not (point.outside_reference or point.of in skipped):
+                points.append(point)
+            elif throughput := throughputs.get(point.outside_reference):
+                points.append(msgspec.structs.replace(point, rate=point.load * throughput))
+            else:
+                skipped.add(point.name)
+                self.missing.append(f"{stage.name} n={n} {point.name}: {point.of} has no throughput at this size")
+        return msgspec.structs.replace(stage, points=tuple(points))
 
     @contextmanager
     def collecting(self, turn: int) -> Iterator[list[PointResult]]:
@@ -144,13 +167,17 @@ async def run_scenario(
             for name in scenario.baselines:  # First, so that an interrupted run still has its baselines.
                 with record.collecting(turn) as points:
                     async with recording_failure(f"baseline {name}", record.failed, show):
-                        await run_baseline(name, seeded, place / name, points, record.missing, show)
+                        await run_baseline(
+                            name, seeded, place / name, points, record.missing, show, record.of_round(turn)
+                        )
             for stage, n in [(one, n) for one in scenario.stages for n in one.n]:
                 if time.monotonic() > ends:
                     record.missing.append(f"stage {stage.name} n={n}: the limit of {minutes:g} minutes was reached")
                     continue
                 folder, raw = place / f"{stage.name}-n{n}", out / "raw" / (str(turn) if turn else "")
-                run = runner(stage, n, folder, raw, seeded.seed, scenario.floor_seconds, show)
+                run = runner(
+                    record.with_rates(stage, n, turn), n, folder, raw, seeded.seed, scenario.floor_seconds, show
+                )
                 with record.collecting(turn) as points:
                     async with recording_failure(f"stage {stage.name} n={n}", record.failed, show):
                         await run.run(points)

@@ -97,8 +97,14 @@ class LedgerSession:
 
     def put(self, place: int) -> None:
         """Queue a transaction, to be sent as soon as the send window has room."""
+        if not self._queue:  # Otherwise the writer is awake already, or waits for a reply to make room.
+            self._wake.set()
         self._queue.append(place)
-        self._wake.set()
+
+    @property
+    def is_backlogged(self) -> bool:
+        """Whether a whole send window is queued, so that a new transaction could not be sent for a round trip."""
+        return len(self._queue) >= self._window
 
     # The session
 
@@ -305,6 +311,11 @@ class AdapterSession:
         self._wake = trio.Event()
         self._pid: int | None = None
         self.connected = trio.Event()
+
+    @property
+    def is_backlogged(self) -> bool:
+        """Always false, because the adapter has the queue."""
+        return False
 
     def cpu_s(self) -> float:
         """Return the CPU time of the adapter's process, or 0 if it is not running."""

@@ -30,7 +30,7 @@ from p2pledger.sim.wan import Wan
 from p2pledger.sim.workload import Registers
 
 FREE = CostModel(transaction_us={}, byte_us=None, vote_us=0, commit_us=0, sync_ms=0, verify_share=0)
-BLOCK_MS = 10
+BLOCK_MS = 50
 """The virtual time for one block. Its four hops take a millisecond each."""
 
 
@@ -79,6 +79,7 @@ def block_cost(n: int, crashed: int = 0, rules: int = PROTOCOL_VERSION, blocks: 
     def totals() -> tuple[float, ...]:
         return checks, cluster.messages, sum(node.sent_bytes for node in running), 1000 * time.process_time()
 
+    cluster.run_until(BLOCK_MS)
     commit()
     gc.collect()
     before, heights = totals(), sum(node.height for node in running)

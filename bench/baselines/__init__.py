@@ -11,10 +11,11 @@ import shutil
 import socket
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from importlib.util import find_spec
+from itertools import islice
 from pathlib import Path
 
 import msgspec
@@ -27,15 +28,17 @@ from bench.load import Due, run_load
 from bench.load_plan import ClientPlan
 from bench.population import PlannedTransaction, Population
 from bench.progress import ProgressDisplay
-from bench.scenario import Baseline, Point, Scenario
+from bench.scenario import COMETBFT_TUNINGS, Baseline, Point, Scenario
 from bench.stats import arrivals, ratio
-from bench.summary import PointResult, client_figures, window_of
+from bench.summary import PointResult, client_figures, clients_us_per_tx, window_of
 from p2pledger.demo.cluster import Cluster
 from p2pledger.primitives.errors import Unavailable
 
 SERVERS = 3
 VALIDATORS = 4
-IN_FLIGHT = 2_000
+POOL_TPS_LEAST = 6_000
+IN_FLIGHT_FACTORS = {"cometbft": 3}
+"""Without mempool gossip, transactions wait for their node's turn, so it takes more of them to reach the peak."""
 COMETBFT = Path(__file__).with_name("cometbft")
 INSTALL = {
     "cometbft": "https://go.dev/dl, 1.21 or newer",
@@ -49,7 +52,8 @@ CAVEATS = {
     "pysyncobj": "3 nodes, crash faults only, no signatures; its journal is a memory map that is not synced",
     "etcd": "3 nodes, crash faults only, no signatures, no TLS; fsync on; gRPC from Python",
     "postgres": "1 server, no replication, no signatures, no TLS; synchronous_commit and fsync on",
-    "cometbft": "each validator checks each signature once, singly; goleveldb synced; TLS for clients; no contracts",
+    "cometbft": "tuned for throughput: no mempool gossip, batch verification; no contracts, receipts or state tree",
+    "cometbft-latency": "tuned for latency: mempool gossip, short timers; no contracts, receipts or state tree",
     "external": "its guarantees depend on the adapter command",
 }
 NO_WAN = "; the scenario's wan does not apply, because the benchmark runs no links between its nodes"
@@ -102,8 +106,12 @@ async def run_baseline(
     points: list[PointResult],
     missing: list[str],
     show: ProgressDisplay,
+    earlier: Sequence[PointResult] = (),
 ) -> None:
-    """Run a baseline and append its results to `points`. If it cannot run, append the reason to `missing`."""
+    """Run a baseline and append its results to `points`. If it cannot run, append the reason to `missing`.
+
+    `earlier` holds the results of this round so far.
+    """
     folder.mkdir(parents=True)
     wan, seed = scenario.baseline_wan, scenario.seed
     loading = partial(_Loading, name, scenario, folder, show)
@@ -126,14 +134,15 @@ async def run_baseline(
                     points.append(await loading(servers, [command] * 2).peak())
             case "release":
                 points += await run_release(scenario, folder, missing, show)
-            case "cometbft":
-                program = await _cometbft_program()
+            case "cometbft" | "cometbft-latency":
+                program = (await _cometbft_program(), "-tuning", COMETBFT_TUNINGS[name])
                 for n in scenario.baseline_n:
                     own = folder / f"n{n}"
                     async with cometbft(program, own, free_ports(3 * n), wan, seed) as servers:
-                        command = (program, "client", str(own), *servers.endpoints)
+                        command = (*program, "client", str(own), *servers.endpoints)
                         size = None if scenario.baseline_n == (VALIDATORS,) else n
-                        await _Loading(name, scenario, own, show, servers, [command] * 2, size).peak_and_loads(points)
+                        loads = _Loading(name, scenario, own, show, servers, [command] * 2, size)
+                        await loads.peak_and_loads(points, earlier)
     except Unavailable as error:
         show.step(f"{name}: skipped: {error}")
         missing.append(f"{name}: {error}")
@@ -154,9 +163,15 @@ async def run_external(
     return await _Loading("external", scenario, folder, show, Servers(), [command]).peak()
 
 
+def _own_peak(scenario: Scenario) -> Point:
+    """Return the first stage's closed loop, from which the baselines take the size of theirs."""
+    closed = (point for stage in scenario.stages[:1] for point in stage.points if point.loop == "closed")
+    return next(closed, Point(name="peak"))
+
+
 def _peak_count(scenario: Scenario) -> int:
     """Return the number of transactions that a closed loop may need."""
-    return int(Point(name="peak").pool_tps * 1.2 * scenario.baseline_seconds)
+    return int(max(POOL_TPS_LEAST, _own_peak(scenario).pool_tps) * 1.2 * scenario.baseline_seconds)
 
 
 @dataclass(frozen=True)
@@ -174,29 +189,28 @@ class _Loading:
 
     async def peak(self) -> PointResult:
         """Measure the peak throughput in a closed loop."""
-        planned = _payloads(self.scenario, self.folder, _peak_count(self.scenario))
+        planned = list(_payloads(self.scenario, self.folder, _peak_count(self.scenario)))
         return await self._run(self._point("peak"), planned, None)
 
-    async def peak_and_loads(self, keep: list[PointResult]) -> None:
+    async def peak_and_loads(self, keep: list[PointResult], earlier: Sequence[PointResult]) -> None:
         """Measure the peak throughput, and then an open loop at each of the scenario's `baseline_loads`."""
         count, loads = _peak_count(self.scenario), self.scenario.baseline_loads
         planned = _payloads(self.scenario, self.folder, count + math.ceil(count * sum(loads)))
-        peak = await self._run(self._point("peak"), planned[:count], None)
+        peak = await self._run(self._point("peak"), list(islice(planned, count)), None)
         keep.append(peak)
-        if loads and not peak.throughput:
+        first = next((one for one in earlier if one.stage in COMETBFT_TUNINGS and one.servers == self.size), peak)
+        if loads and not first.throughput:
             raise Unavailable("its closed loop completed no transactions; raise baseline_seconds")
-        rng, unused = random.Random(self.scenario.seed), planned[count:]
+        rng, of = random.Random(self.scenario.seed), None if first is peak else f"{first.stage}/{first.point}"
         for load in loads:
-            name = "quarter" if load == 0.25 else f"load-{100 * load:g}"
-            point = msgspec.structs.replace(self._point(name), loop="open", load=load, rate=load * peak.throughput)
-            dues = arrivals(load * peak.throughput, point.warm_up_s + point.duration_s, point.arrivals, rng)
-            keep.append(await self._run(point, unused[: len(dues)], dues))
-            unused = unused[len(dues) :]
+            name, rate = "quarter" if load == 0.25 else f"load-{100 * load:g}", load * first.throughput
+            point = msgspec.structs.replace(self._point(name), loop="open", load=load, of=of, rate=rate)
+            dues = arrivals(rate, point.warm_up_s + point.duration_s, point.arrivals, rng)
+            keep.append(await self._run(point, list(islice(planned, len(dues))), dues))
 
     def _point(self, name: str) -> Point:
         seconds = self.scenario.baseline_seconds
-        closed = (point for stage in self.scenario.stages[:1] for point in stage.points if point.loop == "closed")
-        in_flight = next((point.in_flight for point in closed), IN_FLIGHT)  # As many as our own peak has.
+        in_flight = _own_peak(self.scenario).in_flight * IN_FLIGHT_FACTORS.get(self.name, 1)
         return Point(name=name, in_flight=in_flight, duration_s=seconds, warm_up_s=seconds / 5)
 
     async def _run(
@@ -206,8 +220,15 @@ class _Loading:
         self.show.step(f"{self.name}: {CAVEATS[self.name]}")
         links = self.servers.links
         before_s, relay_before_s = self.servers.cpu_s(), links.cpu_s()
+
+        async def restart_count(start: float) -> None:  # Do not charge the servers for idling while clients start.
+            nonlocal before_s
+            await trio.sleep(max(0.0, start - time.monotonic()))
+            before_s = self.servers.cpu_s()
+
+        shares = self._shares(point, planned, dues)
         with self.show.bar(f"{self.name}: {point.loop} loop, {seconds:g} s", len(planned)) as progress:
-            loaded = await run_load(self.folder / "clients", self._shares(point, planned, dues), progress=progress)
+            loaded = await run_load(self.folder / "clients", shares, progress=progress, meanwhile=[restart_count])
         spent_s = self.servers.cpu_s() - before_s
         window, ran_dry = window_of(point, loaded.reports, loaded.rows)
         done = sum(row.is_done for row in loaded.rows)
@@ -222,6 +243,7 @@ class _Loading:
             loop=point.loop,
             wanted_rate=point.rate,
             load=point.load,
+            load_of=point.outside_reference,
             faults=[],
             validators=[],
             floor_before=None,
@@ -239,6 +261,7 @@ class _Loading:
             executed_before=0,
             caveat=CAVEATS[self.name] + (NO_WAN if self.scenario.baseline_wan and not links.wan else ""),
             servers_us_per_tx=cost,
+            clients_us_per_tx=clients_us_per_tx(loaded.reports, loaded.rows),
             **client_figures(loaded.rows, window, is_open, {}),  # type: ignore[arg-type]
         )
         self.show.step(f"  {result.throughput:,.0f} tx/s, {result.succ} done, {result.fail} failed")
@@ -270,7 +293,7 @@ class _Loading:
         ]
 
 
-def _payloads(scenario: Scenario, folder: Path, count: int) -> list[PlannedTransaction]:
+def _payloads(scenario: Scenario, folder: Path, count: int) -> Iterator[PlannedTransaction]:
     """Generate the transactions that p2pledger would receive, signed for a throwaway genesis."""
     cluster = Cluster.create(folder / "payloads", 4)
     stage = scenario.stages[0] if scenario.stages else None
@@ -279,4 +302,4 @@ def _payloads(scenario: Scenario, folder: Path, count: int) -> list[PlannedTrans
     wallets = [cluster.wallet(name) for name in cluster.names]
     population = Population(cluster.founding, wallets, 4, patients, scenario.seed, time.time_ns() // 1_000_000)
     population.stock(workload, count, 0.0)
-    return list(population.plan(workload, count, 0.0))
+    return population.plan(workload, count, 0.0)

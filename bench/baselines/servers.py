@@ -75,14 +75,14 @@ async def etcd(program: str, folder: Path, ports: Sequence[int], wan: Wan | None
 
 @asynccontextmanager
 async def cometbft(
-    program: str, folder: Path, ports: Sequence[int], wan: Wan | None, seed: int
+    program: Sequence[str], folder: Path, ports: Sequence[int], wan: Wan | None, seed: int
 ) -> AsyncIterator[Servers]:
     """Run CometBFT validators, with three ports each. Raise Unavailable if they do not start."""
     p2p, rpc, news = ports[0::3], ports[1::3], ports[2::3]
     nodes = tuple(f"{p2p[i]}:{rpc[i]}:{news[i]}" for i in range(len(p2p)))
     home = folder / "home"
     home.mkdir(parents=True)
-    made = await trio.run_process([program, "found", str(home), *nodes], capture_stderr=True, check=False)
+    made = await trio.run_process([*program, "found", str(home), *nodes], capture_stderr=True, check=False)
     if made.returncode:
         raise Unavailable(f"cometbft found exited with status {made.returncode}: {made.stderr.decode()[-500:]}")
     async with peer_links(wan, seed, p2p, ports) as links:
@@ -90,7 +90,7 @@ async def cometbft(
         try:
             for i in range(len(nodes)):
                 seen = [f"{links.port(i, other)}:{rpc[other]}:{news[other]}" for other in range(len(nodes))]
-                command = [program, "node", str(home), str(i), *seen]
+                command = [*program, "node", str(home), str(i), *seen]
                 servers.processes.append(await _spawn(command, folder / f"node{i}.log"))
             await _until_listening(servers, ports)
             yield servers

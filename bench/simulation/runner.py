@@ -49,7 +49,7 @@ def simulate_scenario(scenario: Scenario, costs: CostModel, out: Path, show: Pro
             show.step(f"{stage.name}: simulating {n} validators, round {turn} ({turn + 1} of {scenario.rounds})")
             with record.collecting(turn) as points:
                 try:
-                    SimulatedStage(stage, n, costs, record.seed_of(turn), show).run(points)
+                    SimulatedStage(record.with_rates(stage, n, turn), n, costs, record.seed_of(turn), show).run(points)
                 except (InvalidInput, Unavailable) as error:
                     record.failed.append(f"stage {stage.name} n={n}: {error}")
                     show.step(f"  failed: {error}")

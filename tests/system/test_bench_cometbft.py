@@ -11,13 +11,15 @@ from bench.run import load_results
 
 pytestmark = pytest.mark.extended("cometbft")
 
+NAMES = ("cometbft-latency", "cometbft")
 SCENARIO = """
 name = "one"
-baselines = ["cometbft"]
-baseline_seconds = 2
+baselines = ["cometbft-latency", "cometbft"]
+baseline_seconds = 5
 """
 
 
+@pytest.mark.timeout(1_200)  # The first run compiles CometBFT.
 def test_cometbft_commits_our_transactions_or_is_named_as_left_out(tmp_path: Path) -> None:
     """Signed by p2pledger, checked and stored by it: all that are sent are done, at the peak and at a quarter."""
     scenario, out = tmp_path / "one.toml", tmp_path / "out"
@@ -27,8 +29,10 @@ def test_cometbft_commits_our_transactions_or_is_named_as_left_out(tmp_path: Pat
     assert done.returncode == 0, done.stdout + done.stderr
     results = load_results(out)
     if shutil.which("go") is None:
-        assert results.missing == ["cometbft: go is not installed: https://go.dev/dl, 1.21 or newer"]
+        assert results.missing == [f"{name}: go is not installed: https://go.dev/dl, 1.21 or newer" for name in NAMES]
         return
     assert results.missing == []
-    assert [one.name for one in results.points] == ["cometbft peak", "cometbft quarter"]
+    assert [one.name for one in results.points] == [f"{name} {load}" for name in NAMES for load in ("peak", "quarter")]
+    assert {one.wanted_rate for one in results.points[1::2]} == {results.points[0].throughput / 4}
+    assert all(one.clients_us_per_tx and one.servers_us_per_tx for one in results.points)
     assert all(one.succ > 0 and one.fail == 0 for one in results.points)

@@ -1,15 +1,18 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
+	"maps"
 	"net"
 	"sync"
 
 	abci "github.com/cometbft/cometbft/abci/types"
 	"github.com/cometbft/cometbft/crypto/ed25519"
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/filter"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/vmihailenco/msgpack/v5"
 )
@@ -31,6 +34,11 @@ type body struct {
 	OperationsHash []byte
 }
 
+type transaction struct {
+	envelope
+	body
+}
+
 type id = [sha256.Size]byte
 
 // application checks each signature once, rejects duplicates, and stores each record and an index of transactions.
@@ -38,7 +46,7 @@ type application struct {
 	abci.BaseApplication
 	store   *leveldb.DB
 	mutex   sync.Mutex
-	checked map[id]struct{} // transactions with a verified signature that have not been executed yet
+	checked map[id]*transaction // transactions with a verified signature that have not been executed yet
 	height  int64
 	hash    []byte
 	batch   *leveldb.Batch
@@ -47,11 +55,11 @@ type application struct {
 }
 
 func openApplication(path string, news net.Listener) (*application, error) {
-	store, err := leveldb.OpenFile(path, nil)
+	store, err := leveldb.OpenFile(path, &opt.Options{Filter: filter.NewBloomFilter(10), WriteBuffer: 64 * opt.MiB})
 	if err != nil {
 		return nil, err
 	}
-	a := &application{store: store, checked: map[id]struct{}{}, hash: make([]byte, sha256.Size)}
+	a := &application{store: store, checked: map[id]*transaction{}, hash: make([]byte, sha256.Size)}
 	go func() {
 		for {
 			reader, err := news.Accept()
@@ -66,33 +74,68 @@ func openApplication(path string, news net.Listener) (*application, error) {
 	return a, nil
 }
 
-func parse(tx []byte) (e envelope, b body, good bool) {
-	good = msgpack.Unmarshal(tx, &e) == nil && msgpack.Unmarshal(e.Body, &b) == nil &&
-		len(e.Signatures) == 1 && len(b.Sender) == ed25519.PubKeySize && sha256.Sum256(e.Operations) == id(b.OperationsHash)
-	return
+// parse returns nil for a malformed transaction.
+func parse(data []byte) *transaction {
+	t := new(transaction)
+	if msgpack.Unmarshal(data, &t.envelope) != nil || msgpack.Unmarshal(t.Body, &t.body) != nil {
+		return nil
+	}
+	hash := sha256.Sum256(t.Operations)
+	if len(t.Signatures) != 1 || len(t.Sender) != ed25519.PubKeySize || !bytes.Equal(hash[:], t.OperationsHash) {
+		return nil
+	}
+	return t
 }
 
-// isValid checks a transaction unless this validator has done so already.
-func (a *application) isValid(tx []byte) bool {
-	key := sha256.Sum256(tx)
+func (a *application) cached(key id) *transaction {
 	a.mutex.Lock()
-	_, known := a.checked[key]
-	a.mutex.Unlock()
-	if known {
+	defer a.mutex.Unlock()
+	return a.checked[key]
+}
+
+// verified parses and verifies a transaction, unless this validator has done so already. It returns nil for an invalid one.
+func (a *application) verified(key id, data []byte) *transaction {
+	if t := a.cached(key); t != nil {
+		return t
+	}
+	t := parse(data)
+	if t == nil || !ed25519.PubKey(t.Sender).VerifySignature(t.Body, t.Signatures[0]) {
+		return nil
+	}
+	a.mutex.Lock()
+	defer a.mutex.Unlock()
+	a.checked[key] = t
+	return t
+}
+
+// verifyAll verifies, in one batch, the transactions that did not pass through this validator's mempool.
+func (a *application) verifyAll(txs [][]byte) bool {
+	verifier, fresh := ed25519.NewBatchVerifier(), map[id]*transaction{}
+	for _, data := range txs {
+		key := sha256.Sum256(data)
+		if a.cached(key) != nil {
+			continue
+		}
+		t := parse(data)
+		if t == nil || verifier.Add(ed25519.PubKey(t.Sender), t.Body, t.Signatures[0]) != nil {
+			return false
+		}
+		fresh[key] = t
+	}
+	if len(fresh) == 0 {
 		return true
 	}
-	e, b, good := parse(tx)
-	if !good || !ed25519.PubKey(b.Sender).VerifySignature(e.Body, e.Signatures[0]) {
+	if ok, _ := verifier.Verify(); !ok {
 		return false
 	}
 	a.mutex.Lock()
-	a.checked[key] = struct{}{}
-	a.mutex.Unlock()
+	defer a.mutex.Unlock()
+	maps.Copy(a.checked, fresh)
 	return true
 }
 
 func (a *application) CheckTx(_ context.Context, r *abci.RequestCheckTx) (*abci.ResponseCheckTx, error) {
-	if !a.isValid(r.Tx) {
+	if a.verified(sha256.Sum256(r.Tx), r.Tx) == nil {
 		return &abci.ResponseCheckTx{Code: 1}, nil
 	}
 	return &abci.ResponseCheckTx{}, nil
@@ -101,10 +144,8 @@ func (a *application) CheckTx(_ context.Context, r *abci.RequestCheckTx) (*abci.
 func (a *application) ProcessProposal(
 	_ context.Context, r *abci.RequestProcessProposal,
 ) (*abci.ResponseProcessProposal, error) {
-	for _, tx := range r.Txs {
-		if !a.isValid(tx) {
-			return &abci.ResponseProcessProposal{Status: abci.ResponseProcessProposal_REJECT}, nil
-		}
+	if !a.verifyAll(r.Txs) {
+		return &abci.ResponseProcessProposal{Status: abci.ResponseProcessProposal_REJECT}, nil
 	}
 	return &abci.ResponseProcessProposal{Status: abci.ResponseProcessProposal_ACCEPT}, nil
 }
@@ -130,21 +171,21 @@ func (a *application) FinalizeBlock(
 
 func (a *application) execute(tx []byte, index int) (uint32, error) {
 	key := sha256.Sum256(tx)
-	if !a.isValid(tx) { // already cached by CheckTx or ProcessProposal
+	t := a.verified(key, tx) // already cached by CheckTx or ProcessProposal
+	if t == nil {
 		return 1, nil
 	}
 	a.mutex.Lock()
 	delete(a.checked, key)
 	a.mutex.Unlock()
-	e, b, _ := parse(tx)
-	record := append([]byte("r/"), b.OperationsHash...)
+	record := append([]byte("r/"), t.OperationsHash...)
 	if known, err := a.store.Has(record, nil); err != nil || known {
 		return 2, err
 	}
 	place := binary.BigEndian.AppendUint64(nil, uint64(a.height))
 	place = binary.BigEndian.AppendUint32(place, uint32(index))
-	a.batch.Put(record, e.Operations)
-	a.batch.Put(append([]byte("t/"), key[:]...), append(place, b.Sender...))
+	a.batch.Put(record, t.Operations)
+	a.batch.Put(append([]byte("t/"), key[:]...), append(place, t.Sender...))
 	a.done = append(a.done, key[:]...)
 	return 0, nil
 }

@@ -4,12 +4,15 @@
 //	cometbft node HOME INDEX NODE...  run one validator until SIGTERM
 //	cometbft client HOME NODE...      submit transactions read as JSON lines, and report when they are durable
 //
-// A NODE is P2P:RPC:NEWS, its three ports on loopback.
+// A NODE is P2P:RPC:NEWS, its three ports on loopback. The option -tuning, before the command, configures a validator
+// for throughput (the default) or for latency.
 package main
 
 import (
+	"flag"
 	"fmt"
 	"os"
+	"runtime"
 	"strconv"
 	"strings"
 )
@@ -28,7 +31,7 @@ func parsePorts(arguments []string) ([]ports, error) {
 	return nodes, nil
 }
 
-func run(arguments []string) error {
+func run(arguments []string, tuning string) error {
 	if len(arguments) < 3 {
 		return fmt.Errorf("usage: cometbft found|node|client HOME [INDEX] P2P:RPC:NEWS...")
 	}
@@ -45,11 +48,13 @@ func run(arguments []string) error {
 	if err != nil {
 		return err
 	}
+	// As for our own validators, threads beyond a node's share of the cores would only wait for each other.
+	runtime.GOMAXPROCS(max(1, runtime.NumCPU()/len(nodes)))
 	switch command {
 	case "found":
 		return found(home, nodes)
 	case "node":
-		return runNode(home, index, nodes)
+		return runNode(home, index, nodes, tuning)
 	case "client":
 		return runClient(nodes)
 	}
@@ -57,7 +62,9 @@ func run(arguments []string) error {
 }
 
 func main() {
-	if err := run(os.Args[1:]); err != nil {
+	tuning := flag.String("tuning", "throughput", "throughput or latency")
+	flag.Parse()
+	if err := run(flag.Args(), *tuning); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 	"syscall"
 	"time"
@@ -26,7 +27,23 @@ import (
 
 const patience = 10 * time.Second // timeout of each consensus step, long enough that a busy machine loses no rounds
 
-// settings returns the fastest configuration that we found: no pause between blocks, gossip every 10 ms, no index of events.
+// tunings holds what differs between the two configurations.
+var tunings = map[string]func(*config.Config){
+	// A transaction stays at its node until that node proposes. It crosses each link once, and peers verify it in a batch.
+	"throughput": func(c *config.Config) {
+		c.Mempool.Broadcast = false
+		// A proposer without transactions must pass its turn on. After a block with transactions, it does so at once.
+		c.Consensus.CreateEmptyBlocks, c.Consensus.CreateEmptyBlocksInterval = true, 100*time.Millisecond
+		c.P2P.FlushThrottleTimeout, c.Consensus.PeerGossipSleepDuration = time.Millisecond, 5*time.Millisecond
+	},
+	// Transactions are gossiped, so that the next proposer has them, and votes are sent almost without delay.
+	"latency": func(c *config.Config) {
+		c.Consensus.CreateEmptyBlocks = false
+		c.P2P.FlushThrottleTimeout, c.Consensus.PeerGossipSleepDuration = 0, time.Millisecond
+	},
+}
+
+// settings returns what both configurations share: no pause between blocks, no rate limits, no index of events.
 func settings(home string, index int, own ports) *config.Config {
 	c := config.DefaultConfig()
 	c.SetRoot(filepath.Join(home, fmt.Sprint("node", index)))
@@ -34,7 +51,7 @@ func settings(home string, index int, own ports) *config.Config {
 	c.P2P.AddrBookStrict = false
 	c.P2P.AllowDuplicateIP = true
 	c.P2P.PexReactor = false
-	c.P2P.FlushThrottleTimeout = 10 * time.Millisecond
+	c.P2P.MaxPacketMsgPayloadSize = 64 << 10
 	c.P2P.SendRate, c.P2P.RecvRate = 100<<20, 100<<20
 	c.RPC.ListenAddress = "tcp://127.0.0.1:" + own.rpc
 	c.RPC.MaxRequestBatchSize = 2 * requestMax
@@ -44,8 +61,7 @@ func settings(home string, index int, own ports) *config.Config {
 	c.Mempool.Recheck = false
 	c.Consensus.TimeoutCommit, c.Consensus.SkipTimeoutCommit = 0, true
 	c.Consensus.TimeoutPropose, c.Consensus.TimeoutPrevote, c.Consensus.TimeoutPrecommit = patience, patience, patience
-	c.Consensus.PeerGossipSleepDuration = 10 * time.Millisecond
-	c.Consensus.CreateEmptyBlocks = false
+	c.Storage.DiscardABCIResponses = true
 	c.TxIndex.Indexer = "null"
 	return c
 }
@@ -118,8 +134,14 @@ func peers(home string, index int, nodes []ports) (string, error) {
 	return strings.Join(others, ","), nil
 }
 
-func runNode(home string, index int, nodes []ports) error {
+func runNode(home string, index int, nodes []ports, tuning string) error {
+	tune, known := tunings[tuning]
+	if !known {
+		return fmt.Errorf("unknown tuning %q; use throughput or latency", tuning)
+	}
 	c := settings(home, index, nodes[index])
+	tune(c)
+	debug.SetGCPercent(400)
 	others, err := peers(home, index, nodes)
 	if err != nil {
 		return err

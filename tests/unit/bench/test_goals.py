@@ -67,23 +67,42 @@ def test_what_runs_in_turn_is_compared_round_by_round() -> None:
     rounds = []
     for speed in (1.0, 0.1, 1.0):  # the second round had a tenth of the machine
         ours = point(throughput=6_000.0 * speed)
-        comet = changed(ours, stage="cometbft", n=0, validators=[], throughput=4_000.0 * speed, servers_us_per_tx=800.0)
-        quarter = {"point": "quarter", "loop": "open", "load": 0.25}
         old = [validator(cpu_us_per_tx=200.0, written_bytes_per_tx=4_000.0)] * 4
         rounds += [
-            comet,
-            changed(comet, latency=latency_of([0.1]), **quarter),
             changed(ours, stage="0.1.0 steady", release="0.1.0", validators=old),
             changed(ours, stage="0.1.0 health", release="0.1.0", validators=old, workload="health"),
             ours,
-            changed(ours, latency=latency_of([0.07]), **quarter),
             changed(ours, workload="health", validators=[validator(cpu_us_per_tx=120.0)] * 4),
         ]
     found = values(*rounds)
-    assert (found["B1"], found["B1-cpu"]) == (1.5, pytest.approx(2.0))
-    assert (found["B2"], found["B2-minimal"], found["B3"]) == (0.6, 0.5, pytest.approx(0.7))
+    assert (found["B2"], found["B2-minimal"]) == (0.6, 0.5)
     assert found["B8-bytes-new"] == 0.25
     assert "B2-python" not in found
+
+
+def test_each_figure_is_compared_with_the_better_cometbft_of_its_round() -> None:
+    """Clients' CPU time counts on both sides, and latency only at the rate that CometBFT was given."""
+    rounds = []
+    for turn, speed in enumerate((1.0, 0.1, 1.0)):
+        ours = point(throughput=6_000.0 * speed, clients_us_per_tx=50.0, round=turn)
+        comet = changed(ours, n=0, validators=[], clients_us_per_tx=100.0)
+        bulk = changed(comet, stage="cometbft", throughput=4_000.0 * speed, servers_us_per_tx=900.0)
+        quick = changed(comet, stage="cometbft-latency", throughput=2_000.0 * speed, servers_us_per_tx=800.0)
+        quarter = {"point": "quarter", "loop": "open", "load": 0.25, "wanted_rate": 500.0 * speed}
+        rounds += [
+            quick,
+            changed(quick, latency=latency_of([0.1, 0.1, 0.7]), **quarter),
+            bulk,
+            changed(bulk, latency=latency_of([0.14]), **quarter),
+            ours,
+            changed(ours, latency=latency_of([0.3]), **quarter | {"wanted_rate": 1_500.0 * speed}),
+            changed(ours, latency=latency_of([0.07]), load_of="cometbft-latency/peak", **quarter),
+        ]
+    found = values(*rounds)
+    assert [found[goal] for goal in ("B1", "B1-cpu", "B3", "B3-p99")] == pytest.approx([1.5, 2.0, 0.7, 0.5])
+    assert values(*reversed(rounds))["B5-25-p50-ms"] == pytest.approx(300)
+    assert "B3" not in values(*(one for one in rounds if not one.load_of))
+    assert tables.systems(rounds)[1][2][:2] == ("cometbft peak", "4,000 (400 to 4,000)")
 
 
 def test_a_run_without_native_code_is_held_against_the_release_in_every_figure() -> None:
@@ -130,8 +149,8 @@ def test_goals_that_compare_points_find_both() -> None:
         changed(peak, n=7, validators=[validator(cpu_us_per_tx=110.0)] * 7),
         changed(peak, point="crashed", throughput=6_650.0, faults=[FaultNote(0.0, "crash backup: validator 1")]),
         changed(peak, point="killed", loop="open", longest_gap_s=1.4, faults=[FaultNote(2.0, "crash primary: x")]),
-        changed(peak, stage="one", n=1, settings={"verify.threads": 1}, throughput=5_000.0),
-        changed(peak, stage="two", n=1, settings={"verify.threads": 2}, throughput=8_000.0),
+        changed(peak, stage="one-core", n=1, throughput=5_000.0),
+        changed(peak, stage="two-cores", n=1, throughput=8_000.0),
         changed(peak, stage="away", catch_up=CatchUp(15_000, 1.0, 1.0)),
         changed(
             peak, point="late-ten", operations=10, executed_before=50_000, validators=[validator(cpu_us_per_tx=900.0)]
@@ -141,7 +160,6 @@ def test_goals_that_compare_points_find_both() -> None:
         changed(peak, stage="pysyncobj", n=0, throughput=2_000.0),
     )
     assert found["B4"] == 5.0
-    assert (found["B5-25-p50"], found["B5-25-p99"]) == (pytest.approx(30), pytest.approx(50))  # of 1.5 + 10 x 0.05 ms
     assert (found["B5-25-p50-ms"], found["B5-25-p99-ms"]) == (pytest.approx(60), pytest.approx(100))
     assert found["B6"] == 0.9
     assert found["B7-n7"] == pytest.approx(1.1)
@@ -151,7 +169,7 @@ def test_goals_that_compare_points_find_both() -> None:
     assert found["B10"] == 1.6
     assert found["B11"] == pytest.approx(0.75)
     assert (found["B12-backup"], found["B12-primary"]) == (0.95, 1.4)
-    assert (found["B13"], found["B13-floor"]) == (3.5, 5.0)
+    assert found["B13"] == 3.5
 
 
 def test_the_same_run_on_a_machine_half_as_fast_is_the_same() -> None:
