@@ -81,6 +81,8 @@ class CoverageQuery:
     async def _may_exclude_records(self, pid: bytes) -> bool:
         """Return whether records could be missing that no probe stands for: excepted ones, or those of a duplicate."""
         held = await patient_consents(self.ledger, pid, ())
+        if held.has_policies and self.purpose != "BTG":  # A policy can allow the probes and deny a real request.
+            return True
         terms = [one.terms for one in held.consents if one.revoked is None and self.purpose != "BTG"]
         objections = [one for one in terms if one.base == "deny" and (one.labels or one.compartments)]
         return bool(held.merged or objections) or any(one.exceptions for one in terms)

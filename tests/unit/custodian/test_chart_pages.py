@@ -1,11 +1,13 @@
 """A reader gets a chart in pages, and learns what the permission covers without learning what exists."""
 
+import dataclasses
 from pathlib import Path
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from p2pledger.client.patients import patient_consents
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.chart_pages import page_of
 from p2pledger.health.consent.contracts import PolicyException
@@ -58,6 +60,16 @@ async def test_coverage_is_full_only_if_nothing_can_be_hidden(hospital: House, t
     hospital.ward.consent(hospital.ward.chart, **{"compartments": None, "labels": None, **terms})
     async with hospital.open() as service:
         assert (await page(service, window("document"))).windows[0].coverage == coverage
+
+
+async def test_coverage_is_never_full_under_a_policy(hospital: House, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def with_policy(*arguments: Any) -> Any:
+        return dataclasses.replace(await patient_consents(*arguments), outage_rule="deny")
+
+    monkeypatch.setattr("p2pledger.custodian.service.coverage.patient_consents", with_policy)
+    hospital.ward.consent(hospital.ward.chart, compartments=None, labels=None)
+    async with hospital.open() as service:
+        assert (await page(service, window("document"))).windows[0].coverage == "limited"
 
 
 def test_an_emergency_takes_a_further_access_only_for_essential_records() -> None:
