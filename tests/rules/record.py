@@ -20,7 +20,7 @@ import pytest
 
 TARGET = Path(__file__).with_name("one.xz").resolve()
 TESTS = ("tests/unit/health", "tests/unit/execution")
-TRACED = ("p2pledger/health/", "p2pledger/execution/", "p2pledger/rules/")
+TRACED = ("p2pledger/health/", "p2pledger/execution/", "p2pledger/rules/", "p2pledger/contracts/")
 
 Block = tuple[int, int, bytes, bytes]
 """Height, time, its one batch, root of its effects."""

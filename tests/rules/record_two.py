@@ -3,8 +3,7 @@
     git worktree add ../released 16bba46
     cd ../released && python -m tests.rules.record_two
 
-Version 2 is closed, so `test_recordings.py` rejects any other `two.xz`. The script stays as the model for recording the
-next version.
+Version 2 is closed, so `test_recordings.py` rejects any other `two.xz`. `record_three.py` uses its recorder.
 
 The contracts' tests run as in `record.py`, but each of their chains starts with version 2. A test that expects the
 behaviour of version 1 fails, and its chain is used all the same. A chain is kept if it takes a path through the code
@@ -21,7 +20,6 @@ import pytest
 from p2pledger.chain.epoch_config import EpochStart, NextEpochConfig
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height
-from p2pledger.rules import one, two
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
 from tests.rules import record
@@ -46,12 +44,13 @@ WHOLE = (
 
 
 class Recorder:
-    """Makes each `Ledger` of the health layer begin with rules 2, and keeps the blocks that it commits."""
+    """Makes each `Ledger` of the health layer begin with `first_rules`, and keeps the blocks that it commits."""
 
-    def __init__(self) -> None:
+    def __init__(self, first_rules: int = 2, whole_tests: tuple[str, ...] = WHOLE) -> None:
         self.chains: dict[shared.Ledger, Chain] = {}
         self.whole: list[Chain] = []
-        self.first_rules = 2
+        self.first_rules = first_rules
+        self._whole_tests = whole_tests
         self._latest: Block | None = None
 
     def install(self) -> None:
@@ -62,10 +61,10 @@ class Recorder:
             return found(names, parameters, self.first_rules, kinds)
 
         def begins(ledger: shared.Ledger, application: Any, founding: Any) -> None:
-            if application in (one.RULES, two.RULES):
+            if application in RULES.values():
                 application = RULES[founding.genesis.version]
                 self.chains[ledger] = Chain(encode(founding.signed), [], b"")
-                if os.environ.get("PYTEST_CURRENT_TEST", "").split("::")[0].endswith(WHOLE):
+                if os.environ.get("PYTEST_CURRENT_TEST", "").split("::")[0].endswith(self._whole_tests):
                     self.whole.append(self.chains[ledger])
             begin(ledger, application, founding)
 

@@ -1,4 +1,4 @@
-"""The chains that `record.py` and `record_two.py` have taken, executed by this program."""
+"""The chains that the `record` scripts have taken, executed by this program."""
 
 import lzma
 from collections import Counter
@@ -24,12 +24,12 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Height, Millis
-from p2pledger.rules import one, two
+from p2pledger.rules import one, three, two
 from p2pledger.state import tree
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
 
-RULES: Rulebook = {1: one.RULES, 2: two.RULES}
+RULES: Rulebook = {1: one.RULES, 2: two.RULES, 3: three.RULES}
 """Not `rules.KNOWN`: other tests put rules with shorter periods there."""
 
 
@@ -106,7 +106,7 @@ def reached(name: str, rules: int) -> Counter[type | Code]:
 def _outcomes(transactions: list[Transaction], effects: BlockEffects, rules: int) -> Iterator[type | Code]:
     sent = {transaction.id: transaction for transaction in transactions}
     for executed in effects.receipts:
-        code = Code(executed.receipt.code)
+        code = Code(min(executed.receipt.code, Code.E_CONTRACT))
         yield code
         if code == Code.OK:
             yield from map(type, sent[executed.receipt.transaction].operations_by(RULES[rules].decode))

@@ -58,7 +58,7 @@ def seats() -> None:
     """What cannot be proposed; and of four holders of a record's shares one may leave, but no second (G5)."""
     world = GovernedWorld(rules=2)
     OneTimeChart(world).deposit()
-    assert world.propose("Berg", RulesChange(4)) == Code.E_FORMAT
+    assert world.propose("Berg", RulesChange(world.founding.genesis.version + 2)) == Code.E_FORMAT
     assert world.propose("Berg", SeatsChange((), ())) != Code.OK
     assert world.propose("Wald", removal("Wald")) == Code.OK
     for name in ("Berg", "Tal", "See"):
@@ -69,7 +69,7 @@ def seats() -> None:
 
     members = Members("Berg", "Tal", "See", "node of Feld")
     assert members.propose("Berg", SeatsChange((), (newcomer("Feld"),))) == Code.E_DUP
-    assert members.propose("Berg", RulesChange(3)) == Code.OK
+    assert members.propose("Berg", RulesChange(members.founding.genesis.version + 1)) == Code.OK
     assert [members.vote(name) for name in ("Tal", "See")] == [Code.OK, Code.OK]
     members.now_ms += limits.PROPOSAL_NOTICE_MS
     assert [members.ready(name) for name in ("Berg", "Tal", "See")] == [Code.OK] * 3

@@ -57,9 +57,54 @@ RULES_2 = {
     "health.vitals.AHEAD_MS_MAX": 120_000,
     "health.key_release.deposit_usage.TABLES_MAX": 800,
 }
+RULES_3 = {
+    "primitives.limits.ACCESS_KEPT_MS": 604_800_000,
+    "primitives.limits.ACCESS_MS_MAX": 2_592_000_000,
+    "primitives.limits.BLOCK_STEPS_MAX": 1_000_000,
+    "primitives.limits.CLAIM_CODE_MS_MAX": 7_776_000_000,
+    "primitives.limits.ENROL_PATIENTS_MAX": 1_000,
+    "primitives.limits.MERGED_PATIENTS_MAX": 16,
+    "contracts.limits.ARGUMENTS_BYTES_MAX": 4_096,
+    "contracts.limits.CALL_STEPS": 8,
+    "contracts.limits.DEPTH_MAX": 32,
+    "contracts.limits.DOCSTRING_MAX": 2_000,
+    "contracts.limits.EMIT_STEPS": 120,
+    "contracts.limits.FIELDS_MAX": 16,
+    "contracts.limits.INT_MAX": 9_223_372_036_854_775_807,
+    "contracts.limits.INT_MIN": -9_223_372_036_854_775_808,
+    "contracts.limits.ITEMS_MAX": 32,
+    "contracts.limits.KEY_PARTS_MAX": 4,
+    "contracts.limits.NODES_MAX": 4_096,
+    "contracts.limits.PROGRAM_BYTES_MAX": 49_152,
+    "contracts.limits.READ_BYTES_PER_STEP": 16,
+    "contracts.limits.READ_STEPS": 40,
+    "contracts.limits.REASON_MAX": 200,
+    "contracts.limits.STEPS_MAX": {"action": 10000, "admits": 2000, "holds": 1000, "helper": 10000},
+    "contracts.limits.VARIABLES_MAX": 64,
+    "contracts.limits.WORD_MAX": 32,
+    "contracts.limits.WRITE_BYTES_PER_STEP": 4,
+    "contracts.limits.WRITE_STEPS": 100,
+    "health.access.expiry.EXPIRED_PER_BLOCK": 256,
+    "health.access.migration.ROWS_PER_BLOCK": 256,
+    "health.access.migration.ROWS_PER_CHECKPOINT": 25_600,
+    "health.deployed.catalogue.LIVE_MAX": 128,
+    "health.deployed.catalogue.NAMES_MAX": 1_024,
+    "health.deployed.catalogue.POLICIES_MAX": 8,
+    "health.deployed.catalogue.POLICY_STEPS_MAX": 3_000,
+    "health.deployed.changes.LANGUAGES_MAX": 16,
+    "health.deployed.changes.SENTENCE_BYTES_MAX": 600,
+    "health.deployed.changes.SETTINGS_MAX": 4,
+    "health.deployed.proposals.NODE_STEPS": 80,
+    "health.deployed.proposals.OPEN_PER_MEMBER_MAX": 4,
+    "health.deployed.proposals.PROPOSAL_STEPS": 20_000,
+    "health.enrolment.desk_recovery.USABLE_MS": 2_592_000_000,
+    "health.identity.organisation_proposals.OPEN_PER_MEMBER_MAX": 16,
+    "health.policies.conditions.SETTING_MAX": 2_147_483_647,
+    "health.policies.judge.CONDITIONS_MAX": 4,
+}
 
 
 def test_no_limit_of_released_rules_has_changed() -> None:
     """Nodes with another one would accept another block, or come to another receipt."""
     assert {name: getattr(limits, name) for name in RULES_1} == RULES_1
-    assert {path: resolve_name(f"p2pledger.{path}") for path in RULES_2} == RULES_2
+    assert {path: resolve_name(f"p2pledger.{path}") for path in RULES_2 | RULES_3} == RULES_2 | RULES_3
