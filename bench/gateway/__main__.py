@@ -71,12 +71,14 @@ async def run(given: argparse.Namespace) -> None:
     with nullcontext(given.out) if given.out else tempfile.TemporaryDirectory(prefix="p2pledger-bench-") as name:
         Path(name).mkdir(exist_ok=True)
         folder, charts = Path(name), dict(copies(given.patients))
-        show.step("starting the FHIR server")
+        show.step("starting the FHIR server" if given.small else "starting HAPI's JPA server, which takes a minute")
         upstream = await (small_server(folder, charts.values()) if given.small else hapi(folder))
         try:
             await upstream.start()
             if not given.small:
-                await store_charts(upstream, charts.values())
+                for number, chart in enumerate(charts.values(), start=1):
+                    show.step(f"storing chart {number} of {len(charts)} in the FHIR server")
+                    await store_charts(upstream, [chart])
             async with measured_hospital(folder, upstream, charts, show, DOCTORS) as measurement:
                 await measure(measurement, given, show)
         finally:
@@ -84,8 +86,8 @@ async def run(given: argparse.Namespace) -> None:
 
 
 async def measure(measurement: Measurement, given: argparse.Namespace, show: ProgressDisplay) -> None:
-    show.step("warming up the FHIR server")
-    for _ in range(3):
+    for number in range(3):
+        show.step(f"warming up the FHIR server, round {number + 1} of 3")
         await measurement.openings(ALONE, measurement.direct)
     show.step("timing single searches")
     print(table_of(await measurement.pairs(given.pairs)), flush=True)

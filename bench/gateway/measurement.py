@@ -189,6 +189,7 @@ async def measured_hospital(
     """Run two gateways in front of this FHIR server, and two in front of a vault with the same charts."""
     names = [f"dr-{number}" for number in range(doctors + 1)]
     with Cluster.create(folder / "consortium", MEMBERS) as cluster:
+        show.step("starting four nodes, the vault service and four gateways")
         await cluster.start()
         await cluster.wait_ready()
         with standing(await made(cluster, folder, upstream, modes=MODES, settings=_PATIENCE)) as hospital:
