@@ -39,7 +39,7 @@ var tunings = map[string]func(*config.Config){
 	// Transactions are gossiped, so that the next proposer has them, and votes are sent almost without delay.
 	"latency": func(c *config.Config) {
 		c.Consensus.CreateEmptyBlocks = false
-		c.P2P.FlushThrottleTimeout, c.Consensus.PeerGossipSleepDuration = 0, time.Millisecond
+		c.P2P.FlushThrottleTimeout, c.Consensus.PeerGossipSleepDuration = 3*time.Millisecond, 3*time.Millisecond
 	},
 }
 
