@@ -62,9 +62,13 @@ class Reader:
         if answer.status != 200:
             assert found["resourceType"] == "OperationOutcome" and "retry-after" in answer.headers, answer
             return
-        assert {entry["resource"]["id"] for entry in found["entry"]} == self.chart.visible(
-            WILL, "physician", "Observation"
-        )
+        shown = {entry["resource"]["id"] for entry in found["entry"]}
+        visible = self.chart.visible(WILL, "physician", "Observation")
+        if b"a lookup needed to check them against consent has failed" in answer.body:
+            # The upstream server has stopped between the search and its label lookups, and the answer says so.
+            assert shown - {"incomplete"} < visible, answer.body
+            return
+        assert shown == visible, answer.body
         self.answered += 1
         self.journalled += "warning" in answer.headers
 
