@@ -840,7 +840,6 @@ NAMES: dict[str, str] = {
     "sim.whole.trace.Testimony": "sim.whole.trace.RunRecorder",
     "state.memory.Memory": "state.memory.StateCache",
     "state.memory.Remembering": "state.memory.CachingView",
-    "storage.ledger.committed_record": "storage.block_tables.committed_record",
     "storage.release_entries.ReleaseEntries": "storage.release_entries.ReleaseLog",
     "storage.rules.Held": "storage.rules.LedgerLookups",
     "storage.rules.Turn": "storage.rules.LedgerChanges",
