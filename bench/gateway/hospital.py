@@ -19,6 +19,7 @@ from p2pledger.chain.transaction import sign
 from p2pledger.client.bulk import UnprovenResult
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.consent_cards import TABLE as CARDS
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
@@ -37,6 +38,7 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16, Nonce
 from p2pledger.vault.connection import VaultAddress
+from p2pledger.vault.details_wire import AccessDetail
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import Persona, Wallet
@@ -135,6 +137,10 @@ class Hospital:
         for outcome in await ledger.send_all(signed):
             if not isinstance(outcome, UnprovenResult | Receipt) or outcome.code:
                 raise Unavailable(f"a patient's transaction failed: {outcome}")
+
+    def access_details(self, name: str) -> list[AccessDetail]:
+        """Return the answers about a patient that the gateways have delivered to the vault service."""
+        return AccessDetails(self._tables).of(self.people[name].did)
 
     # Addresses and paths
 

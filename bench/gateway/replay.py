@@ -1,8 +1,8 @@
 """Replay a day at a hospital with 2,000 staff in a few minutes, and check every response of the gateway.
 
 The expected response is computed from the patient's consent, without using the gateway's code. At the end, each
-patient's access log on the chain must have a line for every response about that patient. The exit status is 1 if any
-check fails.
+patient's access log on the chain must account for every response about that patient, with a line of its own or under a
+lease whose close proves it. The exit status is 1 if any check fails.
 """
 
 import argparse
@@ -22,15 +22,19 @@ from bench.gateway.hospital import Hospital, made, small_server, standing
 from bench.gateway.programs import stop_in_order
 from bench.progress import ProgressDisplay
 from bench.stats import quantile
+from p2pledger.audit.leases import check_leases
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.participants import DAY_MS, MEMBERS, PATIENCE_S
+from p2pledger.health.access.leases import is_close, is_opening
 from p2pledger.health.consent.contracts import role_handle
 from p2pledger.primitives.codec import Record
 from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent, revoke_consent
 
 RULES = {"checkpoint_interval": 10}
 _AGAIN_S = 0.3
+_CHANGE_S = 1.0
+"""How long a change of consent may take to reach a lease."""
 
 
 @dataclass
@@ -84,6 +88,7 @@ class Replay:
         match event:
             case ConsentChange():
                 await self.decide({event.patient: event.will})
+                await trio.sleep(_CHANGE_S)
             case Read():
                 await self._read(one, event)
             case Export():
@@ -141,17 +146,25 @@ class Replay:
     # Final checks
 
     async def check_logs(self) -> int:
-        """Check that each patient's proven access log has enough lines, and return the total.
+        """Check that each patient's proven access log accounts for enough answers, and return the number of lines.
 
-        Some lines reach the chain a few seconds after the response, so wait for them.
+        The gateway is restarted, which closes its leases. Those lines take a few seconds, so wait for them.
         """
-        lines = dict.fromkeys(self.answered, 0)
+        for gateway in self.hospital.gateways:
+            gateway.kill()
+            await gateway.start()
+        logged, lines = dict.fromkeys(self.answered, 0), dict[str, int]()
         with trio.move_on_after(PATIENCE_S):
-            while late := [name for name, answered in self.answered.items() if lines[name] < answered]:
+            while late := [name for name, answered in self.answered.items() if logged[name] < answered]:
+                await trio.sleep(_AGAIN_S)
                 for name in late:
-                    lines[name] = len((await self.ledger.log(self.hospital.people[name].did)).lines)
+                    log = (await self.ledger.log(self.hospital.people[name].did)).lines
+                    leases = check_leases(log, self.hospital.access_details(name))
+                    leased = {answer.id for one in leases if one.proof == "proven" for answer in one.answers}
+                    logged[name] = len(leased) + sum(not is_opening(one) and not is_close(one) for one in log)
+                    lines[name] = len(log)
         for name in late:
-            self.wrong.append(f"{name} has {lines[name]} lines in the log for {self.answered[name]} answers")
+            self.wrong.append(f"the log of {name} accounts for {logged[name]} of {self.answered[name]} answers")
         return sum(lines.values())
 
 
