@@ -21,7 +21,7 @@ from p2pledger.health.access.contracts import AccessDecided
 from p2pledger.health.access.leases import is_close
 from p2pledger.health.access.log import decode_head, decode_line
 from p2pledger.health.enrolment.desk_recovery import DeskRecovery, RecoveryOffered
-from p2pledger.health.identity.guardians import Guardianship
+from p2pledger.health.identity.guardian_state import Guardianship
 from p2pledger.health.identity.recovery import RecoveryStarted
 from p2pledger.network.feed_api import Cursor
 from p2pledger.portal.notices.addresses import AddressBook

@@ -327,7 +327,7 @@ def test_what_people_read_is_what_the_bytes_say(chain: Chain, without: Without) 
     document = json.loads(file)
     document["lines"][0]["reads"]["who"] = "Somebody else"
     lying = json.dumps(document, indent=1, ensure_ascii=False).encode() + b"\n"
-    with without(export.verify_export, "if _dump(export, founding, log) != data"):
+    with without(export.verify_export, "if _dump(export, founding, log, is_third=is_third) != data"):
         assert len(verify_export(lying, chain.chain).lines) == 3
     assert is_refused(lambda: verify_export(lying, chain.chain))
     assert forged(file, made) == file
