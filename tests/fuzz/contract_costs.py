@@ -82,7 +82,7 @@ def largest(piece: str) -> bytes:
 
 
 def best_ns(work: Callable[[], object]) -> int:
-    """Return the processor time of the fastest of five runs."""
+    """Return the CPU time of the fastest of five runs."""
     times = []
     for _ in range(5):
         began = time.process_time_ns()

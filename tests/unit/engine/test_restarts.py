@@ -56,7 +56,7 @@ def test_a_clock_that_steps_between_restarts_silences_nobody(monkeypatch: pytest
     """
     monkeypatch.setattr(gossip, "SEEN_PER_ORIGIN", 10)
     monkeypatch.setattr(Router, "_remind", lambda router, origin: [])
-    world = Overheard(1)
+    world = Overheard(1, rules=2)  # Version 3 does not relay votes for a crashed node.
     world.crash(3)
     world.grows(5)
     for skew_ms in (-HOUR_MS, HOUR_MS, 0):

@@ -17,6 +17,9 @@
 </script>
 
 <Title text={told.nav.emergency} lead={told.shift.lead} />
+{#if device?.state === 'ended'}
+  <p class="note error">{told.session.revoked}</p>
+{/if}
 {#if me.hasFreshFactor}
   <Job action={told.shift.use} work={admit} />
 {:else}
