@@ -35,6 +35,7 @@ async def test_sizes_show_what_fills_the_disk_of_a_running_node(consortium):
         await at.issue()
     assert {
         ("ledger", "votes"),
+        ("ledger", "write-ahead log"),
         ("state", "latest changes"),
         ("home", "shares"),
         ("home", "deposits"),

@@ -6,8 +6,10 @@ from pathlib import Path
 from p2pledger.execution import keys as ledger_keys
 from p2pledger.health import state_keys as health_keys
 from p2pledger.node.home.home import Home
-from p2pledger.storage.sizes import Size, sizes_by_kind, table_sizes
+from p2pledger.storage.log_file import LOG_BYTES
+from p2pledger.storage.sizes import Size, opened, sizes_by_kind, table_sizes
 from p2pledger.storage.state_store import STATE
+from p2pledger.storage.write_ahead_log import reading_with_log
 
 KINDS = {
     value[0]: name.lower().replace("_", " ")
@@ -31,7 +33,7 @@ WORDS = {
 
 def home_sizes(home: Home) -> Iterator[tuple[str, Size]]:
     """Yield (location, size) for each table, kind of state and folder. Raises ConfigError or StoreError."""
-    for size in table_sizes(home.ledger):
+    for size in _ledger_sizes(home.ledger):
         yield "ledger", _named(size)
     for size in table_sizes(home.state):
         if size.part != STATE:
@@ -43,6 +45,19 @@ def home_sizes(home: Home) -> Iterator[tuple[str, Size]]:
         for path in sorted(folder.iterdir()):
             if path.is_dir() and path not in left_out:
                 yield "home", Size(path.name, _disk_use(path))
+
+
+def _ledger_sizes(path: Path) -> list[Size]:
+    """Return the sizes of the ledger's tables and log. A table's entries include those that are still in the log."""
+    sizes = {size.part: size for size in table_sizes(path)}
+    with opened(path) as environment, reading_with_log(environment) as (txn, logged):
+        for name in {name for name, _ in logged.rows}:
+            table = environment.open_db(name.encode(), txn, create=False)
+            added = sum(
+                (new is not None) - (txn.get(key, db=table) is not None) for key, new in logged.of(name).items()
+            )
+            sizes[name] = sizes[name]._replace(entries=txn.stat(table)["entries"] + added)
+    return [*sizes.values(), *([Size("write-ahead log", LOG_BYTES)] if logged.mark else [])]
 
 
 def _named(table: Size) -> Size:
