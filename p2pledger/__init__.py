@@ -7,7 +7,7 @@ TYPE_CHECKING = False  # Importing `typing` is slow, and every program starts he
 if TYPE_CHECKING:
     from importlib.machinery import ModuleSpec
 
-__version__ = "0.3.0"
+__version__ = "0.4.0.dev0"
 NATIVE = "P2PLEDGER_NATIVE"
 USES_NATIVE = os.environ.get(NATIVE) != "off"
 """Whether to use the optional Rust extension (`native/`) if it is installed. It changes only the speed."""
