@@ -24,9 +24,11 @@ def shorten_notice() -> None:
 
 def shorten_health_notice() -> None:
     """Use the short notice in this process's health application."""
-    from p2pledger.rules import KNOWN, three, two  # A node with its own application must not load these.
+    from p2pledger.rules import KNOWN, four, three, two  # A node with its own application must not load these.
 
-    cast("dict[int, Application]", KNOWN).update({2: two.rules_with(PERIODS), 3: three.rules_with(PERIODS)})
+    cast("dict[int, Application]", KNOWN).update(
+        {2: two.rules_with(PERIODS), 3: three.rules_with(PERIODS), 4: four.rules_with(PERIODS)}
+    )
 
 
 if __name__ == "__main__":

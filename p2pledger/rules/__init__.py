@@ -10,11 +10,11 @@ from collections.abc import Mapping
 
 from p2pledger.execution.contract import Contracts, Rulebook
 from p2pledger.primitives.codec import Record
-from p2pledger.rules import one, three, two
+from p2pledger.rules import four, one, three, two
 
-KNOWN: Rulebook = {1: one.RULES, 2: two.RULES, 3: three.RULES}
+KNOWN: Rulebook = {1: one.RULES, 2: two.RULES, 3: three.RULES, 4: four.RULES}
 """The protocol versions that this release can execute, by number."""
-_CONTRACTS: Mapping[int, Contracts] = {1: one.CONTRACTS, 2: two.CONTRACTS, 3: three.CONTRACTS}
+_CONTRACTS: Mapping[int, Contracts] = {1: one.CONTRACTS, 2: two.CONTRACTS, 3: three.CONTRACTS, 4: four.CONTRACTS}
 
 
 def have(rules: int, operation: type[Record]) -> bool:

@@ -233,8 +233,8 @@ async def test_a_node_does_not_link_with_itself(nursery: trio.Nursery) -> None:
     ("hello", "reason"),
     [
         (A.hello(chain=OTHER_CHAIN), f"belongs to chain {OTHER_CHAIN.hex()}, but this node to {CHAIN.hex()}"),
-        (A.hello(version=0), "speaks wire version 0, this is 3"),
-        (A.hello(version=999), "speaks wire version 999, this is 3"),
+        (A.hello(version=0), "speaks wire version 0, this is 4"),
+        (A.hello(version=999), "speaks wire version 999, this is 4"),
         (B.hello(), f"claims to be {B.node.hex()}, but its key is {A.node.hex()}"),  # our own hello, reflected
     ],
 )

@@ -13,7 +13,7 @@ from p2pledger.cli.main import main
 from p2pledger.demo.cluster import Cluster
 from p2pledger.execution.contract import Application
 from p2pledger.execution.governance import Periods
-from p2pledger.rules import KNOWN, three, two
+from p2pledger.rules import KNOWN, four, three, two
 
 PERIODS = Periods(notice_ms=1_000, own_ms=1_000)
 
@@ -37,8 +37,10 @@ def start_governed(cluster: Cluster, *names: str) -> None:
 
 
 def know_governed_rules() -> None:
-    """In this process rules 2 and 3 have the short notice."""
-    cast("dict[int, Application]", KNOWN).update({2: two.rules_with(PERIODS), 3: three.rules_with(PERIODS)})
+    """In this process rules 2 and later have the short notice."""
+    cast("dict[int, Application]", KNOWN).update(
+        {2: two.rules_with(PERIODS), 3: three.rules_with(PERIODS), 4: four.rules_with(PERIODS)}
+    )
 
 
 if __name__ == "__main__":

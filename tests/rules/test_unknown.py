@@ -8,6 +8,7 @@ from p2pledger.chain.genesis import parse_genesis
 from p2pledger.cli.main import exit_status
 from p2pledger.engine.executor import Executor, genesis_flush
 from p2pledger.engine.proposals import Selection, build
+from p2pledger.node.chain_recovery import new_chain
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput, UnknownRules
 from p2pledger.sim.application import RegisterApplication
@@ -21,7 +22,7 @@ MEMBERS = [member.node for member in FOUNDING.validators.members]
 def test_a_genesis_of_later_rules_is_no_damaged_one() -> None:
     """Whatever shape the rest has."""
     with pytest.raises(
-        UnknownRules, match=r"version 7 from height 1, but this release supports only versions up to 3\. Install"
+        UnknownRules, match=r"version 7 from height 1, but this release supports only versions up to 4\. Install"
     ) as told:
         parse_genesis(encode(((7, "another shape"), ("of all of it",))))
     assert exit_status(told.value) == 78
@@ -49,3 +50,9 @@ def test_one_liar_adopts_no_rules() -> None:
     assert adopted({one: 9, b"a stranger": 9}, validators) is None
     assert adopted({one: 9, three: 2}, validators) == 2
     assert adopted({one: 9, two: 3, three: 2, four: 3}, validators) == 3
+
+
+@pytest.mark.parametrize(("final", "expected"), [(3, [3, 3, 3, 4]), (4, [3, 3, 4, 4])])
+def test_a_recovery_skips_no_migration_and_adopts_no_open_version(monkeypatch, final, expected) -> None:
+    monkeypatch.setattr(new_chain, "FINAL_VERSION", final)
+    assert [new_chain.recovery_version(old) for old in (1, 2, 3, 4)] == expected

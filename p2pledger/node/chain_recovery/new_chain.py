@@ -12,6 +12,7 @@ from pathlib import Path
 
 from msgspec.structs import asdict, replace
 
+from p2pledger.chain.block import FINAL_VERSION
 from p2pledger.chain.continuation import Continuation, NextApplicationGenesis, NextGenesis, SignedNextGenesis, TipProof
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.genesis import SignedCard, VerifiedGenesis, check_card, sign_card
@@ -44,6 +45,8 @@ from p2pledger.state.view import NOTHING
 from p2pledger.storage.files import sync_folder
 from p2pledger.storage.home_lock import exclusive_lock
 from p2pledger.storage.sign_floor import SignFloor
+
+_FIRST_UNSKIPPED_VERSION = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,11 +116,21 @@ def prepare(
     present = {key: str(value) for key, value in asdict(charter.parameters).items()}
     settings = parse_parameters({**present, **(parameters or {})})
     rules, application = rules_of(home), home.founding.application
-    fields = (max(rules), name, Millis(begins_ms), settings, sorted_cards, continued)
+    version = min(max(rules), recovery_version(end.tip.version))
+    fields = (version, name, Millis(begins_ms), settings, sorted_cards, continued)
     made = NextApplicationGenesis(*fields, application) if application else NextGenesis(*fields)
     made.check()
     _check_state(made, end.rows, rules)
     return RecoveryGenesis(made, end)
+
+
+def recovery_version(old: int) -> int:
+    """Return the protocol version of a chain that continues one of version `old`.
+
+    A recovery never adopts a version that is still open. Nor does it skip version 3 or a later one, because a version's
+    opening writes convert the state of its predecessor only.
+    """
+    return max(old, min(FINAL_VERSION, max(old + 1, _FIRST_UNSKIPPED_VERSION)))
 
 
 def _check_claims(claims: Mapping[str, Certificate], charters: EpochConfigs) -> None:

@@ -138,7 +138,7 @@ def header_of(value: Any) -> Header:
         value, 15
     )
     unsettled, executed, effects, states = rest
-    if version not in (1, 2, 3):
+    if version not in (1, 2, 3, 4):
         raise Unreadable(f"unknown header version {version!r:.20}")
     return Header(
         tagged_hash(b"p2pl/block/1", pack(value)),

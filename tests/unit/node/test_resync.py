@@ -25,7 +25,7 @@ from p2pledger.node.node import opened
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.primitives.ids import Height
-from p2pledger.rules import KNOWN, three
+from p2pledger.rules import KNOWN, four
 from p2pledger.state.view import StateView
 from p2pledger.storage.environment import decoded, sealed_record, unseal
 from p2pledger.storage.home_lock import exclusive_lock
@@ -173,7 +173,7 @@ def test_a_state_store_that_is_damaged_or_gone_is_rebuilt_without_a_halt(home: H
     runs(home, 6)
 
 
-class Wrong(three.ThirdApplication):
+class Wrong(four.FourthApplication):
     """A version that came to another result for some operation."""
 
     def execute(self, operation: Record, call: Call, state: StateView) -> Outcome:
@@ -181,7 +181,7 @@ class Wrong(three.ThirdApplication):
         return Outcome({**outcome.writes, b"\x7fwrong": b"1"}, outcome.events)
 
 
-WRONG = {3: Wrong(three.CONTRACTS)}
+WRONG = {4: Wrong(four.CONTRACTS)}
 
 
 @pytest.mark.slow

@@ -16,6 +16,7 @@ from p2pledger.sim.checker.encoding import Unreadable, pack, unframed, unpack
 from p2pledger.sim.checker.epochs import KnownEpochs
 from p2pledger.sim.checker.reader import COMMIT, PREPARE, Reader, Statement
 from p2pledger.state import tree
+from p2pledger.state.tree_shape import SHAPE_KEY
 
 VECTORS = Path(__file__).parents[2] / "vectors"
 AGREEMENT: dict[str, Any] = json.loads((VECTORS / "agreement.json").read_text())
@@ -126,7 +127,9 @@ def test_merkle_roots(entries: list[bytes]) -> None:
     assert encoding.merkle_root([encoding.leaf(entry) for entry in entries]) == merkle.root(entries)
 
 
-@given(st.dictionaries(st.binary(min_size=1, max_size=20), st.binary(max_size=20), max_size=60))
+@given(
+    st.dictionaries(st.binary(min_size=1, max_size=20).filter(SHAPE_KEY.__ne__), st.binary(max_size=20), max_size=60)
+)
 def test_state_roots(state: dict[bytes, bytes]) -> None:
     """From nothing, over the whole state; the node changes what has changed."""
     root, _ = tree.update(lambda key: None, dict(state))

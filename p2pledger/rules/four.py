@@ -1,0 +1,33 @@
+"""Protocol version 4: version 3 with the contracts that are added or replaced here.
+
+This version is still open: its operations may change until a release closes it.
+"""
+
+from p2pledger.execution.contract import Contracts
+from p2pledger.execution.governance import Periods
+from p2pledger.rules import three, two
+from p2pledger.state.view import StateView, Writes
+
+
+class FourthApplication(three.ThirdApplication):
+    """The application for protocol version 4."""
+
+    def opening_writes(self, state: StateView) -> Writes:
+        """Return the writes for an upgrade from protocol version 3. Those of the upgrade to 3 are not repeated."""
+        return {}
+
+
+def rules_with(periods: Periods) -> FourthApplication:
+    """Return protocol version 4 with other time periods for governance proposals, for use in tests."""
+    return FourthApplication(_contracts(periods))
+
+
+def _contracts(periods: Periods) -> Contracts:
+    return {
+        **three.CONTRACTS,
+        **three.governance_contracts(periods),
+    }
+
+
+CONTRACTS: Contracts = _contracts(two.PERIODS)
+RULES = FourthApplication(CONTRACTS)
