@@ -6,16 +6,15 @@ its key share, its vault service, the stored records and their replicas. They al
 
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
 from functools import partial
 
 import trio
 
-from p2pledger.client.doctor import DoctorFinding
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.threshold_keys import newest
 from p2pledger.custodian import reader_checks
 from p2pledger.custodian.backup import Backups
+from p2pledger.custodian.checkup import Checkup
 from p2pledger.custodian.daemon import committed_roots, own_store, replicas_of
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Organisation
@@ -35,28 +34,9 @@ _DAY_MS = 24 * 3600 * 1000
 _ANSWER_S = 10.0
 
 
-@dataclass(slots=True)
-class RecordHealth:
-    """What keeps a member's records from being opened, and what may do so later."""
-
-    member: str
-    findings: list[DoctorFinding] = field(default_factory=list)
-    remarks: list[DoctorFinding] = field(default_factory=list)
-    opened: int = 0
-    """The number of records that were decrypted and found to match the chain."""
-
-    def fail(self, reason: str, remedy: str) -> None:
-        """Report a problem that makes `doctor` fail."""
-        self.findings.append(DoctorFinding(self.member, reason, remedy))
-
-    def note(self, reason: str, remedy: str) -> None:
-        """Report something that does not stop a read."""
-        self.remarks.append(DoctorFinding(self.member, reason, remedy))
-
-
-async def check_records(home: Home, ledger: LedgerClient | None, now_ms: int) -> RecordHealth:
+async def check_records(home: Home, ledger: LedgerClient | None, now_ms: int) -> Checkup:
     """Run the checks for a home. Those that need the chain are left out if `ledger` is None."""
-    health = RecordHealth(home.card.name)
+    health = Checkup(home.card.name)
     if home.organisation_keys is None:
         return health
     if ledger is not None:
@@ -78,7 +58,7 @@ async def check_records(home: Home, ledger: LedgerClient | None, now_ms: int) ->
     return health
 
 
-async def _check_readers(health: RecordHealth, home: Home, ledger: LedgerClient) -> None:
+async def _check_readers(health: Checkup, home: Home, ledger: LedgerClient) -> None:
     """Follow a reader's path. Firewalls may treat this machine differently, so what is out of reach is only a note."""
     try:
         published = await reader_checks.own_publication(home, ledger)
@@ -91,7 +71,7 @@ async def _check_readers(health: RecordHealth, home: Home, ledger: LedgerClient)
         health.note(f"the addresses that readers use were not checked: {error}", "run 'p2pledger doctor' again later")
 
 
-async def _check_on_chain(health: RecordHealth, home: Home, ledger: LedgerClient) -> None:
+async def _check_on_chain(health: Checkup, home: Home, ledger: LedgerClient) -> None:
     reason = "the nodes did not answer in time"
     with trio.move_on_after(_ANSWER_S):
         try:
@@ -114,7 +94,7 @@ _NOT_ACCEPTED = (
 )
 
 
-async def _is_in_good_standing(health: RecordHealth, home: Home, ledger: LedgerClient) -> bool:
+async def _is_in_good_standing(health: Checkup, home: Home, ledger: LedgerClient) -> bool:
     data = await ledger.current(state_keys.organisation(home.card.organisation))
     if data is None:
         return False
@@ -127,7 +107,7 @@ async def _is_in_good_standing(health: RecordHealth, home: Home, ledger: LedgerC
     return not health.findings
 
 
-async def _check_share(health: RecordHealth, home: Home, ledger: LedgerClient) -> None:
+async def _check_share(health: Checkup, home: Home, ledger: LedgerClient) -> None:
     _, _, active = await newest(ledger)
     if active is None or all(one.node != home.node for one in ledger.epochs.charters.newest.validators.members):
         return
@@ -143,7 +123,7 @@ async def _check_share(health: RecordHealth, home: Home, ledger: LedgerClient) -
         )
 
 
-async def _check_service(health: RecordHealth, home: Home) -> None:
+async def _check_service(health: Checkup, home: Home) -> None:
     lock = home.layout.vault_lock
     locks = list(lock.parent.glob(f"{lock.stem}*{lock.suffix}"))
     if lock in locks and holder_of(lock) is not None:
@@ -164,7 +144,7 @@ async def _check_service(health: RecordHealth, home: Home) -> None:
         health.note("no vault service has run in this home", f"unless it runs on another machine, {remedy}")
 
 
-def _check_backups(health: RecordHealth, home: Home, now_ms: int) -> None:
+def _check_backups(health: Checkup, home: Home, now_ms: int) -> None:
     sets = Backups(home.layout.vault_backups).sets() if home.layout.vault_backups.is_dir() else []
     days = (now_ms - sets[-1].created_ms) // _DAY_MS if sets else None
     if days is None or days > BACKUP_DAYS_MAX:
@@ -172,7 +152,7 @@ def _check_backups(health: RecordHealth, home: Home, now_ms: int) -> None:
         health.note(reason, "run 'p2pledger member backup --to FOLDER' every day")
 
 
-async def _check_vault(health: RecordHealth, home: Home, roots: Mapping[bytes, bytes]) -> None:
+async def _check_vault(health: Checkup, home: Home, roots: Mapping[bytes, bytes]) -> None:
     vault = Vault(own_store(home), home.office().box)
     try:
         objects = await trio.to_thread.run_sync(lambda: list(_opened_objects(vault, roots)))
@@ -180,7 +160,8 @@ async def _check_vault(health: RecordHealth, home: Home, roots: Mapping[bytes, b
         remedy = "run 'p2pledger vault audit', then 'vault repair --restore' or 'vault backup restore'"
         health.fail(f"a record that the chain lists cannot be opened: {error.detail}", remedy)
         return
-    health.opened = len(objects)
+    if objects:
+        health.summary["records"] = f"{len(objects)} opened, and found to match the chain"
     with trio.move_on_after(_ANSWER_S) as waited:
         for one in await replicas_of(home, vault).audit(objects, len(objects)):
             if one.failure:

@@ -35,7 +35,7 @@ class _OtherChecks:
     rows: list[dict[str, Any]] = field(default_factory=list)
     """One row for each certificate."""
     summary: dict[str, str] = field(default_factory=dict)
-    """A line about this member's records, if any were opened."""
+    """Lines about this member, such as the number of records that were opened."""
     findings: "list[DoctorFinding]" = field(default_factory=list)
     remarks: "list[DoctorFinding]" = field(default_factory=list)
 
@@ -68,7 +68,7 @@ def doctor(connection: Connection, certificates: tuple[str, ...], gateways: tupl
 
     async def show(found: "ConsortiumDiagnosis", ledger: "LedgerClient | None") -> None:
         decisions = [] if ledger is None or not found.answers else await _visible_proposals(connection, ledger)
-        await _check_records(connection, found, ledger, checked)
+        await _check_member(connection, found, ledger, checked)
         _show(connection, found, decisions, checked)
         if not gateways and connection.genesis_file is None and connection.home().config.vault.gateways:
             say("This member's gateways and their upstream servers were not checked. To do so, add --gateway FOLDER")
@@ -80,20 +80,19 @@ def doctor(connection: Connection, certificates: tuple[str, ...], gateways: tupl
         raise click.exceptions.Exit(status[0])
 
 
-async def _check_records(
+async def _check_member(
     connection: Connection, found: "ConsortiumDiagnosis", ledger: "LedgerClient | None", checked: _OtherChecks
 ) -> None:
     """Check this home's member. The health application's checks do not apply to a chain with another application."""
     if connection.genesis_file is not None or connection.wallet_file is not None or connection.founding().application:
         return
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.record_checks import check_records
+    from p2pledger.custodian.member_checks import check_member
 
-    health = await check_records(connection.home(), ledger if found.moves else None, now_ms())
-    checked.findings.extend(health.findings)
-    checked.remarks.extend(health.remarks)
-    if health.opened:
-        checked.summary["records"] = f"{health.opened} opened, and found to match the chain"
+    for checkup in await check_member(connection.home(), ledger if found.moves else None, now_ms()):
+        checked.findings.extend(checkup.findings)
+        checked.remarks.extend(checkup.remarks)
+        checked.summary.update(checkup.summary)
 
 
 def _check_gateway(connection: Connection, folder: Path) -> "list[DoctorFinding]":
@@ -157,7 +156,7 @@ def examine(connection: Connection, certificates: Sequence[str] = ()) -> dict[st
 
     async def keep(found: "ConsortiumDiagnosis", ledger: "LedgerClient | None") -> None:
         decisions = [] if ledger is None or not found.answers else await _visible_proposals(connection, ledger)
-        await _check_records(connection, found, ledger, checked)
+        await _check_member(connection, found, ledger, checked)
         report.update(_report(found, decisions, checked))
 
     diagnose(connection, keep)

@@ -38,7 +38,8 @@ async def test_a_stopped_vault_service_is_a_failure_and_an_old_backup_a_note(hom
     Backups(home.layout.vault_backups).make(own_store(home), tmp_path / "backups", 0)
     with exclusive_lock(home.layout.vault_lock):
         health = await check_records(home, None, 7 * DAY_MS)
-    assert (health.opened, health.findings, health.remarks) == (1, [], [])
+    assert (health.findings, health.remarks) == ([], [])
+    assert health.summary == {"records": "1 opened, and found to match the chain"}
     health = await check_records(home, None, 9 * DAY_MS)
     assert reasons(health.findings) == ["its vault service is not running"]
     assert reasons(health.remarks) == ["its vault's newest backup is 9 days old"]
@@ -48,7 +49,7 @@ async def test_a_stopped_vault_service_is_a_failure_and_an_old_backup_a_note(hom
 async def test_lost_records_are_a_failure(home, lost):
     shutil.rmtree(home.layout.root / lost)
     health = await check_records(home, None, 0)
-    assert (health.opened, reasons(health.findings)) == (0, ["a record that the chain lists cannot be opened"])
+    assert (health.summary, reasons(health.findings)) == ({}, ["a record that the chain lists cannot be opened"])
 
 
 async def test_a_frozen_vault_service_is_a_failure(home, monkeypatch):

@@ -1,0 +1,20 @@
+"""The checks that `p2pledger doctor` runs on its own member. `client/doctor.py` diagnoses the chain."""
+
+from collections.abc import Awaitable, Callable
+
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.checkup import Checkup
+from p2pledger.custodian.record_checks import check_records
+from p2pledger.node.home.home import Home
+
+MemberCheck = Callable[[Home, LedgerClient | None, int], Awaitable[Checkup]]
+"""Checks a home at a time in milliseconds. It gets no client while the chain cannot be asked, and the home may lack the
+organisation's keys. A check limits its own waiting, and reports its failures instead of raising them.
+"""
+
+CHECKS: tuple[MemberCheck, ...] = (check_records,)
+
+
+async def check_member(home: Home, ledger: LedgerClient | None, now_ms: int) -> list[Checkup]:
+    """Run all checks, in the order in which `doctor` shows their results."""
+    return [await check(home, ledger, now_ms) for check in CHECKS]
