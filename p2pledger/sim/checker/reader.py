@@ -18,7 +18,7 @@ AGREEMENT, CERTIFIED, STATUS, INQUIRY, INQUIRY_ANSWER, HEADER_REPLY, RANGE_REPLY
 """The wire tags of the messages that carry statements, blocks or a node's status."""
 SEAL_REQUEST = 20
 CLIENT_ADDRESS = 200
-LINES_REQUEST, LINES_REPLY = 150, 151
+LINE_MESSAGES = range(150, 155)
 EVIDENCE_OPERATION = 100
 """The tag of the operation with which a validator's node submits evidence of equivocation (P14)."""
 OTHER_DUTIES = frozenset((*range(40, 48), 103))
@@ -250,7 +250,7 @@ class Reader:
                 return ParsedWireMessage(kind, votes, headers=(*sent, *(header_of(each) for each in listed(tail))))
             case 14:
                 return self._relayed(array(value, 6))
-            case _ if 1 <= kind <= 17 or kind in (SEAL_REQUEST, CLIENT_ADDRESS, LINES_REQUEST, LINES_REPLY):
+            case _ if 1 <= kind <= 17 or kind in (SEAL_REQUEST, CLIENT_ADDRESS, *LINE_MESSAGES):
                 return ParsedWireMessage(kind)
             case _:
                 raise Unreadable(f"unknown kind of message: {kind}")
