@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 from random import Random
 from typing import Any
 
+from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.contracts import Id
 from p2pledger.contracts.arguments import encode_arguments, with_field_names
 from p2pledger.contracts.parser import translate
@@ -14,7 +15,7 @@ from p2pledger.health.deployed import catalogue, keys, proposals
 from p2pledger.health.deployed.calls import ContractCall
 from p2pledger.health.deployed.changes import Deploy, check_change
 from p2pledger.primitives.codec import Record
-from p2pledger.rules import three
+from p2pledger.rules import four, three
 from p2pledger.sim.workload import Workload
 from p2pledger.sim.world import World
 from p2pledger.state.view import NOTHING, StateView
@@ -26,11 +27,13 @@ NOTICE_MS = 200
 class ContractWorkload(Workload):
     """A workload for one contract. Override `calls`, and test the contract's `rows` in `check`."""
 
-    first_rules = 3
+    first_rules = PROTOCOL_VERSION
 
     def __init__(self, source: str, bytes_max: int = 2**26) -> None:
         """Check the contract's source. Raise InvalidInput if the members could not deploy it."""
-        super().__init__(three.rules_with(Periods(notice_ms=NOTICE_MS)))
+        periods = Periods(notice_ms=NOTICE_MS)
+        super().__init__(four.rules_with(periods))
+        self.rulebook = {**self.rulebook, **dict.fromkeys((1, 2, 3), three.rules_with(periods))}
         self._deploy = Deploy("contract", translate(source), bytes_max)
         check_change(NAME, self._deploy, NOTHING)
         self._digest = catalogue.program_hash(self._deploy.program)
