@@ -22,6 +22,8 @@ class Outcome:
     """The first seed that failed."""
     invariant: str
     seconds: float
+    crash: str = ""
+    """The first crash, which counted as a finding neither for its test nor for its seed."""
 
     def is_survivor(self, with_seeds: bool) -> bool:
         """Whether a cited test passes, or no seed of the stated budget fails."""
@@ -62,10 +64,10 @@ def budget(seeds: Seeds) -> str:
     return f"{seeds.simulator} {seeds.beyond - seeds.first} × {seeds.nodes}"
 
 
-def rule_order(rule: str) -> tuple[int, int, str]:
-    """P16b stands between P16 and P17; then come new rules (A), the invariants of released shares, and the promises."""
-    kind, number, letter = re.fullmatch(r"(P|A|I-|F-)(\d+)(\w?)", rule).groups()  # type: ignore[union-attr]
-    return ("P", "A", "I-", "F-").index(kind), int(number), letter
+def rule_order(rule: str) -> tuple[bool, str, int, str]:
+    """Sort the rules of consensus first, with P16b between P16 and P17, and then the others by letter and number."""
+    kind, number, letter = re.fullmatch(r"(\D+)(\d*)(.*)", rule).groups()  # type: ignore[union-attr]
+    return kind != "P", kind, int(number or 0), letter
 
 
 @dataclass(frozen=True, slots=True)
