@@ -103,6 +103,10 @@ ADDRESS_WANTED = BlockHash(sha256(b"p2pledger/address-wanted/1"))
 """A HeaderRequest with this hash asks for a `ClientAddress`. Release 0.2.0 would drop the link on a new message."""
 
 
+SHARES_WANTED = BlockHash(sha256(b"p2pledger/shares-wanted/1"))
+"""A HeaderRequest with this hash asks for `SharesHeld`. Release 0.3.0 would drop the link on a new message."""
+
+
 class HeaderRequest(Record, frozen=True, tag=9):
     """A request for the header with this hash. Reserved hashes make other requests; see docs/reference/formats.md."""
 
@@ -354,6 +358,12 @@ class ClientAddress(Record, frozen=True, tag=200):
     port: Annotated[int, Meta(ge=0, le=65_535)]
 
 
+class SharesHeld(Record, frozen=True, tag=240):
+    """The names of the sender's key shares, encoded by the application. It is sent only to a node that has asked."""
+
+    data: bytes
+
+
 PeerMessage: TypeAlias = (
     Agreement
     | Certified
@@ -375,6 +385,7 @@ PeerMessage: TypeAlias = (
     | ForwardRequest
     | ForwardAnswer
     | ClientAddress
+    | SharesHeld
     | LinesRequest
     | LinesReply
     | SealRequest

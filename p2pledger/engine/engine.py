@@ -416,7 +416,7 @@ class Engine:
                 yield from self._batches.ask_for(message.ids, [origin])
             case wire.BatchRequest():
                 yield from self._limit.paid(origin, self._batches.on_request(origin, message))
-            case wire.HeaderRequest() if message.block_hash != wire.ADDRESS_WANTED:
+            case wire.HeaderRequest() if message.block_hash not in (wire.ADDRESS_WANTED, wire.SHARES_WANTED):
                 yield from self._catchup.answer_header(origin, message)
             case wire.HeaderReply():
                 if self._catchup.learn(message.header):
@@ -441,6 +441,7 @@ class Engine:
                 | wire.ForwardAnswer()
                 | wire.HeaderRequest()
                 | wire.ClientAddress()
+                | wire.SharesHeld()
             ):
                 yield on.HandOver(origin, message)
             case wire.Relay():

@@ -18,6 +18,7 @@ from p2pledger.messages import (
     ForwardAnswer,
     ForwardRequest,
     HeaderRequest,
+    SharesHeld,
 )
 from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Value
@@ -252,7 +253,9 @@ class HandOver(Value, frozen=True):
     """Pass a peer's message to the node's services, because the engine does not handle it."""
 
     node: NodeId
-    message: ConditionRequest | ConditionAnswer | ForwardRequest | ForwardAnswer | HeaderRequest | ClientAddress
+    message: (
+        ConditionRequest | ConditionAnswer | ForwardRequest | ForwardAnswer | HeaderRequest | ClientAddress | SharesHeld
+    )
 
 
 class WriteStagingRows(Value, frozen=True):

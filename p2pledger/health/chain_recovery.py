@@ -30,6 +30,7 @@ _ENDED = (
     state_keys.OUTCOME,
     state_keys.JOINT_KEY,
     state_keys.NEWEST_KEY,
+    state_keys.SHARE_REPORTS,
     state_keys.DEPOSIT_KEY,
     state_keys.DEPOSIT_TABLE,
     state_keys.NEWEST_TABLE,

@@ -42,6 +42,7 @@ from p2pledger.health.medicines import trade_keys
 from p2pledger.health.policies import conditions
 from p2pledger.health.records import batches, erasure, integrity, versions
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
+from p2pledger.health.threshold_key import share_reports
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape, decode
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
@@ -76,6 +77,7 @@ Operation: TypeAlias = (
     | threshold_key_contracts.LtsComplaint
     | threshold_key_contracts.LtsJustify
     | threshold_key_contracts.LtsActivate
+    | share_reports.ShareReport
     | deposits.DepositKey
     | deposits.DepositAck
     | release_receipts.ReleaseReceipt

@@ -57,6 +57,7 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x79   | –                                 | the newest table's number                         |
 | 0x7A   | batch (16) ‖ validator (32)       | AcknowledgedBatch: the records it acknowledged    |
 | 0x7B   | custodian (16)                    | TableUse: how many of its records need each table |
+| 0x7C   | key epoch (8)                     | ReportedShares: which nodes hold a share          |
 | 0x80   | pid (16)                          | Guardianship: a patient's guardians               |
 | 0x81   | recovery (16)                     | PatientRecovery                                   |
 | 0x82   | pid (16)                          | DeskRecovery: present if the patient allows it    |
@@ -139,6 +140,7 @@ DEPOSIT_TABLE = b"\x78"
 NEWEST_TABLE = b"\x79"
 DEPOSITED = b"\x7a"
 TABLE_USE = b"\x7b"
+SHARE_REPORTS = b"\x7c"
 GUARDIANSHIP = b"\x80"
 RECOVERY = b"\x81"
 DESK_RECOVERY = b"\x82"
@@ -403,6 +405,11 @@ def outcome(identifier: CeremonyId) -> bytes:
 def joint_key(key_epoch: int) -> bytes:
     """Return the state key of an active threshold key, with its newest set of share holders."""
     return JOINT_KEY + key_epoch.to_bytes(8, "big")
+
+
+def share_reports(key_epoch: int) -> bytes:
+    """Return the state key of the nodes' reports about their shares of a threshold key."""
+    return SHARE_REPORTS + key_epoch.to_bytes(8, "big")
 
 
 def releases(access_id: bytes) -> bytes:

@@ -9,6 +9,7 @@ import trio
 
 from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.engine.engine import Engine
+from p2pledger.health.key_release.share_census import SECRETS_MAX, Holdings
 from p2pledger.health.records import erasure
 from p2pledger.network.api import NODE
 from p2pledger.node.client_port.ledger_server import LedgerServer
@@ -19,8 +20,10 @@ from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import Stores
 from p2pledger.node.keys.deposits import DepositHandler
 from p2pledger.node.keys.share_release import ShareReleaseHandler
+from p2pledger.node.keys.share_survey import ShareSurvey
 from p2pledger.node.keys.threshold_key import ThresholdKeyTask
 from p2pledger.node.monitoring.metrics import Metrics
+from p2pledger.node.monitoring.peer_reports import PeerReports
 from p2pledger.node.peer_directory import validator_peers
 from p2pledger.primitives.ids import NodeId
 from p2pledger.state.view import StateView
@@ -41,6 +44,7 @@ class HealthServices:
         engine: Engine,
         driver: Driver,
         receipts: Receipts,
+        reports: PeerReports,
         metrics: Metrics,
     ) -> None:
         """Connect the components. `home` returns the node's home with its current settings."""
@@ -69,6 +73,7 @@ class HealthServices:
             news=receipts.news,
             threads=driver.verify_threads,
         )
+        self.survey = ShareSurvey(engine, reports, self._holdings)
         self.releasing = ShareReleaseHandler(
             engine,
             holder_of=self.sharing.holder_of,
@@ -80,7 +85,13 @@ class HealthServices:
             metrics=metrics,
             started_at=stores.ledger.tip(),
             threads=driver.verify_threads,
+            count_shares=self.survey.count,
         )
+
+    def _holdings(self) -> Holdings:
+        shares, deposits = self.sharing.keeper, self.depositing.keeper
+        sharings = sorted(name.sharing for name in (shares.names if shares else ()) if name.kind == "share")
+        return Holdings(tuple(sharings[-SECRETS_MAX:]), deposits.public_keys[-SECRETS_MAX:] if deposits else ())
 
     def _validator_peers(self, charter: EpochConfig) -> frozenset[NodeId]:
         """Cache the peers, which are needed after every block but change only with the settings or the epoch."""

@@ -3,6 +3,7 @@
 `execution/readiness.py` decides which announcements are due. This has nothing to do with /readyz.
 """
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 import trio
@@ -24,6 +25,7 @@ LOOK_S = 5.0
 blocks.
 """
 SAY_AGAIN_MS = 30_000
+ASK_AGAIN_MS = 1_000
 
 
 @dataclass
@@ -37,6 +39,8 @@ class ReadyForChange:
     receipts: Receipts
     rules_known: int
     """The newest protocol version that this node can execute."""
+    allows: Callable[[int], Awaitable[bool]] | None = None
+    """Returns whether the application agrees to a proposal's change now, for reasons that the chain cannot see."""
     _due_ms: dict[int, int] = field(default_factory=dict)
     """By proposal number, when to submit again if the chain has not recorded the announcement."""
     _start_ms: int = 0
@@ -48,7 +52,7 @@ class ReadyForChange:
         """
         while True:
             if self.engine.is_at_tip and self.engine.admission.has_seat:
-                self._announce()
+                await self._announce()
                 self._start_chain()
             with trio.move_on_after(LOOK_S):
                 await self.receipts.news()
@@ -60,7 +64,7 @@ class ReadyForChange:
             self._start_ms = now_ms + SAY_AGAIN_MS
             self.driver.post(DutiesDue((StartChain(),), ()))
 
-    def _announce(self) -> None:
+    async def _announce(self) -> None:
         now_ms = self.driver.now.monotonic_ms
         cosigners = () if self.engine.validator in self.engine.replica.validators else (self.consensus,)
         if any(isinstance(key, RemoteConsensusKey) for key in cosigners):
@@ -71,9 +75,13 @@ class ReadyForChange:
         }
         self._due_ms = {number: due for number, due in self._due_ms.items() if number in announcements}
         for number, announcement in announcements.items():
-            if self._due_ms.get(number, now_ms) <= now_ms:
+            if self._due_ms.get(number, now_ms) > now_ms:
+                continue
+            if self.allows is None or await self.allows(number):
                 self._due_ms[number] = now_ms + SAY_AGAIN_MS
                 self.driver.post(DutiesDue((announcement,), cosigners))
+            else:
+                self._due_ms[number] = now_ms + ASK_AGAIN_MS
 
     def _owed(self, cosigners: tuple[AccountKey, ...]) -> list[Ready]:
         engine, executor = self.engine, self.engine.executor

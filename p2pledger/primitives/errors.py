@@ -220,8 +220,8 @@ class Code(IntEnum):
     E_CAPSULE = 88, "The encrypted key (capsule) does not belong to this record. Ask the custodian for a new index."
     E_NO_SHARE = (
         89,
-        "This validator has no share of the threshold key. If too few validators have one, run `chain "
-        "threshold-key refresh`.",
+        "This validator has no share of the threshold key. It gets one by itself once all validators are running; "
+        "`chain threshold-key status` shows who has one.",
     )
     # Guardians and recovery
     E_THRESHOLD = 96, "Too few guardians have approved. Collect more approvals."

@@ -4,7 +4,9 @@ This version is still open: its operations may change until a release closes it.
 """
 
 from p2pledger.execution.contract import Contracts
-from p2pledger.execution.governance import Periods
+from p2pledger.execution.governance import Governance, Periods, Ready
+from p2pledger.health.deployed.proposals import ContractVoting
+from p2pledger.health.threshold_key import holder_rules
 from p2pledger.rules import three, two
 from p2pledger.state.view import StateView, Writes
 
@@ -25,8 +27,16 @@ def rules_with(periods: Periods) -> FourthApplication:
 def _contracts(periods: Periods) -> Contracts:
     return {
         **three.CONTRACTS,
-        **three.governance_contracts(periods),
+        **_governance_contracts(periods),
+        **holder_rules.CONTRACTS,
     }
+
+
+def _governance_contracts(periods: Periods) -> Contracts:
+    """Return the contracts for proposals and votes of version 3, with a `Ready` that waits for key shares."""
+    governance = Governance(holder_rules.ProvingOrganisations(), periods)
+    voting = ContractVoting(governance, {Ready: holder_rules.GuardedChanges(governance).ready})
+    return {**three.governance_contracts(periods), Ready: voting.ready}
 
 
 CONTRACTS: Contracts = _contracts(two.PERIODS)

@@ -50,8 +50,10 @@ class Label(Record, frozen=True):
     releases a share.
     """
 
-    purpose: Literal["record", "recovery"]
-    """What the capsule protects. `recovery` is for a patient's escrowed keys; batch id and index are then zero."""
+    purpose: Literal["record", "recovery", "probe"]
+    """What the capsule protects. `recovery` is for a patient's escrowed keys; batch id and index are then zero.
+    A `probe` protects nothing (see `health/key_release/probe.py`).
+    """
     chain: ChainId
     custodian: Bytes16
     pid: Bytes16

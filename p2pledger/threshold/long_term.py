@@ -34,6 +34,7 @@ from p2pledger.threshold.proofs import EqualLogs, check_equal_logs, prove_equal_
 from p2pledger.threshold.shamir import check_commitments, combine_points, public_share
 
 _SHARE_BYTES_MAX = 128
+_BASE = base_times(as_scalar((1).to_bytes(32, "little")))
 
 
 class ThresholdKey(Record, frozen=True):
@@ -96,6 +97,13 @@ class LongTerm:
             self._public_shares[index] = public_share(self._commitments, index)
         return self._public_shares[index]
 
+    def check_possession(self, index: int, proof: EqualLogs, context: bytes) -> None:
+        """Verify a proof of possession of share `index`. Raises InvalidInput or ProofError."""
+        if index not in self.holders:
+            raise InvalidInput(f"there is no share {index}; the shares are 1 to {self.key.holders}")
+        public = self.public_share(index)
+        check_equal_logs(proof, public, _BASE, public, context)
+
     def wrap(self, content_key: bytes, label: Label, random: Random) -> bytes:
         """Encrypt a content key into a capsule. Raises InvalidInput if the label has another key epoch."""
         _check_epoch(label, self.key)
@@ -157,6 +165,13 @@ class LongTermHolder:
     def key(self) -> ThresholdKey:
         """The threshold key that the share belongs to."""
         return self._release.key
+
+    def prove_possession(self, context: bytes, random: Random) -> EqualLogs:
+        """Prove that we know this share, without revealing anything about it. The proof is valid only in `context`.
+
+        With B as both bases, the proof of equal logarithms is Schnorr's proof of knowledge.
+        """
+        return prove_equal_logs(self._secret, self._public, _BASE, self._public, context, random)
 
     def check(self, capsule: bytes, label: Label) -> None:
         """Verify the capsule, exactly as `LongTerm.check` does. Raises InvalidInput or ProofError."""

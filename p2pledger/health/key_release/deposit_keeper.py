@@ -94,10 +94,15 @@ class DepositKeeper:
         """The number of batches with acknowledgements that are not yet on the chain."""
         return len(self._owed)
 
+    @property
+    def public_keys(self) -> tuple[bytes, ...]:
+        """The public halves of the stored deposit keys, oldest first."""
+        return tuple(self._boxes[number].public for number in sorted(self._boxes))
+
     def holder(self, table: DepositTable) -> OneTimeHolder | None:
         """Return the object that decrypts this validator's key shares for a deposit table.
 
-        Return None if the validator is not in the table or has lost its deposit key.
+        Return None if this node has none of the table's deposit keys.
         """
         if table.number not in self._holders:
             while len(self._holders) >= TABLES_REMEMBERED_MAX:
@@ -107,8 +112,8 @@ class DepositKeeper:
 
     def _holder(self, table: DepositTable) -> OneTimeHolder | None:
         index = table.index_of(self._validator)
-        own = None if index is None else table.boxes[index - 1]
-        box = next((box for box in self._boxes.values() if box.public == own), None)
+        own = table.boxes if index is None else (table.boxes[index - 1],)  # It may be there under a former key.
+        box = next((box for box in self._boxes.values() if box.public in own), None)
         try:
             return None if box is None else OneTimeHolder(table.release, box)
         except InvalidInput:

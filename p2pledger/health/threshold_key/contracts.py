@@ -154,7 +154,11 @@ def _begin(identifier: CeremonyId, call: Call, state: StateView) -> Ceremony:
 
 def deal(operation: LtsDeal, call: Call, state: StateView) -> Outcome:
     """Execute `LtsDeal`; see that class for the refusal codes."""
-    validator = _validator(call, state)
+    return deal_as(_validator(call, state), operation, call, state)
+
+
+def deal_as(validator: ValidatorId, operation: LtsDeal, call: Call, state: StateView) -> Outcome:
+    """Execute `LtsDeal` for a dealer for whom the sender may act."""
     before = _running(operation.ceremony, call, state)
     after = dkg.deal(before, validator, operation.deal)
     where = state_keys.deal(operation.ceremony, before.dealer(validator))
@@ -170,7 +174,11 @@ def complain(operation: LtsComplaint, call: Call, state: StateView) -> Outcome:
 
 def justify(operation: LtsJustify, call: Call, state: StateView) -> Outcome:
     """Execute `LtsJustify`; see that class for the refusal codes."""
-    validator = _validator(call, state)
+    return justify_as(_validator(call, state), operation, call, state)
+
+
+def justify_as(validator: ValidatorId, operation: LtsJustify, call: Call, state: StateView) -> Outcome:
+    """Execute `LtsJustify` for a dealer for whom the sender may act."""
     before = _running(operation.ceremony, call, state)
     dealer = before.dealer(validator)
     if dealer not in before.dealt:

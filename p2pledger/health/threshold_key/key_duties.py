@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from p2pledger.execution import validator_set
 from p2pledger.execution.contract import Duty
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
+from p2pledger.health.threshold_key import share_reports
 from p2pledger.health.threshold_key.contracts import LtsActivate, LtsComplaint, LtsDeal, LtsInit, LtsJustify
 from p2pledger.primitives.ids import ValidatorId
 from p2pledger.state.view import StateView
@@ -37,23 +38,24 @@ class CeremonyMessages:
         return f"Words({len(self.operations)} operations)"
 
 
-def owed(ceremony: Ceremony | None, validator: bytes, time_ms: int) -> Phase | None:
+def owed(ceremony: Ceremony | None, validator: bytes, time_ms: int, deals_as: bytes | None = None) -> Phase | None:
     """Return the phase in which this validator still has to act at this time, or None if there is nothing to send.
 
     If the ceremony has not started, the result is JOIN. After a failure, `contracts.next_key` gives the next attempt.
 
     `time_ms` is a lower bound on the next block's time: the local clock minus the drift, or the last block's time if
-    that is later. A message that comes too early is refused with E_STATE and sent again.
+    that is later. A message that comes too early is refused with E_STATE and sent again. `deals_as` is the result of
+    `dealer_for`.
     """
     if ceremony is None:
         return Phase.JOIN
     now = ceremony.at(time_ms)
-    return now.phase if _is_owed(now, validator) else None
+    return now.phase if _is_owed(now, validator, deals_as or validator) else None
 
 
-def _is_owed(ceremony: Ceremony, validator: bytes) -> bool:
+def _is_owed(ceremony: Ceremony, validator: bytes, deals_as: bytes) -> bool:
     receiver = ceremony.receivers.index(validator) + 1 if validator in ceremony.receivers else None
-    dealer = ceremony.dealers.index(validator) + 1 if validator in ceremony.dealers else None
+    dealer = ceremony.dealers.index(deals_as) + 1 if deals_as in ceremony.dealers else None
     has_joined = receiver in ceremony.joined
     match ceremony.phase:
         case Phase.JOIN:
@@ -71,6 +73,14 @@ def _is_owed(ceremony: Ceremony, validator: bytes) -> bool:
             return False
 
 
+def dealer_for(identifier: CeremonyId, validator: bytes, state: StateView) -> bytes:
+    """Return the dealer for which a validator acts: itself, or its former key once it has proven that key's share."""
+    source = threshold_key_contracts.active_key(identifier.key_epoch, state) if identifier.share_epoch else None
+    if source is None or validator in source.holders:
+        return validator
+    return share_reports.dealers_of(source, state).get(ValidatorId(validator), validator)
+
+
 def answer(
     identifier: CeremonyId, participant: Participant, validator: bytes, state: StateView, time_ms: int
 ) -> CeremonyMessages:
@@ -86,7 +96,8 @@ def answer(
         is_seated = validator_set.seat_of(ValidatorId(validator), state) is not None
         return CeremonyMessages((LtsInit(identifier, participant.box.public),) if is_seated else ())
     now = ceremony.at(time_ms)
-    if not _is_owed(now, validator):
+    dealer = dealer_for(identifier, validator, state)
+    if not _is_owed(now, validator, dealer):
         return CeremonyMessages(())
     match now.phase:
         case Phase.JOIN:
@@ -94,12 +105,12 @@ def answer(
         case Phase.DEAL:
             if not participant.can_deal(now):
                 return CeremonyMessages(())
-            return CeremonyMessages((LtsDeal(identifier, participant.deal(now, validator)),))
+            return CeremonyMessages((LtsDeal(identifier, participant.deal(now, dealer)),))
         case Phase.REPORT:
             cheats = participant.cheats(now, validator, threshold_key_contracts.deals_of(now, state))
             return CeremonyMessages((LtsComplaint(identifier, cheats),))
         case Phase.JUSTIFY:
-            return CeremonyMessages(_justifications(now, participant, validator))
+            return CeremonyMessages(_justifications(now, participant, dealer))
         case Phase.CONFIRM:
             holder, share = _holder(now, participant, validator, state)
             return CeremonyMessages((LtsActivate(identifier, holder.key.digest),), share)
@@ -122,6 +133,12 @@ def late_share(identifier: CeremonyId, participant: Participant, validator: byte
     if validator not in ceremony.receivers or ceremony.receiver(validator) not in ceremony.joined:
         return None
     return _holder(ceremony, participant, validator, state)[1]
+
+
+def joined_as(ceremony: Ceremony, participant: Participant) -> bytes | None:
+    """Return the validator as which a participant has joined, or None. Its consensus key may have changed since."""
+    box = participant.box.public
+    return ceremony.receivers[ceremony.boxes.index(box)] if box in ceremony.boxes else None
 
 
 def _holder(

@@ -2,7 +2,7 @@
 
 This module does no I/O: it is given the current situation and returns effects in order. `key_duties` builds the
 messages and `release_receipts` finds unreported releases. This module adds starting ceremonies, retries, late shares,
-deleting old secrets and batching reports.
+deleting old secrets and batching reports. `share_reporter` tells the chain which shares the node holds.
 
 Its driver (`node/keys/threshold_key.py`, or the simulator) must:
 
@@ -20,6 +20,7 @@ secrets and one for entries.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Literal, TypeAlias
 
@@ -28,12 +29,13 @@ from p2pledger.execution.contract import Duty
 from p2pledger.health.key_release import release_receipts
 from p2pledger.health.key_release.release_receipts import ReleaseReceipt
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
-from p2pledger.health.threshold_key import key_duties
+from p2pledger.health.threshold_key import key_duties, share_reports
 from p2pledger.health.threshold_key.contracts import ActiveKey
+from p2pledger.health.threshold_key.share_reporter import ShareReporter
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import ProofError
-from p2pledger.primitives.ids import ChainId, ValidatorId
+from p2pledger.primitives.ids import AccountKey, ChainId, NodeId, ValidatorId
 from p2pledger.state.view import StateView
 from p2pledger.threshold.dkg import Ceremony, CeremonyId, Phase
 from p2pledger.threshold.group import Random
@@ -47,6 +49,9 @@ RESEND_MS = (4_000, 60_000)
 REPORT_MS = 2_000
 """How long a validator collects its key releases before it reports them to the chain together."""
 REPORT_AGAIN_MS = 15_000
+PROMPT_ATTEMPTS = 3
+REFRESH_AGAIN_MS = 3_600_000
+"""How long a validator without a share waits after PROMPT_ATTEMPTS failed refreshes. Too few shares may be left."""
 
 
 class SecretName(Record, frozen=True):
@@ -176,13 +181,18 @@ class KeyKeeper:
         random: Random,
         *,
         begins: bool,
+        node: NodeId | None = None,
     ) -> None:
         """Start from durable data. `random` generates seeds.
 
         With `begins`, the validator starts the ceremony for the first key once it is connected to all the others.
+        With `node`, the keeper acts for whichever validator the chain has for that node. This is the former consensus
+        key until the members have adopted a new one.
         """
         self._chain = chain
         self._validator = validator
+        self._node = node
+        self._reporter = ShareReporter(chain, random)
         self._secrets = dict(secrets)
         self._unreported = dict(unreported)
         self._wishes = set(wishes)
@@ -226,18 +236,16 @@ class KeyKeeper:
         known = self._holders.get(active.key.key_epoch)
         if known is not None and known.holder.key == active.key:
             return known
-        index = active.index_of(self._validator)
-        if index is None:
-            return None
+        own = active.index_of(self._validator)
         for name, share in self._secrets.items():
             if name.kind != "share" or name.sharing != (active.key.key_epoch, active.key.share_epoch):
                 continue
-            try:
-                held = _Held(name, LongTermHolder(LongTerm(active.key), index, share), share)
-            except ProofError:
-                continue  # This share is from a failed attempt.
-            self._holders[active.key.key_epoch] = held
-            return held
+            release = LongTerm(active.key)
+            for index in release.holders if own is None else (own,):  # A share outlives the key that received it.
+                with suppress(ProofError):  # The share has another index, or is from a failed attempt.
+                    held = _Held(name, LongTermHolder(release, index, share), share)
+                    self._holders[active.key.key_epoch] = held
+                    return held
         return None
 
     # Events
@@ -257,7 +265,16 @@ class KeyKeeper:
         """Return the effects to perform now, in order. There are none while the state may be out of date."""
         if not sight.is_at_tip:
             return []
-        return [*self._run_ceremonies(sight), *self._receive(sight), *self._clean(sight), *self._report(sight)]
+        if self._node is not None:
+            self._validator = validator_set.validator_of(AccountKey(self._node), sight.state) or self._validator
+        parts = (self._receive, self._report_shares, self._run_ceremonies, self._clean, self._report)
+        return [effect for part in parts for effect in part(sight)]
+
+    def _report_shares(self, sight: KeeperInput) -> Iterator[KeeperEffect]:
+        for operation in self._reporter.due(
+            self._validator, self.holder, sight.state, sight.time_ms, sight.monotonic_ms
+        ):
+            yield Send((operation,))
 
     # Ceremonies
 
@@ -273,19 +290,33 @@ class KeyKeeper:
             return False
         if CeremonyRequest(identifier.key_epoch, identifier.share_epoch) in self._wishes:
             return True
-        if identifier.share_epoch > 0:  # Reshare when the validators change, which makes old shares useless.
+        if identifier.share_epoch > 0:
             active = threshold_key_contracts.active_key(identifier.key_epoch, sight.state)
-            return active is not None and _is_outdated(active, sight.state) and not _is_given_up(active, sight.state)
+            if active is None or _is_given_up(active, sight.state):
+                return False
+            # Reshare when the validators change, which makes old shares useless.
+            return _is_outdated(active, sight.state) or self._wants_refresh(active, identifier, sight)
         newest = threshold_key_contracts.newest_key(sight.state)
         if newest is not None:
             return _is_given_up(newest, sight.state)
         is_first = (identifier.key_epoch, identifier.share_epoch) == (1, 0)
         return self._begins and is_first and sight.all_linked
 
+    def _wants_refresh(self, active: ActiveKey, identifier: CeremonyId, sight: KeeperInput) -> bool:
+        """Return whether to ask for new shares because ours is lost, as after a restore (G8).
+
+        This waits for all validators, because one that misses the refresh would lose its share in turn.
+        """
+        if self.holder(active) is not None or not sight.all_linked:
+            return False
+        last = threshold_key_contracts.ceremony_of(identifier, sight.state)
+        return last is None or identifier.attempt < PROMPT_ATTEMPTS or last.since_ms + REFRESH_AGAIN_MS <= sight.time_ms
+
     def _take_part(
         self, identifier: CeremonyId, ceremony: Ceremony | None, sight: KeeperInput
     ) -> Iterator[KeeperEffect]:
-        phase = key_duties.owed(ceremony, self._validator, sight.time_ms)
+        dealer = key_duties.dealer_for(identifier, self._validator, sight.state)
+        phase = key_duties.owed(ceremony, self._validator, sight.time_ms, dealer)
         if phase is None or identifier in self._given_up or not self._is_due((identifier, phase), sight):
             return
         seed_name = SecretName("seed", identifier)
@@ -307,9 +338,9 @@ class KeyKeeper:
             yield Send(words.operations)
 
     def _is_first_message(self, phase: Phase, ceremony: Ceremony | None) -> bool:
-        """Return whether this is our first message: joining or, for a former validator, dealing."""
+        """Return whether this is our first message: joining or, for a holder that has not joined, dealing."""
         if phase == Phase.DEAL:
-            return ceremony is not None and self._validator not in ceremony.receivers
+            return ceremony is not None and not _has_joined(self._validator, ceremony)
         return phase == Phase.JOIN
 
     def _share_to_deal(self, identifier: CeremonyId, state: StateView) -> bytes | None:
@@ -355,8 +386,9 @@ class KeyKeeper:
             if seed is None:
                 continue
             participant = Participant(self._chain, ceremony.id, seed)
+            receiver = key_duties.joined_as(ceremony, participant) or self._validator
             try:
-                share = key_duties.late_share(ceremony.id, participant, self._validator, sight.state)
+                share = key_duties.late_share(ceremony.id, participant, receiver, sight.state)
             except ProofError as error:
                 yield self._gave_up(ceremony.id, str(error))
                 continue
@@ -396,7 +428,9 @@ class KeyKeeper:
             return True
         if name.kind == "share" or ceremony.phase != Phase.ACTIVE or active is None:
             return False
-        return self.holder(active) is not None or not _has_joined(self._validator, ceremony)
+        if self.holder(active) is not None:
+            return True
+        return key_duties.joined_as(ceremony, Participant(self._chain, of, self._secrets[name])) is None
 
     # Reports
 
@@ -467,7 +501,7 @@ def _is_outdated(active: ActiveKey, state: StateView) -> bool:
 
 def _is_given_up(active: ActiveKey, state: StateView) -> bool:
     """Return whether too few of the key's holders are still validators to decrypt with it or reshare it (G5)."""
-    return len(set(active.holders).intersection(validator_set.members(state))) < active.key.threshold
+    return len(share_reports.dealers_of(active, state)) < active.key.threshold
 
 
 def _made_by(active: ActiveKey, state: StateView) -> Ceremony | None:

@@ -124,7 +124,8 @@ class DepositHandler:
                 work, f"the deposit of {len(question.openings)} records of batch {batch_id.hex()} was refused"
             )
         holder = self.holder_of(work.table)
-        if self.keeper is None or holder is None:
+        # The chain accepts no acknowledgement for a deposit key that was announced under a former consensus key.
+        if self.keeper is None or holder is None or self.engine.validator not in work.table.holders:
             raise Rejected(Code.E_NO_SHARE, f"this node has no key in deposit table {work.table.number}")
         with room(self._under_way, session, len(work.shown)):
             good = await self._checked(work, holder)

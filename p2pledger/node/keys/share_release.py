@@ -20,18 +20,21 @@ import trio
 
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import Now
+from p2pledger.health import queries
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.key_release import deposits, policy, recovery_release
 from p2pledger.health.key_release.deposits import DepositTable
 from p2pledger.health.key_release.policy import ReleaseClock, ReleaseEntry
+from p2pledger.health.key_release.probe import probe_access, probe_label
 from p2pledger.health.key_release.recovery_release import ShareRequest
+from p2pledger.health.key_release.share_census import ShareCount
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import ActiveKey
-from p2pledger.network import api, dry_run_api
+from p2pledger.network import api, dry_run_api, share_api
 from p2pledger.network.clients import Session
 from p2pledger.node.monitoring.metrics import Metrics
 from p2pledger.primitives import limits
-from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected, Unavailable
+from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16, Height, ValidatorId
 from p2pledger.state.view import StateView
 from p2pledger.threshold.group import Random
@@ -84,6 +87,8 @@ class ShareReleaseHandler:
     """The tip of the ledger when the node started."""
     threads: int = 1
     """The number of worker threads that compute shares. With 0, shares are computed on the node's own thread."""
+    count_shares: Callable[[], Awaitable[tuple[ShareCount, ...]]] | None = None
+    """Asks the validators which shares they hold. None if the node has no peer links."""
     _under_way: Counter[Session] = field(default_factory=Counter)
     _limiter: trio.CapacityLimiter = field(default_factory=lambda: trio.CapacityLimiter(1))
 
@@ -101,6 +106,35 @@ class ShareReleaseHandler:
             raise
         self.metrics.release_shares.inc(len(shares))
         return api.SharesReply(question.id, held.validator, held.holder.index, held.key_epoch, held.share_epoch, shares)
+
+    async def probe(self, session: Session, question: share_api.ProbeShare) -> api.SharesReply:
+        """Return the decryption share for a probe, under the conditions on this node that readers meet too.
+
+        Raises Rejected.
+        """
+        self._demand_member(session)
+        if not self.is_fresh():
+            raise Rejected(Code.E_STALE, f"this node is at height {self._height} and may be behind")
+        held = self._held_of(question.key_epoch, (question.capsule,))
+        label, access = probe_label(self.engine.chain, question.key_epoch), probe_access(question.reader)
+        with room(self._under_way, session, 1):
+            try:
+                share = await self._in_thread(lambda: held.holder.release(question.capsule, label, access, self.random))
+            except (InvalidInput, ProofError) as error:
+                raise Rejected(Code.E_CAPSULE, f"the capsule is not a probe for this key: {error}") from error
+        index = held.holder.index
+        return api.SharesReply(question.id, held.validator, index, held.key_epoch, held.share_epoch, (share,))
+
+    async def count(self, session: Session, question: share_api.CountShares) -> share_api.ShareCountsReply:
+        """Return which validators hold key shares. Raises Rejected or Unavailable."""
+        self._demand_member(session)
+        if self.count_shares is None:
+            raise Unavailable("this node has no links to validators")
+        return share_api.ShareCountsReply(question.id, await self.count_shares())
+
+    def _demand_member(self, session: Session) -> None:
+        if not queries.may_see_all(session.account, self.engine.executor.state):
+            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} is not a member's; only members may test shares")
 
     def judge(self, question: api.Judge) -> api.JudgeReply:
         """Dry-run a request for key shares: return OK or the refusal code, without releasing any share."""
@@ -206,9 +240,11 @@ class ShareReleaseHandler:
             raise Rejected(
                 Code.E_KEY_EPOCH, f"the request spans {len(epochs)} key epochs; send one request for each epoch"
             )
-        (epoch,) = epochs
+        return self._held_of(epochs.pop(), recovery_release.capsules_of(request))
+
+    def _held_of(self, epoch: int, capsules: Sequence[bytes]) -> _OwnShare:
         if epoch == ONE_TIME_EPOCH:
-            return self._held_of_table(request)
+            return self._held_of_table(capsules)
         active = threshold_key_contracts.active_key(epoch, self.engine.executor.state)
         if active is None:
             raise Rejected(Code.E_NOT_FOUND, f"there is no threshold key of epoch {epoch} at height {self._height}")
@@ -220,9 +256,9 @@ class ShareReleaseHandler:
         validator = active.holders[holder.index - 1]
         return _OwnShare(holder, ValidatorId(validator), epoch, active.key.share_epoch)
 
-    def _held_of_table(self, request: ShareRequest) -> _OwnShare:
+    def _held_of_table(self, capsules: Sequence[bytes]) -> _OwnShare:
         try:
-            numbers = {read_capsule(capsule).table for capsule in recovery_release.capsules_of(request)}
+            numbers = {read_capsule(capsule).table for capsule in capsules}
         except InvalidInput as error:
             raise Rejected(Code.E_CAPSULE, f"not a valid one-time capsule: {error}") from error
         if len(numbers) > 1:
@@ -242,23 +278,27 @@ class ShareReleaseHandler:
     async def _computed(
         self, entries: Sequence[ReleaseEntry], request: ShareRequest, holder: ShareHolder
     ) -> tuple[bytes, ...]:
-        def compute() -> tuple[float, tuple[bytes, ...]]:
-            began_s = time.thread_time()
-            shares = policy.shares_of(entries, recovery_release.capsules_of(request), holder, self.random)
-            return time.thread_time() - began_s, shares
-
+        capsules = recovery_release.capsules_of(request)
         try:
-            if self.threads == 0:
-                await trio.lowlevel.checkpoint()
-                spent_s, shares = compute()
-            else:
-                spent_s, shares = await trio.to_thread.run_sync(compute, limiter=self._limiter)
+            return await self._in_thread(lambda: policy.shares_of(entries, capsules, holder, self.random))
         except Refused as refusal:
             raise Rejected(
                 refusal.code, "an encrypted record key (capsule) belongs to another record or another key"
             ) from refusal
+
+    async def _in_thread(self, work: Callable[[], T]) -> T:
+        def timed() -> tuple[float, T]:
+            began_s = time.thread_time()
+            result = work()
+            return time.thread_time() - began_s, result
+
+        if self.threads == 0:
+            await trio.lowlevel.checkpoint()
+            spent_s, result = timed()
+        else:
+            spent_s, result = await trio.to_thread.run_sync(timed, limiter=self._limiter)
         self.metrics.node_cpu_seconds["release"].inc(spent_s)
-        return shares
+        return result
 
 
 def is_current(engine: Engine, started_at: Height) -> bool:

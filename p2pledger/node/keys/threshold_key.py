@@ -81,6 +81,7 @@ class ThresholdKeyTask:
                 self._wishes,
                 self.environment.transport.random_bytes,
                 begins=self.begins,
+                node=engine.me,
             )
 
     def holder_of(self, active: ActiveKey) -> LongTermHolder | None:

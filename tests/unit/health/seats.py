@@ -22,7 +22,7 @@ from p2pledger.health.threshold_key.key_keeper import (
 )
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code
-from p2pledger.primitives.ids import ValidatorId
+from p2pledger.primitives.ids import NodeId, ValidatorId
 from p2pledger.threshold.participant import seeded
 from tests.unit.execution.ledger import Ledger
 from tests.unit.health.ceremonies import keepers_of
@@ -61,6 +61,7 @@ class Seat:
             self.wishes,
             random,
             begins=self.begins,
+            node=NodeId(self.node.public),
         )
 
     def wish(self, wish: CeremonyRequest) -> None:

@@ -15,13 +15,15 @@ from p2pledger.engine.events import Now
 from p2pledger.engine.peer_activity import PeerActivity
 from p2pledger.engine.timers import Timers
 from p2pledger.health.consent.contracts import ConsentRevoke
-from p2pledger.health.key_release.deposits import DepositTable
+from p2pledger.health.key_release.deposits import DepositTable, newest_table
 from p2pledger.health.key_release.policy import ReleaseEntry, ReleaseRequest
-from p2pledger.health.threshold_key.contracts import ActiveKey
+from p2pledger.health.key_release.probe import probe_access, probe_label
+from p2pledger.health.threshold_key.contracts import ActiveKey, newest_key
 from p2pledger.messages import Status
 from p2pledger.network import api
 from p2pledger.network.clients import Session
 from p2pledger.network.dry_run_api import Foresee, JudgeAccess
+from p2pledger.network.share_api import ProbeShare
 from p2pledger.node.keys import share_release
 from p2pledger.node.keys.share_release import ShareReleaseHandler, is_current
 from p2pledger.node.monitoring.metrics import make_metrics
@@ -30,7 +32,8 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16, Epoch, Height, NodeId, ValidatorId, View
 from p2pledger.threshold.dkg import CeremonyId
-from p2pledger.threshold.long_term import LongTermHolder
+from p2pledger.threshold.encryption import BoxSecret
+from p2pledger.threshold.long_term import LongTerm, LongTermHolder
 from p2pledger.threshold.one_time import OneTimeHolder
 from tests.unit.execution.ledger import id16, key
 from tests.unit.health.ceremonies import hold
@@ -336,3 +339,32 @@ def test_strangers_heights_do_not_count(node: Node, chart: Chart) -> None:
     for at in range(3):
         node.tip.peer_activity.on_peer_message(NodeId(bytes([at]) * 32), Status(Epoch(0), View(0), True, Height(2**40)))
     assert is_current(node.tip, Height(0))  # type: ignore[arg-type]
+
+
+# Probes
+
+
+@pytest.mark.parametrize("kind", [Chart, OneTimeChart])
+async def test_a_probe_opens_nothing_but_itself(kind: type[Chart]) -> None:
+    """I-1: a member gets shares without an access, but never for the capsule of a record."""
+    chart = kind()
+    node, opening, reader = Node(chart), chart.opening(0), BoxSecret(bytes(range(32)))
+    state, epoch = chart.world.state, opening.key_epoch
+    release = LongTerm(newest_key(state).key) if epoch else newest_table(state).release
+    label = probe_label(chart.world.chain, epoch)
+    probe = ProbeShare(1, epoch, release.wrap(b"s" * 32, label, chart.random), reader.public)
+    shares = {}
+    for node.keeper in chart.keepers[:3]:
+        reply = await node.releasing.probe(by(BERG), probe)
+        shares[reply.index] = reply.shares[0]
+    assert release.open(probe.capsule, label, probe_access(reader.public), reader, shares).content_key == b"s" * 32
+    assert node.durable == []
+    for asker, question, code in (
+        (BERG, replace(probe, capsule=opening.capsule), Code.E_CAPSULE),
+        (BERG, replace(probe, capsule=b"junk"), Code.E_CAPSULE),
+        (BERG, replace(probe, reader=bytes(32)), Code.E_CAPSULE),
+        (DOCTOR, probe, Code.E_ROLE),
+    ):
+        with pytest.raises(Rejected) as refused:
+            await node.releasing.probe(by(asker), question)
+        assert refused.value.code == code
