@@ -201,6 +201,8 @@ class _Known:
     free_ms: int = 0
     """The earliest time at which to try it again."""
     failure: str = ""
+    listed: str = ""
+    """The address in our settings, if any. After each failure, `address` alternates between it and the published one."""
 
 
 @dataclass(slots=True)
@@ -246,11 +248,12 @@ class ObserverSources:
         """Set the nodes that the settings tell this observer to follow, with their addresses."""
         for node, known in self._known.items():
             known.is_own = node in own
+            known.listed = known.listed if known.is_own else ""
         for node, address in own.items():
             known = self._known.setdefault(node, _Known(address))
-            if known.address != address:
+            if (known.listed or known.address) != address:
                 known.address, known.free_ms, known.pause_ms = address, 0, PAUSE_MS
-            known.is_own = True
+            known.is_own, known.listed = True, address
 
     # Connecting
 
@@ -314,6 +317,9 @@ class ObserverSources:
         known = self._known[node]
         known.failure, known.free_ms = reason, now_ms + known.pause_ms
         known.pause_ms = min(2 * known.pause_ms, PAUSE_MS_MAX)
+        if known.is_own:
+            published = next((host.address for host in self.published if host.node == node), known.listed)
+            known.address = published if known.address == known.listed else known.listed
         if known.pause_ms == PAUSE_MS_MAX and not known.is_own:
             del self._known[node]
 

@@ -200,7 +200,7 @@ class ConsortiumDiagnosis:
                 yield DoctorFinding(
                     member,
                     f"its node answers this client, but {', '.join(reporters)} cannot reach it",
-                    "open its peer-to-peer port, and check its address in the other nodes' 'p2p.peers' setting",
+                    "open its peer-to-peer port; if it has moved, run 'p2pledger member publish' in its home",
                     reporters,
                 )
             else:
@@ -314,7 +314,7 @@ class ConsortiumDiagnosis:
                     told[pair] = (one.organisation, reporter, one.failure)
         for member, reporter, failure in told.values():
             words = f"its node has no direct connection to {reporter}'s, so other nodes relay their messages"
-            remedy = "open the peer-to-peer ports between the two, and check their addresses in 'p2p.peers'"
+            remedy = "open the peer-to-peer ports between the two; one that has moved runs 'p2pledger member publish'"
             yield DoctorFinding(member, f"{words}: {failure}" if failure else words, remedy)
 
     def _differing_settings(self) -> list[DoctorFinding]:

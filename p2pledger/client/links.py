@@ -27,6 +27,8 @@ class Node:
     key: NodeId
     name: str = field(default="", compare=False)
     """The name of the member that runs the node, for messages. The function `named` fills it in."""
+    fallback: tuple[str, int] | None = field(default=None, compare=False, repr=False)
+    """A second address, which is tried when the first one fails."""
 
     def __str__(self) -> str:
         return f"{self.name or f'node {self.key[:4].hex()}'} at {self.host}:{self.port}"

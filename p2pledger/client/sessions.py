@@ -65,6 +65,8 @@ class Sessions:
         self._lanes: dict[tuple[NodeId, bytes], list[_Lane]] = {}
         """Connections by node and account, least recently used first."""
         self._opening = defaultdict["Node", trio.Lock](trio.Lock)
+        self._suspect: dict[NodeId, tuple[str, int]] = {}
+        """For each node, the address to try last."""
         self._alone_until: dict[NodeId, float] = {}
         """For each node that does not support shared connections, when to try again."""
         self._understood: set[NodeId] = set()
@@ -124,7 +126,7 @@ class Sessions:
                 if lane is None:
                     self._make_room(node, account)
                     try:
-                        lane = await self._nursery.start(self._hold, node, account)
+                        lane = await self._open(node, account)
                     except (Unavailable, PeerFault):
                         self.unreachable[node] = trio.current_time()
                         raise
@@ -165,9 +167,27 @@ class Sessions:
         for lane in self._lanes.pop(resting):
             lane.scope.cancel()
 
-    async def _hold(self, node: "Node", account: SigningKey, task_status: trio.TaskStatus[_Lane]) -> None:
+    async def _open(self, node: "Node", account: SigningKey) -> _Lane:
+        """Open a connection. A node's two addresses take turns, because a dead one may use up the caller's patience."""
+        addresses = [(node.host, node.port), *([] if node.fallback is None else [node.fallback])]
+        if self._suspect.get(node.key) == addresses[0]:
+            addresses.reverse()
+        self._suspect[node.key] = addresses[0]
+        try:
+            lane: _Lane = await self._nursery.start(self._hold, addresses[0], node.key, account)
+        except (Unavailable, PeerFault):
+            if len(addresses) == 1:
+                raise
+            lane = await self._nursery.start(self._hold, addresses[1], node.key, account)
+        else:
+            self._suspect[node.key] = addresses[-1]
+        return lane
+
+    async def _hold(
+        self, address: tuple[str, int], key: NodeId, account: SigningKey, task_status: trio.TaskStatus[_Lane]
+    ) -> None:
         with trio.CancelScope() as scope:
-            opened = connect(node.host, node.port, node.key, account, self._chain, self._transport)
+            opened = connect(*address, key, account, self._chain, self._transport)
             async with opened as connection:
                 self.has_connected = True
                 task_status.started(_Lane(connection, scope))

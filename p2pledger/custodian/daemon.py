@@ -37,7 +37,7 @@ from p2pledger.health.records.batches import RecordedBatch
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.integrity import IntegrityAlert
 from p2pledger.network.port import ClientCounters
-from p2pledger.node.config import Address
+from p2pledger.node.config import UNLISTED, Address
 from p2pledger.node.home.disk_space import has_room
 from p2pledger.node.home.home import Home
 from p2pledger.node.monitoring.ops_server import HealthBoard, HealthFacts, OpsServer
@@ -104,7 +104,10 @@ def holders_of(home: Home) -> list[VaultAddress]:
     found = []
     for node, address, member in _holders(home):
         name = f"node {node[:4].hex()}" if member is None else member.name
-        found.append(VaultAddress(name, address.host, address.port, node))
+        at = None if member is None else member.addresses.vault
+        published = None if at is None else Address(at.host, at.port)
+        first = published if address == UNLISTED and published is not None else address
+        found.append(VaultAddress(name, first.host, first.port, node, None if published == first else published))
     return found
 
 
@@ -269,6 +272,7 @@ class VaultProcess:
                     ) from error
                 nursery.start_soon(self._raise_alarms)
                 nursery.start_soon(self._follow_members)
+                nursery.start_soon(self._follow_address_book)
                 nursery.start_soon(self._follow_account)
                 if self._briefers:
                     nursery.start_soon(self._update_failover_replicas)
@@ -313,8 +317,20 @@ class VaultProcess:
             await self._node.refresh_address_book()
             self.reload_members()
 
+    async def _follow_address_book(self) -> None:
+        """Notice quickly when the node in this home has learnt that a member has moved."""
+        known = None
+        while True:
+            await trio.sleep(POST_EVERY_S)
+            with suppress(OSError):  # There is no such file before the first change.
+                changed = self.home.layout.address_book.stat().st_mtime_ns
+                if changed != known:
+                    known = changed
+                    self.reload_members()
+
     def reload_members(self) -> None:
-        """Reload the custodians' and our replica holders' keys from the caches in the home directory."""
+        """Reload the members' keys and addresses from the caches in the home directory."""
+        self._node.follow_addresses(_members(self.home)[0])
         self.members.clear()
         self.members.update((node, one) for node, one in custodians(self.home).items() if node != self.home.node)
         self.replicas.holders = tuple(holders_of(self.home))

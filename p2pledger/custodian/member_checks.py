@@ -3,6 +3,7 @@
 from collections.abc import Awaitable, Callable
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.address_checks import check_addresses
 from p2pledger.custodian.checkup import Checkup
 from p2pledger.custodian.record_checks import check_records
 from p2pledger.node.home.home import Home
@@ -12,7 +13,10 @@ MemberCheck = Callable[[Home, LedgerClient | None, int], Awaitable[Checkup]]
 organisation's keys. A check limits its own waiting, and reports its failures instead of raising them.
 """
 
-CHECKS: tuple[MemberCheck, ...] = (check_records,)
+CHECKS: tuple[MemberCheck, ...] = (
+    check_records,
+    check_addresses,
+)
 
 
 async def check_member(home: Home, ledger: LedgerClient | None, now_ms: int) -> list[Checkup]:

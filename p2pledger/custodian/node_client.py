@@ -5,11 +5,13 @@ It acts as the organisation and keeps its connections open.
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
 from time import time
 from typing import TypeVar
 
 import trio
 
+from p2pledger.chain.address_book import AddressBook
 from p2pledger.client.discovery import fetch_address_book
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.ledger import LedgerClient
@@ -71,6 +73,16 @@ class OwnNode:
             self._watching = trio.CancelScope()
             self._nursery.start_soon(_watch, NodeWatch(self._ledger, address), self._watching)
         return self._ledger
+
+    def follow_addresses(self, book: AddressBook) -> None:
+        """Use the members' published addresses wherever those in `vault.nodes` fail."""
+        published = {one.node: (at.host, at.port) for one in book.contacts if (at := one.addresses.client)}
+        moved = {node.key for node in self._others if published.get(node.key) != (node.host, node.port)}
+        others = [
+            replace(node, fallback=published.get(node.key) if node.key in moved else None) for node in self._others
+        ]
+        if [node.fallback for node in others] != [node.fallback for node in self._others]:
+            self._others, self._ledger = others, None
 
     def now_ms(self) -> int:
         """Return this machine's time, which is available even while the node is down."""

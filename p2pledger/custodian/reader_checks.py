@@ -35,12 +35,6 @@ async def own_publication(home: Home, ledger: LedgerClient) -> Publication | Non
     return decode_publication(await ledger.current(keys.addresses(home.card.organisation)))
 
 
-def outdated_publication(home: Home, published: Publication) -> list[DoctorFinding]:
-    """Report published addresses that belong to another of the member's machines."""
-    reason = "its published addresses are those of another machine, so readers do not come to this vault"
-    return [DoctorFinding(home.card.name, reason, _PUBLISH)] if published.node != home.node else []
-
-
 async def unreachable_publication(home: Home, published: Publication) -> list[DoctorFinding]:
     """Report a published vault address that does not lead from this machine to the vault."""
     at = published.addresses.vault

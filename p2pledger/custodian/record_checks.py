@@ -62,9 +62,7 @@ async def _check_readers(health: Checkup, home: Home, ledger: LedgerClient) -> N
     """Follow a reader's path. Firewalls may treat this machine differently, so what is out of reach is only a note."""
     try:
         published = await reader_checks.own_publication(home, ledger)
-        if published is not None and (outdated := reader_checks.outdated_publication(home, published)):
-            health.findings += outdated
-        elif published is not None:
+        if published is not None and published.node == home.node:
             health.remarks += await reader_checks.unreachable_publication(home, published)
         health.remarks += await reader_checks.unreachable_validators(ledger)
     except P2PLedgerError as error:
@@ -165,7 +163,7 @@ async def _check_vault(health: Checkup, home: Home, roots: Mapping[bytes, bytes]
     with trio.move_on_after(_ANSWER_S) as waited:
         for one in await replicas_of(home, vault).audit(objects, len(objects)):
             if one.failure:
-                remedy = "ask that member to check its vault service, and check its address in 'vault.replicas'"
+                remedy = "ask that member to check its vault service, and to run 'member publish' if it has moved"
                 health.fail(f"its replica at {one.holder} does not answer: {one.failure}", remedy)
             elif one.missing:
                 health.fail(f"its replica at {one.holder} has lost records", "run 'p2pledger vault repair'")

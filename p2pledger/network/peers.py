@@ -58,6 +58,8 @@ class Peer:
 
     certificate: bytes
     address: Address | None = None
+    fallback: Address | None = None
+    """A second address, which is dialled whenever the first one fails."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -284,6 +286,17 @@ class PeerLinks:
         self._dialers.discard((node, address))
 
     async def _dial_once(self, node: NodeId, address: Address) -> None:
+        peer = self._peers.get(node)
+        fallback = None if peer is None else peer.fallback
+        failure = await self._dial_at(node, address)
+        if failure is not None and fallback is not None and node not in self._links:
+            second = await self._dial_at(node, fallback)
+            failure = None if second is None else f"{failure}; at its published address: {second}"
+        if failure is not None:
+            await self._fail(node, failure)
+
+    async def _dial_at(self, node: NodeId, address: Address) -> str | None:
+        """Dial one address, and run the link for as long as it lasts. Return the reason if there was no link."""
         try:
             with trio.fail_after(limits.HANDSHAKE_S_MAX):
                 self._check_quarantine(node)
@@ -297,14 +310,14 @@ class PeerLinks:
                     raise
         except (*_ENDS_A_CONNECTION, trio.TooSlowError) as error:
             too_slow = isinstance(error, trio.TooSlowError)
-            await self._fail(node, f"no link within {limits.HANDSHAKE_S_MAX:g} s" if too_slow else tls_reason(error))
-            return
+            return f"no link within {limits.HANDSHAKE_S_MAX:g} s" if too_slow else tls_reason(error)
         metered.trust()
         self.hosts[node] = address[0]
         try:
             await self._run_link(secured.stream, node, dialer=self.node)
         finally:
             await trio.aclose_forcefully(secured.stream)
+        return None
 
     async def _fail(self, node: NodeId, reason: str) -> None:
         self.counters.handshakes_failed += 1

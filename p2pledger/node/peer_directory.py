@@ -1,6 +1,7 @@
 """Keep the list of peers up to date: the founders from the genesis, and later members from the chain's state.
 
-A peer's address comes from `p2p.peers` or, if it is not listed there, from what its member has published.
+A peer's address comes from `p2p.peers`. If it is not listed there, or that address fails, the node dials what the peer's
+member has published.
 """
 
 from collections.abc import Callable, Mapping
@@ -142,8 +143,13 @@ class PeerDirectory:
                     listed.setdefault(current.node, listed.pop(card.node))
             elif card.node in addresses and not home.is_founder:
                 certificates[card.node] = card.certificate
+        fallbacks = {node: at for node, at in addresses.items() if listed.get(node, at) != at}
         addresses |= listed
-        return {node: Peer(one, _pair(addresses, node)) for node, one in certificates.items() if node != home.node}
+        return {
+            node: Peer(certificate, _pair(addresses, node), _pair(fallbacks, node))
+            for node, certificate in certificates.items()
+            if node != home.node
+        }
 
 
 def validator_peers(home: Home, charter: EpochConfig) -> frozenset[NodeId]:

@@ -3,7 +3,7 @@ in flight.
 """
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from typing import TypeVar
 
@@ -15,7 +15,7 @@ from p2pledger.network.tracing import call_span
 from p2pledger.network.transport import TLS_TO_VAULTS
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import SigningKey
-from p2pledger.primitives.errors import Code, InvalidInput, PeerFault
+from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, Unavailable
 from p2pledger.primitives.ids import ChainId, NodeId
 from p2pledger.vault.custodian_wire import CustodianRequest
 from p2pledger.vault.wire import ANSWER, MEMBER_FRAME_BYTES_MAX, QUESTION, Answer, Failed, Question
@@ -35,9 +35,11 @@ class VaultAddress:
     host: str
     port: int
     node: NodeId
+    fallback: tuple[str, int] | None = None
+    """The address that its organisation has published, if that is another one. It is tried when the first fails."""
 
     def __str__(self) -> str:
-        return f"the vault of {self.name} at {self.host}:{self.port}"
+        return f"the vault of {self.name} at {self.host}:{self.port}" if self.host else f"the vault of {self.name}"
 
 
 @asynccontextmanager
@@ -47,10 +49,25 @@ async def open_vault(address: VaultAddress, key: SigningKey, chain: ChainId) -> 
     Raises Unavailable if the vault is unreachable or full, PeerFault if it has another key or chain, and Rejected if it
     does not accept us.
     """
-    where, transport = str(address), TLS_TO_VAULTS
-    opened = authenticated(where, address.host, address.port, address.node, key, chain, transport)
-    async with opened as (stream, _, speaker):
-        yield VaultConnection(address, stream, speaker)
+    if not address.host:
+        raise Unavailable(f"{address} has no known address: ask that member to run 'p2pledger member publish'")
+    async with AsyncExitStack() as stack:
+
+        async def connect(at: VaultAddress) -> VaultConnection:
+            opened = authenticated(str(at), at.host, at.port, at.node, key, chain, TLS_TO_VAULTS)
+            stream, _, speaker = await stack.enter_async_context(opened)
+            return VaultConnection(at, stream, speaker)
+
+        try:
+            connection = await connect(address)
+        except (Unavailable, PeerFault) as first:
+            if address.fallback is None:
+                raise
+            try:
+                connection = await connect(VaultAddress(address.name, *address.fallback, address.node))
+            except (Unavailable, PeerFault) as second:
+                raise Unavailable(f"{first}; and at its published address, {second}") from second
+        yield connection
 
 
 class VaultConnection:

@@ -57,6 +57,16 @@ async def linked(nursery: trio.Nursery, **settings: object) -> tuple[PeerLinks, 
     return ours, theirs
 
 
+@pytest.mark.parametrize("old_address", ["is closed", "has another node"])
+async def test_a_peer_that_has_moved_is_dialled_at_its_second_address(nursery: trio.Nursery, old_address: str) -> None:
+    old = 1 if old_address == "is closed" else await listen(nursery, C.links([A]))
+    moved = Peer(B.certificate, (HOST, old), (HOST, await listen(nursery, B.links([A]))))
+    ours = PeerLinks(A.key, A.certificate, CHAIN, {B.node: moved, C.node: C.peer()}, settings=FAST)
+    await listen(nursery, ours)
+    assert await next_of(ours, Connected) == Connected(B.node)
+    assert ours.failures == {}
+
+
 async def bodies_of(links: PeerLinks, count: int) -> list[bytes]:
     bodies: list[bytes] = []
     while len(bodies) < count:

@@ -39,10 +39,11 @@ def diagnose(connection: Connection, show: Shown, rounds: int | None = 1, every_
         return ConsortiumDiagnosis([_with_local_cause(home, one) for one in (*silent, *visits)], founding.names)
 
     async def main() -> None:
-        if not nodes:
+        asked = nodes if home is None else [*nodes, *await _substitutes(connection, home, nodes)]
+        if not asked:
             await show(diagnosis_of([]), None)
             return
-        async with open_ledger(founding, nodes, account, epochs=epochs) as ledger:
+        async with open_ledger(founding, asked, account, epochs=epochs) as ledger:
             done = 0
             while True:
                 visits = await survey_nodes(ledger)
@@ -67,6 +68,30 @@ def _nodes(connection: Connection, home: "Home | None") -> "tuple[list[Node], li
         return [own_node(home), *nodes], []
     except Unreachable as error:
         return nodes, [NodeSurvey(Node("localhost", 0, home.node, home.card.name), failure=str(error))]
+
+
+async def _substitutes(connection: Connection, home: "Home", nodes: "list[Node]") -> "list[Node]":
+    """Return the other validators that answer at a published address, if none of `nodes` answers."""
+    import trio
+
+    from p2pledger.client.discovery import presented_keys
+    from p2pledger.client.links import Node
+    from p2pledger.client.node_survey import VISIT_S_MAX
+
+    book, validators = connection.locator().book, connection.epochs().charters.newest.validators
+    known = {home.node, *(node.key for node in nodes)}
+    others = [
+        Node(at.host, at.port, one.node, one.name)
+        for one in book.contacts
+        if (at := one.addresses.client) and validators.of_node(one.node) and one.node not in known
+    ]
+    if not others:
+        return []
+    with trio.move_on_after(VISIT_S_MAX):
+        if await presented_keys([(node.host, node.port) for node in nodes]):
+            return []
+    presented = await presented_keys([(node.host, node.port) for node in others])
+    return [node for node in others if presented.get((node.host, node.port)) == node.key]
 
 
 def _with_local_cause(home: "Home | None", visit: "NodeSurvey") -> "NodeSurvey":

@@ -1,7 +1,5 @@
 """`p2pledger member publish` and `member addresses`: the members' network addresses on the chain."""
 
-import json
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -99,6 +97,7 @@ def _row(name: str, addresses: "Addresses") -> dict[str, Any]:
 def _listening(home: "Home", host: str) -> dict[str, str]:
     """Return the addresses at `host` of the services that can be reached there, by service."""
     from p2pledger.chain.addresses import Endpoint
+    from p2pledger.custodian.address_checks import bound_port
     from p2pledger.node.config import Address
 
     config, host = home.config, host.strip("[]")
@@ -116,17 +115,9 @@ def _listening(home: "Home", host: str) -> dict[str, str]:
             found[service] = advertise
         elif listen:
             address = Address.parse(listen)
-            port = address.port or _bound_port(home, service)
+            port = address.port or bound_port(home, service)
             if port and (is_local or not address.is_loopback):
                 found[service] = str(Address(host, port))
             else:
                 say(f"{service} is not published, because other machines cannot reach {service}.listen = {listen!r}")
     return found
-
-
-def _bound_port(home: "Home", service: str) -> int:
-    """Return the port that a service with port 0 in its settings has bound, or 0 if it has not started."""
-    file = home.layout.vault_ports if service == "vault" else home.layout.ports
-    with suppress(OSError, ValueError, KeyError, TypeError):
-        return int(json.loads(file.read_text())[service])
-    return 0

@@ -54,9 +54,10 @@ class _OtherChecks:
 def doctor(connection: Connection, certificates: tuple[str, ...], gateways: tuple[Path, ...]) -> None:
     """Find out whether the chain advances and records can be opened, and what to do if not.
 
-    The command queries this home's node, the nodes in --node, and all other nodes that they know. It also checks this
-    member's account, key share, vault, replicas and backups. It exits with status 0 if all is well, 1 if something is
-    wrong, and 3 if no node answers.
+    The command queries this home's node, the nodes in --node, and all other nodes that they know. If none of those
+    answers, it tries the members' published addresses. It also checks the validators' key shares, and this member's
+    account, addresses, vault, replicas and backups. It exits with status 0 if all is well, 1 if something is wrong, and
+    3 if no node answers.
 
     \b
     Example:

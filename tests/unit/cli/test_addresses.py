@@ -119,3 +119,27 @@ def test_a_name_still_works_after_the_only_listed_node_was_replaced(town: Town) 
 def test_the_environment_lists_addresses_with_and_without_names() -> None:
     listed = NodeAddressValue().split_envvar_value("a:1 b:2=City Hospital, c:3,d:4=Ward 7")
     assert listed == ["a:1", "b:2=City Hospital", "c:3", "d:4=Ward 7"]
+
+
+def test_doctor_fails_while_the_published_addresses_are_old_ones(town: Town, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An address that is silent from here passes if the settings explain it, as they do behind NAT."""
+    town.homes[0].layout.lock.touch()
+    own, doctor = town.as_organisation(), ("doctor", "--home", town.home())
+    closed = 1
+    with served(town.chain, town.homes[1]) as other:
+        for old in (closed, other):
+            run("member", "publish", "--client", f"127.0.0.1:{old}", *own)
+            assert f"do not lead to this machine: client 127.0.0.1:{old}" in run(*doctor, expect=1).stdout
+        run("member", "publish", "--client", f"127.0.0.1:{town.port}", "--p2p", f"127.0.0.1:{closed}", *own)
+        monkeypatch.setenv("P2PLEDGER_P2P__ADVERTISE", f"127.0.0.2:{closed}")
+        assert f"do not lead to this machine: p2p 127.0.0.1:{closed}" in run(*doctor, expect=1).stdout
+        monkeypatch.setenv("P2PLEDGER_P2P__ADVERTISE", f"127.0.0.1:{closed}")
+        run(*doctor)
+
+
+def test_doctor_asks_the_published_addresses_while_its_own_node_is_down(town: Town) -> None:
+    run("member", "publish", "--client", f"127.0.0.1:{town.port}", *town.as_organisation())
+    run("member", "addresses", *town.as_organisation(NAMES[1]))
+    report = json.loads(run("doctor", "--home", town.home(NAMES[1]), "--output", "json", expect=1).stdout)
+    assert report["chain"] == "moves"
+    assert [one["member"] for one in report["findings"]] == [NAMES[1]]

@@ -39,3 +39,13 @@ async def test_nodes_that_are_all_slow_to_connect_are_still_used() -> None:
     chain = Chain()
     async with client_of(chain, [HonestNode(chain) for _ in range(2)], BERG, ClientTimeouts(head_start_s=0)) as client:
         assert (await client.whoami()).role == "organisation"
+
+
+async def test_a_node_that_has_moved_is_reached_at_its_second_address() -> None:
+    chain = Chain()
+    async with client_of(chain, [HonestNode(chain)], BERG) as direct:
+        (node,) = direct.nodes
+        moved = Node(node.host, 1, node.key, fallback=(node.host, node.port))
+        async with open_ledger(chain.founding, [moved], BERG) as ledger:
+            assert (await ledger.whoami()).role == "organisation"
+            assert not ledger.unreachable

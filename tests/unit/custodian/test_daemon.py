@@ -6,6 +6,8 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from p2pledger.chain.address_book import AddressBook, Contact
+from p2pledger.chain.addresses import Addresses, Endpoint
 from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.client.epochs import _MARK
 from p2pledger.client.links import Node as NodeAddress
@@ -29,6 +31,7 @@ from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code, ConfigError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Epoch, Height, NodeId, View
 from p2pledger.records.vault import Vault
+from p2pledger.storage.address_book import update_address_book
 from p2pledger.storage.files import put_private
 from p2pledger.vault.connection import VaultAddress, open_vault
 from p2pledger.vault.objects import DirectoryStore
@@ -93,6 +96,37 @@ def test_replicas_are_members_by_name(roots: list[Path]) -> None:
     assert holders_of(first) == [VaultAddress(second.card.name, "10.0.0.2", 7423, second.node)]
     assert first.config.vault_copies == 2
     assert len(replicas_of(first, Vault(own_store(first), CUSTODIAN.box)).holders) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("listed", "before", "after"),
+    [
+        ("", ("", 0, None), ("127.0.0.1", 3, None)),
+        ("127.0.0.1:1", ("127.0.0.1", 1, None), ("127.0.0.1", 1, ("127.0.0.1", 3))),
+    ],
+)
+async def test_a_running_service_finds_a_holder_that_has_moved(roots: list[Path], listed, before, after) -> None:
+    second = Home.load(roots[1], {})
+    others = {"P2PLEDGER_VAULT__REPLICAS": f"{second.card.name}={listed}"}
+    home = Home.load(roots[0], ANY | others | {"P2PLEDGER_VAULT__NODES": f"{second.card.name}=127.0.0.1:2"})
+    process = process_of(home)
+
+    def holder():
+        (one,) = process.replicas.holders
+        return one.host, one.port, one.fallback
+
+    async with process._node.reached(), trio.open_nursery() as nursery:
+        await nursery.start(process.run)
+        assert holder() == before
+        addresses = Addresses(vault=Endpoint.parse("127.0.0.1:3"), client=Endpoint.parse("127.0.0.1:4"))
+        moved = Contact(second.card.organisation, second.card.name, second.node, Height(5), addresses, Height(5))
+        update_address_book(home.layout.address_book, home.founding, AddressBook((moved,)))
+        with trio.fail_after(30):
+            while holder() != after:
+                await trio.sleep(0.05)
+        assert [node.fallback for node in process._node.ledger.nodes] == [None, ("127.0.0.1", 4)]
+        nursery.cancel_scope.cancel()
 
 
 def test_a_member_with_another_machine_keeps_copies_as_before(roots: list[Path]) -> None:

@@ -156,6 +156,18 @@ def test_one_source_is_of_the_settings() -> None:
     assert [host.node for host in sources.due(PASS_MS, WALL_MS, ())] == [OBSERVERS[6]]
 
 
+def test_a_listed_source_that_fails_is_also_tried_at_its_published_address() -> None:
+    sources, source = ObserverSources(OBSERVERS[7], lambda _: 0), OBSERVERS[0]
+    sources.settle({source: "old:1"})
+    sources.published = (ServingNode(source, "new:1"),)
+    tried = []
+    for attempt in range(3):
+        sources.settle({source: "old:1"})
+        tried += [host.address for host in sources.due(attempt * PASS_MS, WALL_MS, ())]
+        sources.failed(source, "refused", attempt * PASS_MS)
+    assert tried == ["old:1", "new:1", "old:1"]
+
+
 def test_a_source_that_stays_behind_is_left() -> None:
     """A quiet chain is no reason: there the others have no more to show."""
     sources = following(0, 1, 2)

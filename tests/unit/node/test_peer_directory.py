@@ -113,7 +113,7 @@ def test_a_former_member_stays_linked_unless_it_is_suspended(members: list[Home]
     assert new.node not in seen_by(first, staying, [old, new], epochs=epochs, suspended=[new.organisation])
 
 
-def test_a_published_address_is_dialed_unless_the_settings_have_another(members: list[Home], tmp_path: Path) -> None:
+def test_a_published_address_is_dialed_after_the_one_in_the_settings(members: list[Home], tmp_path: Path) -> None:
     """The node also records the later member's name, so that the settings can use it."""
     first, second, *_ = members
     clinic = CandidateValidator.of(init_member(tmp_path / "clinic", "Clinic", "hospital"))
@@ -124,6 +124,7 @@ def test_a_published_address_is_dialed_unless_the_settings_have_another(members:
     }
     peers = seen_by(first, everybody, [clinic], published=published)
     assert [peers[one.node].address for one in (clinic, second)] == [("clinic.example", 7420), ("127.0.0.1", 20_010)]
+    assert [peers[one.node].fallback for one in (clinic, second)] == [None, ("second.example", 7420)]
     config = first.layout.config
     config.write_text(config.read_text().replace("[p2p.peers]", '[p2p.peers]\nClinic = "tunnel.example:7420"'))
     peers = seen_by(Home.load(first.layout.root, {}), everybody, [clinic], published=published)

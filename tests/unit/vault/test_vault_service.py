@@ -52,6 +52,21 @@ async def test_only_the_pinned_key_is_talked_to(tal: Holder) -> None:
                 pass
 
 
+async def test_a_vault_that_has_moved_is_reached_at_its_published_address(tal: Holder, tmp_path: Path) -> None:
+    async with tal.up() as new, Holder("See", tmp_path).up() as other:
+        for old_port in (1, other.port):
+            moved = VaultAddress("Tal", HOST, old_port, new.node, (HOST, new.port))
+            async with open_vault(moved, OWNER.key, CHAIN) as connection:
+                await works(connection)
+        for address, words in (
+            (VaultAddress("Tal", HOST, 1, new.node, (HOST, other.port)), "and at its published address"),
+            (VaultAddress("Tal", "", 0, new.node), "ask that member to run 'p2pledger member publish'"),
+        ):
+            with pytest.raises(Unavailable, match=words):
+                async with open_vault(address, OWNER.key, CHAIN):
+                    pass
+
+
 async def test_the_port_is_no_client_port(tal: Holder) -> None:
     """Another protocol name: what was begun for one port is never good for the other."""
     async with tal.up() as address:
