@@ -19,9 +19,10 @@ AGREEMENT, CERTIFIED, STATUS, INQUIRY, INQUIRY_ANSWER, HEADER_REPLY, RANGE_REPLY
 SEAL_REQUEST = 20
 CLIENT_ADDRESS = 200
 LINE_MESSAGES = range(150, 155)
+SHARES_HELD = 240
 EVIDENCE_OPERATION = 100
 """The tag of the operation with which a validator's node submits evidence of equivocation (P14)."""
-OTHER_DUTIES = frozenset((*range(40, 48), 103))
+OTHER_DUTIES = frozenset((*range(40, 49), 103))
 """The tags of the other operations that nodes send on their own: key generation, release reports and readiness."""
 VIEW_RECORD, VOTE_RECORD, LOCK_RECORD, BLOCK_RECORD, HALT_RECORD, EVIDENCE_RECORD, FORK_RECORD = range(1, 8)
 """Kinds of journal records."""
@@ -250,7 +251,7 @@ class Reader:
                 return ParsedWireMessage(kind, votes, headers=(*sent, *(header_of(each) for each in listed(tail))))
             case 14:
                 return self._relayed(array(value, 6))
-            case _ if 1 <= kind <= 17 or kind in (SEAL_REQUEST, CLIENT_ADDRESS, *LINE_MESSAGES):
+            case _ if 1 <= kind <= 17 or kind in (SEAL_REQUEST, CLIENT_ADDRESS, SHARES_HELD, *LINE_MESSAGES):
                 return ParsedWireMessage(kind)
             case _:
                 raise Unreadable(f"unknown kind of message: {kind}")
