@@ -202,7 +202,7 @@ class _Known:
     """The earliest time at which to try it again."""
     failure: str = ""
     listed: str = ""
-    """The address in our settings, if any. After each failure, `address` alternates between it and the published one."""
+    """The address in our settings, if any. After each failure, it takes turns with the published one as `address`."""
 
 
 @dataclass(slots=True)

@@ -27,7 +27,7 @@ class ShareCountsReply(Record, frozen=True, tag=241):
 
 
 class ProbeShare(Record, frozen=True, tag=242):
-    """Get the node's decryption share for a probe, a capsule that protects nothing. Members only. Reply: SharesReply."""
+    """Get a decryption share for a probe, a capsule that protects nothing. Members only. Reply: SharesReply."""
 
     id: U64
     key_epoch: U64

@@ -1,6 +1,6 @@
 """Keep the list of peers up to date: the founders from the genesis, and later members from the chain's state.
 
-A peer's address comes from `p2p.peers`. If it is not listed there, or that address fails, the node dials what the peer's
+A peer's address comes from `p2p.peers`. If it is not listed there, or that address fails, the node dials what its
 member has published.
 """
 
