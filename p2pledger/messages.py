@@ -107,6 +107,10 @@ SHARES_WANTED = BlockHash(sha256(b"p2pledger/shares-wanted/1"))
 """A HeaderRequest with this hash asks for `SharesHeld`. Release 0.3.0 would drop the link on a new message."""
 
 
+LINES_HELD = BlockHash(sha256(b"p2pledger/lines-held/1"))
+"""A HeaderRequest with this hash asks for `LinesHeld`. Release 0.3.0 ignores it."""
+
+
 class HeaderRequest(Record, frozen=True, tag=9):
     """A request for the header with this hash. Reserved hashes make other requests; see docs/reference/formats.md."""
 
@@ -330,7 +334,7 @@ class SealRequest(Record, frozen=True, tag=20):
 
 
 class LinesRequest(Record, frozen=True, tag=150):
-    """A request for log lines that the sender lacks. It is sent only under protocol version 3 or later."""
+    """A request for log lines, from protocol version 3 on, to a node that has not sent `LinesHeld`."""
 
     chunks: Annotated[tuple[tuple[StateKey, U64], ...], Meta(max_length=limits.LOG_CHUNKS_MAX)]
     """Each is a log's name and a line's number, and asks for that line's chunk up to that line."""
@@ -348,6 +352,59 @@ class LinesReply(Record, frozen=True, tag=151):
     """Those of the requested chunks that the sender has, or the first few of them."""
 
     chunks: Annotated[tuple[LogChunk, ...], Meta(max_length=limits.LOG_CHUNKS_MAX)]
+
+
+class LinesHeld(Record, frozen=True, tag=152):
+    """How complete the sender's logs are. It is sent only to a node that has asked for it."""
+
+    missing: U64
+    """The number of lines that the sender has yet to fetch."""
+    lost: U64
+    """The number of further lines that it lacks, and that its operator has accepted as lost."""
+    is_counted: bool
+    """False while it may lack more, because it is still checking its logs or fetching blocks."""
+
+
+LineNumber = Annotated[int, Meta(ge=1, lt=2**37)]
+"""The number of a line in its log. The limit is what the key of a pack can hold."""
+LineSpan: TypeAlias = tuple[StateKey, LineNumber, LineNumber]
+"""A log's name, and the numbers of a first and a last line within one chunk."""
+
+
+class ChunksRequest(Record, frozen=True, tag=153):
+    """A request for log lines that the sender lacks. It is sent only to a node that has sent `LinesHeld`."""
+
+    serial: U64
+    spans: Annotated[tuple[LineSpan, ...], Meta(max_length=limits.LOG_CHUNKS_MAX)]
+
+
+class ChunkCopy(Record, frozen=True):
+    """Whatever the sender has of the requested span that ends with line `last`."""
+
+    log: StateKey
+    last: LineNumber
+    pack: bytes
+    """The chunk's first lines as the sender has packed them, or nothing."""
+    lines: Annotated[tuple[tuple[LineNumber, bytes], ...], Meta(max_length=limits.LOG_CHUNK_LINES)]
+    """The other lines, each with its number."""
+
+
+class ChunkCopies(Record, frozen=True):
+    """Copies of chunks, with the values that their packs refer to."""
+
+    chunks: Annotated[tuple[ChunkCopy, ...], Meta(max_length=limits.LOG_CHUNKS_MAX)]
+    shared: Annotated[tuple[tuple[bytes, bytes], ...], Meta(max_length=2 * limits.LOG_COPY_LINES)]
+    """Each value's id, and the value."""
+
+
+class ChunksReply(Record, frozen=True, tag=154):
+    """One copy for each of the first spans in a `ChunksRequest`."""
+
+    serial: U64
+    copies: ChunkCopies
+
+
+LineMessage: TypeAlias = LinesRequest | LinesReply | LinesHeld | ChunksRequest | ChunksReply
 
 
 class ClientAddress(Record, frozen=True, tag=200):
@@ -388,11 +445,14 @@ PeerMessage: TypeAlias = (
     | SharesHeld
     | LinesRequest
     | LinesReply
+    | LinesHeld
+    | ChunksRequest
+    | ChunksReply
     | SealRequest
 )
 
 ObserverQuestion: TypeAlias = (
-    Status | HeaderRequest | RangeRequest | Transfer | ForwardRequest | LinesRequest | SealRequest
+    Status | HeaderRequest | RangeRequest | Transfer | ForwardRequest | LinesRequest | ChunksRequest | SealRequest
 )
 """The messages that an observer may send to the node that serves it."""
 

@@ -168,6 +168,12 @@ class Condition:
     """Why the node's remote signer does not answer, if the node uses one."""
     incomplete_logs: int = 0
     """The number of logs that are known to lack lines."""
+    missing_lines: int = 0
+    """The number of lines that are left to fetch."""
+    is_counting_lines: bool = False
+    """Whether more lines may be missing, because the node is still checking its logs."""
+    has_asked_everybody: bool = False
+    """Whether the node has asked all other validators for the missing lines, in vain."""
 
     @property
     def clock_limit_ms(self) -> int:
@@ -312,13 +318,8 @@ def _stores(condition: Condition) -> Iterator[Problem]:
             f"this machine's disk has {condition.scarce_mib} MiB left; the node will stop when it can no longer write",
             "free up disk space, or move the data to a larger disk",
         )
-    if condition.incomplete_logs:
-        yield Problem(
-            ProblemKind.LINES_MISSING,
-            f"this node lacks lines of {condition.incomplete_logs} or more logs, and refuses to show those logs",
-            "wait while it fetches them from other members; if this does not end, install a snapshot of a node or a "
-            "backup that has them ('p2pledger node snapshot')",
-        )
+    if condition.missing_lines:
+        yield _lines_missing(condition)
     if condition.unarchived:
         yield Problem(
             ProblemKind.ARCHIVE_FAILED,
@@ -326,6 +327,25 @@ def _stores(condition: Condition) -> Iterator[Problem]:
             "make the directory in 'retention.archives' writable, or choose another one and run 'p2pledger "
             "node reload'",
         )
+
+
+def _lines_missing(condition: Condition) -> Problem:
+    so_far = " so far" if condition.is_counting_lines else ""
+    reason = (
+        f"this node lacks log lines ({condition.missing_lines}{so_far}, in {condition.incomplete_logs} of the logs)"
+    )
+    if condition.has_asked_everybody and not condition.is_counting_lines:
+        return Problem(
+            ProblemKind.LINES_MISSING,
+            f"{reason}, and cannot get them from the other validators",
+            "bring them back from any member's backup or archives with 'p2pledger node lines import'. If no copy is "
+            "left, run 'p2pledger node lines accept-loss'",
+        )
+    return Problem(
+        ProblemKind.LINES_MISSING,
+        f"{reason}, and is fetching them",
+        "wait, and let no other member give up a disk meanwhile. 'p2pledger node lines status' shows the progress",
+    )
 
 
 def _own_clock(condition: Condition) -> Iterator[Problem]:

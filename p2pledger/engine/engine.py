@@ -62,6 +62,7 @@ from p2pledger.primitives.errors import Divergence, InvalidInput, UnknownRules
 from p2pledger.primitives.ids import Height, NodeId, ValidatorId
 
 ANNOUNCE_MS = 1_000
+_NOT_FOR_HEADERS = (wire.ADDRESS_WANTED, wire.SHARES_WANTED, wire.LINES_HELD)
 
 
 class Engine:
@@ -113,7 +114,9 @@ class Engine:
         self._serving = ObserverFeed(self.router, ledger, timers, self._limit)
         self._transfers = Transfers(founding, executor, ledger, staging, self.router, timers, self._limit)
         self.flushing = FlushPolicy(executor, ledger, timers, self._transfers.shown)
-        self.lines = LineKeeper(executor, self.router, timers, self._limit)
+        self.lines = LineKeeper(
+            executor, self.router, timers, self._limit, lambda: self.replica.validators, lambda: self.is_at_tip
+        )
         self._set_up_epoch(charter)
 
     def _set_up_epoch(self, charter: EpochConfig) -> None:
@@ -242,11 +245,12 @@ class Engine:
             case on.LinkDown():
                 self.peer_activity.loses(event.node)
                 self._following.loses(event.node)
+                self.lines.on_link(event.node)
                 return transmit(self.router.link_down(event.node))
             case on.Flushed() | on.Archived():
                 return self.flushing.hear(event)
             case on.LinesWritten():
-                self.executor.lines_written()
+                self.lines.on_written()
                 return iter(())
             case on.ObserverLinked():
                 return self._serving.link(event)
@@ -378,6 +382,7 @@ class Engine:
     # Peers
 
     def _on_link_up(self, node: NodeId) -> Iterator[EngineEffect]:
+        self.lines.on_link(node)
         yield from transmit(self.router.link_up(node))
         yield from self.speech.greet(node)
         yield from self._batches.announce([node])
@@ -416,7 +421,7 @@ class Engine:
                 yield from self._batches.ask_for(message.ids, [origin])
             case wire.BatchRequest():
                 yield from self._limit.paid(origin, self._batches.on_request(origin, message))
-            case wire.HeaderRequest() if message.block_hash not in (wire.ADDRESS_WANTED, wire.SHARES_WANTED):
+            case wire.HeaderRequest() if message.block_hash not in _NOT_FOR_HEADERS:
                 yield from self._catchup.answer_header(origin, message)
             case wire.HeaderReply():
                 if self._catchup.learn(message.header):
@@ -430,7 +435,14 @@ class Engine:
                 yield from self._transfers.hear(origin, message)
             case wire.SealRequest():
                 self.sealing.hear(origin, message)
-            case wire.LinesRequest() | wire.LinesReply():
+            case (
+                wire.LinesRequest()
+                | wire.LinesReply()
+                | wire.LinesHeld()
+                | wire.ChunksRequest()
+                | wire.ChunksReply()
+                | wire.HeaderRequest(block_hash=wire.LINES_HELD)
+            ):
                 yield from self.lines.hear(origin, message)
             case wire.LiveLinks():
                 self.router.learn_links(link, message)

@@ -36,10 +36,10 @@ class LogFormat(Protocol):
         """Yield the ends of all logs that have lines, in a fixed order, beginning with the log `start`."""
 
     def hash(self, log: bytes, line: bytes) -> bytes:
-        """Return the hash of a line. This is the only method that is given unverified bytes."""
+        """Return the hash of a line, which may be unverified."""
 
     def previous(self, line: bytes) -> bytes:
-        """Return the hash of the line before this one."""
+        """Return the hash of the line before this one. Raises InvalidInput if this is not a line."""
 
     def time_ms(self, line: bytes) -> int:
         """Return the block time at which a line was written."""
@@ -48,7 +48,10 @@ class LogFormat(Protocol):
         """Compress consecutive lines. `share` stores a value that many logs have in common, and returns a short id."""
 
     def unpack(self, log: bytes, first: int, data: bytes, shared: Callable[[bytes], bytes]) -> list[bytes]:
-        """Restore packed lines, given the number of the first one. `shared` returns the value for a short id."""
+        """Restore packed lines, given the number of the first one. `shared` returns the value for a short id.
+
+        A pack may come from a faulty peer. Raises InvalidInput, quickly, if it is malformed or larger than a chunk.
+        """
 
 
 def log_format_of(application: object) -> LogFormat | None:

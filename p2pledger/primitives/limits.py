@@ -73,6 +73,8 @@ LOG_CHUNK_LINES = 64
 """The number of log lines that are packed, and sent to a peer, together. Reading one line unpacks all of them."""
 LOG_CHUNKS_MAX = 128
 """The number of chunks in one request for log lines. Most logs are far shorter than a chunk."""
+LOG_COPY_LINES = 512
+"""A message with log lines ends with the chunk that reaches this many, because the thread that votes verifies them."""
 
 ACCESS_MS_MAX = 30 * 86_400_000
 """The longest that one access lasts from protocol version 3 on. A consent may last longer; the reader asks again."""

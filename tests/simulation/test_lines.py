@@ -1,15 +1,13 @@
 """Every honest node ends with every log line, through expiry, packing, crashes, state sync and lying peers."""
 
-from collections.abc import Sequence
-
 import pytest
 from msgspec.structs import replace
 
 from p2pledger.engine import executor
-from p2pledger.engine.lines import keeper, packing, store
-from p2pledger.execution.logs import LogEnd, LogFormat
+from p2pledger.engine.lines import copies, packing, store
 from p2pledger.health import state_keys
-from p2pledger.messages import LinesReply, parse_message
+from p2pledger.messages import ChunksReply, LinesReply, parse_message
+from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.sim import InvariantBroken
 from p2pledger.sim.adversaries import Adversary
@@ -23,17 +21,28 @@ from tests.simulation.test_transfers import AWAY, PARAMETERS, prune
 pytestmark = pytest.mark.slow
 
 
+def flipped(data: bytes) -> bytes:
+    return data and data[:-2] + bytes([data[-2] ^ 1]) + data[-1:]
+
+
 class LineForger(Adversary):
-    """Alters or leaves out the oldest line of each chunk that it sends."""
+    """Alters or leaves out lines of each chunk that it sends."""
 
     def outgoing(self, target: int, body: bytes) -> list[bytes]:
         message = parse_message(body)
+        if isinstance(message, ChunksReply):
+            self.acts()
+            chunks = [
+                replace(one, pack=flipped(one.pack), lines=tuple((at, flipped(line)) for at, line in one.lines))
+                for one in message.copies.chunks
+            ]
+            return [encode(replace(message, copies=replace(message.copies, chunks=tuple(chunks))))]
         if not isinstance(message, LinesReply):
             return [body]
         self.acts()
         chunks = []
         for chunk in message.chunks:
-            altered = (chunk.lines[0][:-2] + bytes([chunk.lines[0][-2] ^ 1]) + chunk.lines[0][-1:], *chunk.lines[1:])
+            altered = (flipped(chunk.lines[0]), *chunk.lines[1:])
             chunks.append(replace(chunk, lines=self.chance.choice([altered, chunk.lines[1:] or altered])))
         return [encode(LinesReply(tuple(chunks)))]
 
@@ -44,7 +53,7 @@ def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in (store, packing):
         monkeypatch.setattr(module, "LOG_CHUNK_LINES", 3)
     monkeypatch.setattr(packing, "STEP_LINES", 2)
-    monkeypatch.setattr(keeper, "REPLY_LINES", 2)
+    monkeypatch.setattr(limits, "LOG_COPY_LINES", 2)
 
 
 def work(world: World, rounds: range) -> None:
@@ -110,11 +119,14 @@ def test_the_simulator_notices_a_flush_without_its_lines(monkeypatch: pytest.Mon
 
 @pytest.mark.long
 def test_the_simulator_notices_a_node_that_believes_its_peers(monkeypatch: pytest.MonkeyPatch) -> None:
-    def believes(logs: LogFormat, end: LogEnd, lines: Sequence[bytes]) -> LogEnd | None:
-        before = store.chunk_start(end.count) - 1
-        return LogEnd(end.log, before, logs.previous(lines[0])) if before + len(lines) == end.count else None
+    def believes(_filler, gap, chunk, lines, _vouched, taken):
+        first = max(gap.first, store.chunk_start(chunk.last))
+        if gap.last not in lines or first not in lines:
+            return [gap]
+        taken |= {number: line for number, line in lines.items() if first <= number <= gap.last}
+        return [replace(gap, last=first - 1)] if first > gap.first else []
 
-    monkeypatch.setattr(keeper, "verify_chunk", believes)
+    monkeypatch.setattr(copies.GapFiller, "_verify", believes)
     world = World(0, parameters=PARAMETERS, workload=Clinic(), adversaries={1: LineForger()})
     with pytest.raises(InvariantBroken, match="I-9"):
         returns_after_a_pruning(world, AWAY, crash=0)

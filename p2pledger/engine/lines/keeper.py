@@ -1,197 +1,223 @@
-"""Keep the line store complete and small: fetch missing lines, serve them to peers, and pack old ones.
+"""Keep the line store complete and small: check it, fetch missing lines, serve lines to peers, and pack old ones.
 
-Lines are fetched from a log's head backwards, so each reply is verified as it arrives and no peer is trusted. The work
-proceeds in small steps beside consensus, which never waits for it. One write to the store is in progress at a time.
+The work proceeds in small steps beside consensus, which never waits for it.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
 
+from msgspec.structs import replace
+
+from p2pledger.chain.validators import ValidatorSet
 from p2pledger.engine.dissemination import transmit
-from p2pledger.engine.events import EngineEffect, Note, WriteLines
+from p2pledger.engine.events import EngineEffect, Note
 from p2pledger.engine.executor import Executor
-from p2pledger.engine.lines.gaps import GapFinder
+from p2pledger.engine.lines.check import LineChecker
+from p2pledger.engine.lines.copies import GapFiller
+from p2pledger.engine.lines.fetch import LineFetcher
+from p2pledger.engine.lines.gaps import GapCount, Gaps, gaps_of, recorded_gaps
 from p2pledger.engine.lines.packing import pack_step
-from p2pledger.engine.lines.store import VERIFIED, LineStore, Rows, chunk_start, read_chunk, verified_row, verify_chunk
-from p2pledger.engine.rate_limit import BURST, RateLimit
+from p2pledger.engine.lines.serve import LineServer
+from p2pledger.engine.lines.store import VERIFIED, verified_row
+from p2pledger.engine.lines.table import LineTable
+from p2pledger.engine.rate_limit import RateLimit
 from p2pledger.engine.timers import Timers
 from p2pledger.execution.logs import LogFormat
 from p2pledger.gossip import Router
-from p2pledger.messages import LinesReply, LinesRequest, LogChunk
-from p2pledger.primitives import limits
+from p2pledger.messages import (
+    ChunkCopies,
+    ChunksReply,
+    ChunksRequest,
+    HeaderRequest,
+    LineMessage,
+    LinesHeld,
+    LinesReply,
+    LinesRequest,
+)
+from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.ids import NodeId
 
 STEP_MS = 100
-"""The interval between steps while there is work."""
+"""The interval between steps of packing, and of fetching while no reply arrives."""
 PACK_EVERY_MS = 3_600_000
 """The block time between two passes over the loose lines."""
-REPLY_MS = 2_000
-"""How long to wait for a reply before asking the next peer. A later reply is still used."""
-REST_MS = 10_000
-"""How long a peer is left alone after it has sent nothing useful."""
-REPLY_LINES = 256
-REPLY_BYTES = 256 * 1024
-"""A reply ends with the chunk that reaches this size, or `REPLY_LINES` lines."""
 DEADLINE = "lines"
 
 
 class LineKeeper:
     """The engine's part that looks after the line store. It does nothing if the application keeps no logs there."""
 
-    def __init__(self, executor: Executor, router: Router, timers: Timers, limit: RateLimit) -> None:
+    def __init__(
+        self,
+        executor: Executor,
+        router: Router,
+        timers: Timers,
+        limit: RateLimit,
+        validators: Callable[[], ValidatorSet],
+        is_at_tip: Callable[[], bool],
+    ) -> None:
+        self.peers: dict[NodeId, tuple[int, LinesHeld]] = {}
+        """What each linked peer has last said about its lines, and the monotonic time at which that arrived."""
         self._executor = executor
         self._router = router
         self._timers = timers
-        self._limit = limit
-        self._finder = GapFinder()
+        self._is_at_tip = is_at_tip
+        self._table = LineTable(executor)
+        self._is_marked = executor.line_rows.get(VERIFIED) is not None
+        self.checker = LineChecker(executor, self._table, is_counted=self._is_marked)
+        self.fetcher = LineFetcher(executor, self._table, router, validators)
+        self._server = LineServer(executor, router, limit)
         self._step_ms = self._pack_ms = 0
+        self._packed_ms = -STEP_MS
         self._pack_from: bytes | None = None
         """The key at which the current pass of packing continues, or None between passes."""
-        self._asked: tuple[NodeId, int] | None = None
-        """The peer whose reply we are waiting for, and until when."""
-        self._ready_ms: dict[NodeId, int] = {}
-        """When each peer may be asked again. The one that has been ready for longest is next."""
-        self._served_ms: dict[NodeId | None, int] = {}
-        """The time until which each peer's allowance is used up. All observers share the one under None."""
-        self.is_incomplete = False
-        """Whether lines were found missing, and the search for more has not yet ended with all of them fetched."""
+        self._has_warned = False
         executor.on_line_missing = self._suspect
-        if not self._is_verified:
-            self._finder.search_all()
 
     @property
-    def incomplete_logs(self) -> int:
-        """The number of logs that are known to lack lines. There may be more until all logs have been verified."""
-        return max(len(self._finder.gaps), int(self.is_incomplete))
+    def count(self) -> GapCount:
+        """The size of the known gaps. There may be more until `checker.is_counted`."""
+        return self._table.reported
 
     @property
-    def _is_verified(self) -> bool:
-        return self._executor.line_rows.get(VERIFIED) is not None
+    def is_incomplete(self) -> bool:
+        """Whether lines are left to fetch, or may be."""
+        return self._executor.logs is not None and (bool(self.count.missing) or not self.checker.is_counted)
+
+    @property
+    def is_written(self) -> bool:
+        """Whether all lines and gaps that this node has taken in are durable."""
+        return self._table.is_written
+
+    @property
+    def held(self) -> LinesHeld:
+        """What this node says about its lines. One that is still fetching blocks does not know all logs yet."""
+        is_counted = (self.checker.is_counted or self._executor.logs is None) and self._is_at_tip()
+        return LinesHeld(self.count.missing, self.count.lost, is_counted)
 
     def _suspect(self, log: bytes) -> None:
         logs = self._executor.logs
         assert logs is not None, "only the line store can lack a line"
-        self._finder.suspect(logs.end(log, self._executor.state))
+        if not gaps_of(self._table.store(logs), log):
+            self.checker.suspect(logs, log)
+        else:
+            self.fetcher.prefer(log)
 
     def due(self) -> Iterator[EngineEffect]:
-        """Take the next step, if it is time."""
-        executor, now_ms = self._executor, self._timers.monotonic_ms
-        if now_ms < self._step_ms or executor.is_writing_lines or (logs := executor.logs) is None:
+        """Take the next steps, if it is time."""
+        logs, now_ms = self._executor.logs, self._timers.monotonic_ms
+        if logs is None or now_ms < self._step_ms:
             return
-        self._step_ms = now_ms + STEP_MS
-        if self._finder.has_work:
-            self._finder.step(logs, executor.state, executor.line_source())
+        yield from self._server.step(logs, now_ms)
+        for log in self.checker.step(logs, now_ms):
+            self.fetcher.prefer(log)
+        if self.checker.has_found:
+            self.checker.has_found = False
+            self.fetcher.hurry()
+        yield from self.fetcher.step(logs, now_ms)
         yield from self._report()
-        yield from self._ask()
-        if self._asked is None:  # Otherwise the store stays free for the reply.
-            yield from self._write(self._verification_mark() or self._pack(logs))
-        if not self._finder.is_done or self._pack_from is not None:
+        self._pack(logs, now_ms)
+        yield from self._table.write()
+        self._schedule(now_ms)
+
+    def _schedule(self, now_ms: int) -> None:
+        due = [now_ms + STEP_MS] if self.fetcher.is_busy or self._pack_from is not None else []
+        due += [self._server.next_ms] if self._server.is_busy else []
+        due += [self.checker.step_ms] if self.checker.is_busy and not self._table.is_full else []
+        self._step_ms = max(now_ms + 1, min([now_ms + STEP_MS, *due]))
+        if due:
             self._timers.at(DEADLINE, self._step_ms)
 
+    def on_written(self) -> None:
+        """Continue after a write has ended."""
+        self._executor.lines_written()
+        self._step_ms = 0
+
     def _report(self) -> Iterator[Note]:
-        if self._finder.gaps and not self.is_incomplete:
-            self.is_incomplete = True
-            if self._is_verified:  # The disk has damaged a row, and may have damaged others.
-                self._finder.search_all()
-            yield Note("lines_missing", (("logs", len(self._finder.gaps)),))
-        elif self.is_incomplete and self._finder.is_done:
-            self.is_incomplete = False
+        """Log that lines are missing or complete again, and tell the next start whether its check is urgent."""
+        is_incomplete = bool(self._table.count.missing) or not self.checker.is_counted
+        if is_incomplete == self._is_marked:
+            self._is_marked = not is_incomplete
+            self._table.put({VERIFIED: None} if is_incomplete else verified_row())
+        if self.count.missing and not self._has_warned:
+            self._has_warned = True
+            yield Note("lines_missing", (("logs", self.count.logs), ("lines", self.count.missing)))
+        elif self._has_warned and not self.is_incomplete:
+            self._has_warned = False
             yield Note("lines_fetched")
 
-    def _verification_mark(self) -> Rows:
-        """Return the change, if any, that tells the next start whether it must verify all logs."""
-        if self._is_verified:
-            return {VERIFIED: None} if self.is_incomplete else {}
-        return verified_row() if self._finder.is_done else {}
-
-    def _pack(self, logs: LogFormat) -> Rows:
+    def _pack(self, logs: LogFormat, now_ms: int) -> None:
         block_ms = self._executor.last.time_ms
+        if now_ms < self._packed_ms + STEP_MS or not self._table.is_written:
+            return
         if self._pack_from is None:
             if block_ms < self._pack_ms or self._executor.is_migrating:
-                return {}
+                return
             self._pack_ms = block_ms + PACK_EVERY_MS
         rows, self._pack_from = pack_step(logs, self._executor.line_rows, self._pack_from or b"", block_ms)
-        return rows
+        self._packed_ms = now_ms
+        self._table.put(rows)
 
-    def _write(self, rows: Rows) -> Iterator[WriteLines]:
-        if rows:
-            self._executor.begin_line_write()
-            yield WriteLines(rows)
+    # Peers
 
-    # Fetching
-
-    def _ask(self) -> Iterator[EngineEffect]:
-        now_ms = self._timers.monotonic_ms
-        if self._asked is not None and now_ms < self._asked[1]:
-            return
-        self._asked = None
-        if not self._finder.gaps or not self._router.links:
-            return
-        ready_ms, peer = min((self._ready_ms.get(node, now_ms - REST_MS), node) for node in self._router.links)
-        if ready_ms <= now_ms:
-            self._asked, self._ready_ms[peer] = (peer, now_ms + REPLY_MS), now_ms + REST_MS
-            wanted = tuple((end.log, end.count) for end in self._finder.take_turn(limits.LOG_CHUNKS_MAX))
-            yield from transmit(self._router.send(peer, LinesRequest(wanted)))
-
-    def hear(self, node: NodeId, message: LinesRequest | LinesReply) -> Iterator[EngineEffect]:
-        """Handle a rate-limited request (P23) or a reply. Like state sync, this serves only direct peers."""
-        logs = self._executor.logs
+    def hear(self, node: NodeId, message: LineMessage | HeaderRequest) -> Iterator[EngineEffect]:
+        """Handle a message about lines. Like state sync, this serves only direct peers."""
+        logs, now_ms = self._executor.logs, self._timers.monotonic_ms
         if logs is None or (node not in self._router.links and node not in self._router.served):
             return
-        if isinstance(message, LinesReply):
-            yield from self._take(logs, node, message)
-        elif self._may_serve(node):
-            yield from self._limit.paid(node, self._answer(logs, node, message))
+        match message:
+            case HeaderRequest():
+                yield from transmit(self._router.send(node, self.held))
+            case LinesHeld():
+                self.peers[node] = now_ms, message
+                self.fetcher.on_held(node)
+            case ChunksRequest() | LinesRequest():
+                self._server.hear(node, message)
+                self._step_ms = min(self._step_ms, self._server.next_ms)
+                self._timers.at(DEADLINE, self._step_ms)
+            case ChunksReply() | LinesReply():
+                yield from self.fetcher.take(logs, node, message, now_ms)
+                self._step_ms = 0
 
-    def _take(self, logs: LogFormat, node: NodeId, reply: LinesReply) -> Iterator[EngineEffect]:
-        if self._asked is not None and self._asked[0] == node:
-            self._asked = None
-        if self._executor.is_writing_lines:  # The gaps stay open, so these lines are requested again.
-            return
-        store, work = LineStore(logs, self._executor.line_rows), 0
-        for chunk in reply.chunks:
-            end = self._finder.gaps.get(chunk.log)
-            if end is None or end.count != chunk.last or work >= REPLY_LINES:
-                continue
-            before = verify_chunk(logs, end, chunk.lines)
-            if before is None:
-                yield Note("lines_refused", (("node", node.hex()), ("reason", "the lines do not match the log's head")))
-                break
-            # Repairing a shared value can bring a pack back, and that pack may have grown since.
-            if tuple(store.packed(end.log, before.count + 1)[: len(chunk.lines)]) != chunk.lines:
-                store.put_chunk(end.log, before.count + 1, chunk.lines)
-            self._finder.filled(before)
-            work += len(chunk.lines)
-        else:
-            if work:
-                self._ready_ms[node] = self._timers.monotonic_ms
-        yield from self._write(store.changes)
+    def on_link(self, node: NodeId) -> None:
+        """Forget what a peer has said, because its link has ended or begun anew."""
+        self.peers.pop(node, None)
+        self.fetcher.forget(node)
 
-    # Serving
+    # The operator
 
-    def _may_serve(self, node: NodeId) -> bool:
-        """Allow one request for each step of an honest peer. Unpacking is costly even if the reply is small."""
-        who, now_ms = node if node in self._router.links else None, self._timers.monotonic_ms
-        served_ms = max(now_ms, self._served_ms.get(who, now_ms)) + STEP_MS
-        if served_ms > now_ms + BURST * STEP_MS:
-            return False
-        self._served_ms[who] = served_ms
-        return True
+    def gaps(self, start: bytes, most: int) -> list[tuple[bytes, Gaps]]:
+        """Return the gaps of the first logs from `start` on, as far as they are written."""
+        return list(islice(recorded_gaps(self._executor.line_rows, start), most))
 
-    def _answer(self, logs: LogFormat, node: NodeId, request: LinesRequest) -> Iterator[EngineEffect]:
-        source, chunks = self._executor.line_source(), []
-        work = size = 0
-        for log, last in request.chunks:
-            is_log = len(log) == logs.name_bytes and log.startswith(logs.prefixes)
-            count = logs.end(log, self._executor.state).count if is_log else 0
-            if not 1 <= last <= count:
-                continue
-            lines = read_chunk(source, log, last)
-            if lines is None:
-                self._suspect(log)
+    def take_in(self, copies: ChunkCopies, *, is_trusted: bool) -> tuple[int, int]:
+        """Store the lines that fill gaps. Return their number, and that of the chunks with a wrong line.
+
+        Lines that no known hash proves are taken only if the operator trusts their source. Raises Unavailable.
+        """
+        logs = self._require_room()
+        store = self._table.store(logs)
+        filler = GapFiller(logs, store, copies, self._executor.last.time_ms)
+        self._step_ms = refused = 0
+        for chunk in copies.chunks:
+            try:
+                gaps = filler.fill(gaps_of(store, chunk.log), chunk, lambda *_: is_trusted)
+            except InvalidInput:
+                refused += 1
             else:
-                chunks.append(LogChunk(log, last, tuple(lines)))
-                size += sum(map(len, lines))
-            work += min(limits.LOG_CHUNK_LINES, count - chunk_start(last) + 1)  # A pack is always unpacked whole.
-            if work >= REPLY_LINES or size >= REPLY_BYTES:
-                break
-        yield from transmit(self._router.send(node, LinesReply(tuple(chunks))))
+                self._table.set_gaps(store, chunk.log, gaps)
+        return filler.taken, refused
+
+    def accept_loss(self, lost: Iterable[bytes]) -> None:
+        """Stop counting the gaps of these logs as missing. Raises Unavailable."""
+        store = self._table.store(self._require_room())
+        for log in lost:
+            self._table.set_gaps(store, log, tuple(replace(gap, is_lost=True) for gap in gaps_of(store, log)))
+        self._step_ms = 0
+
+    def _require_room(self) -> LogFormat:
+        logs = self._executor.logs
+        assert logs is not None, "the caller has checked that there is a line store"
+        if self._table.is_full:
+            raise Unavailable("this node is still writing earlier lines; try again soon")
+        return logs

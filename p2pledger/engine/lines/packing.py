@@ -37,7 +37,7 @@ def _pack_chunk(logs: LogFormat, store: LineStore, loose: bytes, until_ms: int) 
         return 0
     log, number = split_line_key(loose)
     first = chunk_start(number)
-    lines = list(store.packed(log, first))
+    lines = list(store.lines(log, first, first + len(store.packed(log, first)) - 1).values())
     while len(lines) < LOG_CHUNK_LINES and (line := old_line(line_key(log, first + len(lines)))) is not None:
         lines.append(line)
     if number < first + len(lines):  # Otherwise earlier lines of the chunk have yet to be fetched.

@@ -8,15 +8,18 @@ Hashes and ids do not compress, so each distinct one is stored once, after the d
 import zlib
 from collections.abc import Callable, Iterator, Sequence
 from io import BytesIO
-from typing import Any
+from typing import Annotated, Any
 
-from msgspec.msgpack import Ext, decode
+from msgspec import Meta, MsgspecError, Struct
+from msgspec.msgpack import Decoder, Ext, decode
 
 from p2pledger.execution.logs import LogEnd, LogFormat
 from p2pledger.health import state_keys
 from p2pledger.health.access.log import LogHead, decode_head, head
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import Domain, tagged_hash
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.limits import LOG_CHUNK_LINES
 from p2pledger.state.scans import scan_lazily
 from p2pledger.state.view import StateView
 
@@ -25,6 +28,9 @@ _SHARED = {state_keys.LOG_LINE: slice(2, 5), state_keys.RELEASE_LINE: slice(1, 2
 """Among the fields after the first five: the reader with actor and organisation, or the validator."""
 _START = bytes(32)
 _RAW_DEFLATE = -15
+_OUTLINE_BYTES_MAX = 256 * 1024
+"""The deflated part of a pack inflates to at most 190 KB, if each line has all the compartments and labels it may."""
+_MALFORMED = (MsgspecError, zlib.error, ValueError, TypeError, LookupError, OverflowError, RecursionError)
 
 # In the deflated part, a msgpack extension takes the place of each byte string. For a new string, its type is the
 # string's length. Otherwise it is one of these:
@@ -65,10 +71,10 @@ class PatientLogs(LogFormat):
         return tagged_hash(_DOMAINS[log[:1]], line)
 
     def previous(self, line: bytes) -> bytes:
-        return bytes(decode(line)[2])
+        return _beginning(line).previous
 
     def time_ms(self, line: bytes) -> int:
-        return int(decode(line)[4])
+        return _beginning(line).time_ms
 
     def pack(self, log: bytes, lines: Sequence[bytes], share: Callable[[bytes], bytes]) -> bytes:
         rows: list[object] = []
@@ -85,17 +91,41 @@ class PatientLogs(LogFormat):
         return deflate.compress(encode(strings.outline(rows))) + deflate.flush() + strings.joined
 
     def unpack(self, log: bytes, first: int, data: bytes, shared: Callable[[bytes], bytes]) -> list[bytes]:
-        inflate = zlib.decompressobj(_RAW_DEFLATE, zdict=_DICTIONARY)
-        outline = decode(inflate.decompress(data))
-        rows = _with_strings(outline, BytesIO(inflate.unused_data), [_START])
-        previous = rows.pop(0) if first > 1 else _START
-        lines, at, height, time_ms = [], _SHARED[log[:1]].start, 0, 0
-        for sequence, (higher, later_ms, *fields) in enumerate(rows, first):
-            height, time_ms = height + higher, time_ms + later_ms
-            fields[at : at + 1] = decode(shared(fields[at]))
-            lines.append(encode([log[1:], sequence, previous, height, time_ms, *fields]))
-            previous = self.hash(log, lines[-1])
+        try:
+            rows = _rows(data)
+            previous = rows.pop(0) if first > 1 else _START
+            if len(rows) > LOG_CHUNK_LINES:
+                raise ValueError(f"it has {len(rows)} lines")
+            lines, height, time_ms = [], 0, 0
+            pid, domain, at = log[1:], _DOMAINS[log[:1]], _SHARED[log[:1]].start + 2
+            for sequence, row in enumerate(rows, first):
+                height, time_ms = height + row[0], time_ms + row[1]
+                common = _decode_shared(shared(row[at]))
+                line = encode([pid, sequence, previous, height, time_ms, *row[2:at], *common, *row[at + 1 :]])
+                previous = tagged_hash(domain, line)
+                lines.append(line)
+        except _MALFORMED as error:
+            raise InvalidInput(f"not a pack of log lines: {error}") from error
         return lines
+
+
+class _Beginning(Struct, array_like=True, gc=False):
+    pid: bytes
+    sequence: int
+    previous: bytes
+    height: int
+    time_ms: int
+
+
+_decode_beginning = Decoder(_Beginning).decode
+_decode_shared = Decoder(Annotated[list[bytes | None], Meta(max_length=3)]).decode
+
+
+def _beginning(line: bytes) -> _Beginning:
+    try:
+        return _decode_beginning(line)
+    except _MALFORMED as error:
+        raise InvalidInput(f"not a log line: {error}") from error
 
 
 def _ends(pid: bytes, both: LogHead) -> tuple[LogEnd, LogEnd]:
@@ -140,18 +170,20 @@ def _shortest(number: int) -> bytes:
     return number.to_bytes((number.bit_length() + 7) // 8, "big")
 
 
-def _with_strings(outline: list[Any], unread: BytesIO, strings: list[bytes]) -> list[Any]:
-    """Reverse `_Strings.outline`, given the distinct byte strings joined together."""
-    values = list(outline)
-    for at, value in enumerate(outline):
-        if isinstance(value, list):
-            values[at] = _with_strings(value, unread, strings)
-        elif isinstance(value, Ext) and value.code == _REPEATED:
-            values[at] = strings[int.from_bytes(value.data, "big")]
-        elif isinstance(value, Ext) and value.code == _RENAMED:
-            earlier = strings[-int.from_bytes(bytes(value.data)[_LEADING:], "big")]
-            values[at] = bytes(value.data)[:_LEADING] + earlier[_LEADING:]
-        elif isinstance(value, Ext):
-            strings.append(unread.read(value.code))
-            values[at] = strings[-1]
-    return values
+def _rows(data: bytes) -> list[Any]:
+    """Inflate a pack, and reverse `_Strings.outline`."""
+    inflate = zlib.decompressobj(_RAW_DEFLATE, zdict=_DICTIONARY)
+    outline = inflate.decompress(data, _OUTLINE_BYTES_MAX)
+    if not inflate.eof:
+        raise ValueError("it is truncated or too large")
+    read, strings = BytesIO(inflate.unused_data).read, [_START]
+
+    def string(code: int, detail: memoryview) -> bytes:
+        if code == _REPEATED:
+            return strings[int.from_bytes(detail)]
+        if code == _RENAMED:
+            return bytes(detail[:_LEADING]) + strings[-int.from_bytes(detail[_LEADING:])][_LEADING:]
+        strings.append(new := read(code))
+        return new
+
+    return decode(outline, type=list, ext_hook=string)

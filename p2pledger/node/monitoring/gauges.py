@@ -1,5 +1,6 @@
 """Collect what the ops port serves: current values for the metrics, and the checks behind /readyz."""
 
+import math
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -16,8 +17,10 @@ from p2pledger.network.peers import PeerLinks
 from p2pledger.node.home.disk_space import free_bytes, used_bytes
 from p2pledger.node.home.home import Home
 from p2pledger.node.monitoring.health_check import HealthMonitor
+from p2pledger.node.monitoring.line_copies import line_status
 from p2pledger.node.monitoring.metrics import Metrics
 from p2pledger.node.monitoring.ops_server import HealthFacts
+from p2pledger.node.monitoring.peer_reports import PeerReports
 from p2pledger.node.verifier import Verifier
 
 ERASURES_EVERY = 60
@@ -44,6 +47,7 @@ class MetricsCollector:
     """The driver's CPU time by phase."""
     read_application: Callable[[], None] | None = None
     """Updates the application's own gauges."""
+    reports: PeerReports | None = None
     _counted: dict[Counter, float] = field(default_factory=dict)
 
     _readings_taken: int = 0
@@ -58,6 +62,7 @@ class MetricsCollector:
         self._read_engine()
         self._read_network()
         self._read_stores()
+        self._read_lines()
         self._read_work()
         if self.read_application is not None and self._readings_taken % ERASURES_EVERY == 0:
             self.read_application()
@@ -110,6 +115,14 @@ class MetricsCollector:
         self._count(metrics.client_refused, clients.refused)
         self._count(metrics.client_throttled, clients.throttled)
         self._count(metrics.verify_bad_signatures, self.verifier.bad)
+
+    def _read_lines(self) -> None:
+        self.metrics.lines_missing.set(self.engine.lines.count.missing)
+        self.metrics.lines_lost.set(self.engine.lines.count.lost)
+        if self.reports is not None:
+            status = line_status(self.reports)
+            copies = sum(bool(one.holds_all) for one in status.validators)
+            self.metrics.lines_complete_copies.set(copies if status.own in status.validators else math.nan)
 
     def _read_work(self) -> None:
         metrics = self.metrics

@@ -111,7 +111,10 @@ class HealthMonitor:
             unserved=self.unserved(),
             is_stale=is_stale(-ahead_ms, parameters.heartbeat_ms),
             unsigned=self.unsigned(),
-            incomplete_logs=engine.lines.incomplete_logs,
+            incomplete_logs=engine.lines.count.logs,
+            missing_lines=engine.lines.count.missing,
+            is_counting_lines=not engine.lines.checker.is_counted,
+            has_asked_everybody=engine.lines.fetcher.is_exhausted,
         )
 
     def _seen(self, node: NodeId, now: Now) -> ValidatorHealth:

@@ -89,6 +89,10 @@ class Metrics:
 
     sync_blocks: Counter
 
+    lines_missing: Gauge
+    lines_lost: Gauge
+    lines_complete_copies: Gauge
+
     release_shares: Counter
     release_refused: dict[Code, Counter]
     release_unreported: Gauge
@@ -269,6 +273,12 @@ def make_metrics(registry: CollectorRegistry | None = None) -> Metrics:
         ),
         sharing_holds_share=gauge(
             "sharing_holds_share", "1 if this validator holds its share of the newest threshold key, otherwise 0"
+        ),
+        lines_missing=gauge("lines_missing", "Number of lines of patients' logs that this node has yet to fetch"),
+        lines_lost=gauge("lines_lost", "Number of lines of patients' logs that the operator has accepted as lost"),
+        lines_complete_copies=gauge(
+            "lines_complete_copies",
+            "Number of validators that report holding all lines of patients' logs; NaN if this node is not one",
         ),
         erasure_unfinished=gauge("erasure_unfinished", "Number of unfinished erasure requests, across all custodians"),
         erasure_overdue=gauge(

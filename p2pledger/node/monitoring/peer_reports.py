@@ -166,6 +166,13 @@ class PeerReports:
             self._known[node] = trio.current_time(), report
         question.answered.set()
 
+    def recent(self, node: NodeId, age_s: float) -> Report | None:
+        """Return a linked peer's last report, unless it is older than this."""
+        if node not in self._known or node not in self.own.engine.router.links:
+            return None
+        since_s, report = self._known[node]
+        return report if trio.current_time() - since_s <= age_s else None
+
     # For clients
 
     async def member(self, request: GetMember) -> MemberReply:

@@ -119,7 +119,7 @@ async def test_a_damaged_row_gives_an_error_and_never_a_short_log(home: Home, ki
         ask(node, LINES + 2)  # Contracts do not need the lines.
     with started(home) as node:
         node.wait_ms(100)
-        assert node.engine.lines.incomplete_logs == 1, "a restart does not forget it"
+        assert node.engine.lines.count.logs == 1, "a restart does not forget it"
 
 
 async def test_lines_survive_a_crash_a_compaction_and_a_backup(home: Home, tmp_path: Path) -> None:
