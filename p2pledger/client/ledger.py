@@ -30,13 +30,13 @@ from p2pledger.client.validator_addresses import unlisted_validators
 from p2pledger.client.verify import VerifiedLog, check_log_reply, checked_state, proven_line, proven_page, proven_state
 from p2pledger.execution.evidence import RecordedEvidence, decode_caught
 from p2pledger.execution.keys import caught
+from p2pledger.health import state_keys
 from p2pledger.health.access.break_glass import EmergencyAccess, decode_emergency_access
-from p2pledger.health.access.log import EMPTY
+from p2pledger.health.access.log import EMPTY, decode_head
 from p2pledger.health.consent.contracts import Consent, decode_consent
 from p2pledger.health.key_release.policy import ReleaseRequest
 from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.health.records.erasure import Erasure, decode_erasure
-from p2pledger.health.state_keys import NEWEST_KEY
 from p2pledger.moved import names_of
 from p2pledger.network.api import (
     AccountReply,
@@ -80,6 +80,7 @@ __all__ += ["Standing", "Told"]  # noqa: F822  # Released names, which `__getatt
 
 _ID = 0
 """A placeholder request id. The connection assigns the real one."""
+_LINE_KEY_BYTES = len(state_keys.log_line(bytes(16), 1))
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,14 +150,13 @@ class LedgerClient(Submitter):
         return LedgerClient(self.founding, links, account, self._patience, self.time.now_s, self.epochs, self._lane)
 
     async def can(self, operation: type[Record]) -> bool:
-        """Return whether the chain's protocol version, as proven at the last checkpoint, has this operation.
-
-        Members only.
-        """
-        header = (await self.proven(NEWEST_KEY)).anchor.headers[-1]
-        if header.version > self.epochs.charters.newest.rules:
+        """Return whether the protocol version that is proven to be in force has this operation. Anybody may ask."""
+        public_key = state_keys.organisation(self.founding.genesis.cards[0].organisation)
+        version = (await self.proven(public_key)).anchor.headers[-1].version
+        # On an idle chain, only the epoch change proof shows an upgrade: no block need follow it.
+        if version > self.epochs.charters.newest.rules or not rules.have(version, operation):
             await self.update_epochs()
-        return rules.have(header.version, operation)
+        return rules.have(max(version, self.epochs.charters.newest.rules), operation)
 
     # Queries
 
@@ -347,10 +347,27 @@ class LedgerClient(Submitter):
 
     async def state(self, key: bytes) -> tuple[Height, bytes | None]:
         """Return (checkpoint height, value) for a state key, after verifying its proof. Members only."""
-        found = await self.ask(GetState(_ID, key), StateReply, partial(proven_state, self.epochs.charters, key))
+        if len(key) == _LINE_KEY_BYTES and key[:1] in (state_keys.LOG_LINE, state_keys.RELEASE_LINE):
+            found = await self._line_value(key)
+        else:
+            found = await self.ask(GetState(_ID, key), StateReply, partial(proven_state, self.epochs.charters, key))
         if key in self._once:
             self._once[key] = found
         return found
+
+    async def _line_value(self, key: bytes) -> tuple[Height, bytes | None]:
+        """Prove a line through its log, because from protocol version 3 on the state tree has only the log's head."""
+        pid, sequence, is_access = key[1:17], int.from_bytes(key[17:], "big"), key[:1] == state_keys.LOG_LINE
+        height, data = await self.state(state_keys.log_head(pid))
+        head = EMPTY if data is None else decode_head(data)
+        if not 1 <= sequence <= (head.count if is_access else head.releases):
+            return height, None
+        if is_access:
+            with suppress(Rejected):  # The receipt that proves a single line may have been pruned.
+                return height, (await self.line(pid, sequence)).line
+        whole = await self._whole_log(pid)
+        lines = whole.lines if is_access else whole.releases
+        return whole.height, lines[sequence - 1] if sequence <= len(lines) else None
 
     async def current(self, key: bytes) -> bytes | None:
         """Return the latest value of a state key without a proof. This is meant for a member asking its own node.

@@ -88,7 +88,7 @@ async def membership(ledger: LedgerClient) -> Membership:
     height, data = await ledger.state(keys.ADOPTED)  # replies may be from different checkpoints; use this one
     if data is not None:
         adopted = epoch_configs.decode_epoch_config(data)
-    has_begun = adopted is not None and adopted.first <= height + 1
+    has_begun = adopted is not None and (adopted.first <= height + 1 or await _is_in_force(ledger, adopted))
     if adopted is not None and not has_begun and before.epoch + 1 != adopted.epoch:
         raise Unavailable("the validator set is changing and some nodes have not caught up yet; try again")
     present = adopted if adopted is not None and has_begun else before
@@ -110,6 +110,12 @@ async def membership(ledger: LedgerClient) -> Membership:
         about_organisations=await _organisation_proposals(ledger),
         about_contracts=await contracts.list_proposals(ledger),
     )
+
+
+async def _is_in_force(ledger: LedgerClient, adopted: NextEpochConfig) -> bool:
+    """Return whether an epoch has begun since the last checkpoint. An idle chain makes no checkpoint to show that."""
+    await ledger.update_epochs()
+    return ledger.epochs.charters.newest.epoch >= adopted.epoch
 
 
 async def _organisation_proposals(ledger: LedgerClient) -> tuple[OrganisationProposal, ...]:

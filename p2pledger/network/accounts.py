@@ -44,7 +44,7 @@ class SessionAccounts:
         session = self._known.pop(hello, None)
         if session is None:
             account = account_of(hello, self._challenge, self._server)
-            session = Session(account, self._role_of(account), self.own.address, carrier=self.own)
+            session = Session(account, self._role_of(account), self.own.address, self.own, self.own.program)
             if len(self._known) >= self._most:
                 del self._known[next(iter(self._known))]
         self._known[hello] = session

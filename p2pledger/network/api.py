@@ -47,6 +47,7 @@ from p2pledger.network.ledger_api import Welcome as Welcome
 from p2pledger.network.medicine_api import HoldersReply, MedicineQuery, PackContentsReply
 from p2pledger.network.patient_api import GetMergedConsents, MergedConsentsReply
 from p2pledger.network.settings_api import Compact, CompactReply, Reload, ReloadReply
+from p2pledger.network.share_api import CountShares, ProbeShare, ShareCountsReply
 from p2pledger.network.status_api import (
     AddressesReply,
     ConditionReply,
@@ -205,6 +206,8 @@ Query: TypeAlias = (
     | JudgeQuery
     | LeaseQuery
     | MedicineQuery
+    | CountShares
+    | ProbeShare
     | Reload
     | Compact
 )
@@ -348,6 +351,7 @@ Reply: TypeAlias = (
     | ReviewsReply
     | GuardiansReply
     | SharesReply
+    | ShareCountsReply
     | JudgeReply
     | LeasesChanged
     | LeasesReply

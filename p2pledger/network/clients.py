@@ -19,10 +19,21 @@ from p2pledger.moved import names_of
 from p2pledger.network.accounts import ACCOUNTS_MAX, STRANGERS_ACCOUNTS_MAX, SessionAccounts
 from p2pledger.network.authentication import check_hello
 from p2pledger.network.budget import TokenBucket
+from p2pledger.network.client_version import ClientProgram, declared_version
 from p2pledger.network.connection import ClientConnection, connect
 from p2pledger.network.deadline import MovableDeadline
+from p2pledger.network.fork import PROBE, Fork
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
-from p2pledger.network.ledger_api import DETAIL_CHARS_MAX, Challenge, Failure, InNameOf, Outcomes, SubmitMany, Welcome
+from p2pledger.network.ledger_api import (
+    DETAIL_CHARS_MAX,
+    Challenge,
+    Failure,
+    Hello,
+    InNameOf,
+    Outcomes,
+    SubmitMany,
+    Welcome,
+)
 from p2pledger.network.outbox import Outbox
 from p2pledger.network.pending_connections import MeteredStream, PendingConnections, accept_forever, receive_first
 from p2pledger.network.port import STRANGER, ClientCounters, ClientSettings, Dialect, Session
@@ -45,7 +56,7 @@ from p2pledger.primitives.ids import AccountKey, ChainId, NodeId
 
 if TYPE_CHECKING:  # These import the health application, which not every node loads.
     from p2pledger.network.api import Reply, Request
-    from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
+    from p2pledger.network.feed_api import Cursor, Subscribe
 
 __all__ = ["STRANGER", "ClientConnection", "ClientServer", "ClientSettings", "Session", "connect"]
 
@@ -65,8 +76,8 @@ Taker = Callable[[Session, "Request", Decided], bool]
 session still exists; for SubmitMany it calls back until the last Outcomes. It may instead return False, which leaves
 the request to the handler, or raise as a handler does. In both of these cases it must not call back.
 """
-Feeder = Callable[[Session, "Subscribe", "Cursor"], Awaitable["FeedReply"]]
-"""A function that returns a subscription's next reply from a given position, waiting until there is one."""
+Feeder = Callable[[Session, "Subscribe", "Cursor"], Awaitable[Record]]
+"""A function that waits for a subscription's next reply from a given position: a FeedReply, or else `fork.PROBE`."""
 
 
 @dataclass(slots=True)
@@ -177,8 +188,10 @@ class ClientServer:
         await secured.handshake()
         challenge = Challenge(self._chain, self._transport.random_bytes(32))
         await secured.stream.send_all(encode_frame(encode(challenge), Tag.HELLO))
-        account = check_hello(await receive_first(secured.stream, Tag.HELLO), challenge, self.node)
-        session = Session(account, self._role_of(account), address)
+        hello = await receive_first(secured.stream, Tag.HELLO)
+        account = check_hello(hello, challenge, self.node)
+        program = ClientProgram(declared_version(decode(Hello, hello, len(hello)).nonce))
+        session = Session(account, self._role_of(account), address, program=program)
         most = STRANGERS_ACCOUNTS_MAX if session.role == self._dialect.stranger else ACCOUNTS_MAX
         return SessionAccounts(session, challenge, self.node, self._role_of, most)
 
@@ -258,6 +271,7 @@ class ClientServer:
                     scope.deadline = trio.current_time() + _CLOSING_S
                     connection.outbox.finish()
         finally:
+            accounts.own.program.left_s = trio.current_time()
             connection.outbox.close()
 
     async def _write(self, connection: _Connection) -> None:
@@ -339,6 +353,8 @@ class ClientServer:
         else:
             handler = self._handler
             reply = await self._reply_or_failure(request, lambda: handler(session, request))
+            if isinstance(reply, Fork):
+                await connection.outbox.room(0)
             self._reply(connection, request, reply)
         connection.slots.release()
 
@@ -375,7 +391,7 @@ class ClientServer:
             if isinstance(reply, FeedReply):
                 place = reply.next
             self._reply(connection, request, reply)
-            if not isinstance(reply, FeedReply):
+            if not isinstance(reply, FeedReply) and reply is not PROBE:
                 break
             if not await self._is_read(connection):
                 self._end_slow(connection, request, place)
@@ -429,7 +445,8 @@ class ClientServer:
         return self._dialect.failure(request, error.code, error.detail[:DETAIL_CHARS_MAX])
 
     def _reply(self, connection: _Connection, request: Any, reply: Record) -> None:
-        frame, bytes_max = encode_frame(encode(reply)), self._dialect.reply_bytes_max
+        frame = reply.frames() if isinstance(reply, Fork) else encode_frame(encode(reply))
+        bytes_max = self._dialect.reply_bytes_max
         if len(frame) > bytes_max:
             if isinstance(reply, Outcomes) and len(reply.receipts) + len(reply.refusals) > 1:
                 for half in _halves(reply):

@@ -13,6 +13,7 @@ import trio
 from p2pledger.moved import names_of
 from p2pledger.network.accounts import ACCOUNTS_MAX
 from p2pledger.network.authentication import make_hello
+from p2pledger.network.client_version import declaring_nonce
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
 from p2pledger.network.ledger_api import Challenge, Failure, Hello, InNameOf, SubmitMany, Welcome
 from p2pledger.network.outbox import Outbox
@@ -229,7 +230,7 @@ async def authenticated(
     try:
         with _translating_errors(server, where), trio.fail_after(CONNECT_S_MAX):
             await secured.handshake()
-            nonce = transport.random_bytes(32)
+            nonce = declaring_nonce(transport.random_bytes(32))
             role, challenge = await _authenticate(where, secured.stream, server, account, chain, nonce)
         metered.trust()
         yield secured.stream, role, AccountMultiplexer(server, challenge, nonce)

@@ -34,7 +34,7 @@ class Subscribe(Record, frozen=True, tag=22):
     id: U64
     start: Cursor
     """The first position to report. Start one block above the tip to get only future events."""
-    topics: Annotated[tuple[Topic, ...], Meta(min_length=1, max_length=8)]
+    topics: Annotated[tuple[Topic, ...], Meta(min_length=1, max_length=32)]
     pid: Bytes16 | None
     """None means everything that the requesting key may see."""
 
@@ -46,7 +46,7 @@ class FeedItem(Record, frozen=True):
     """The transaction's receipt, with only the events that the requesting key may see."""
     is_whole: bool
     """Whether all the transaction's events are included, so that they match the receipt's hash. If not, the transaction
-    also concerned other people.
+    also concerned other people, or has an event that the subscriber's release cannot read.
     """
     proof: ReceiptProof
 

@@ -1,10 +1,11 @@
 """The types that describe a client port: its sessions, protocol dialect, limits and counters."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from p2pledger.network.budget import Rates
+from p2pledger.network.client_version import ClientProgram
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape
 from p2pledger.primitives.ids import AccountKey
@@ -30,6 +31,8 @@ class Session:
     address: str
     carrier: "Session | None" = None
     """The connection's own session, if this account uses another account's connection."""
+    program: ClientProgram = field(default_factory=ClientProgram)
+    """What the client can read. All accounts of one connection share it."""
 
     @property
     def connection(self) -> "Session":

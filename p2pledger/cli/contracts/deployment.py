@@ -8,6 +8,7 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.common.values import Hex
+from p2pledger.cli.governance.vote_warnings import warn_of_deployment
 from p2pledger.primitives.errors import Code, InvalidInput
 
 if TYPE_CHECKING:
@@ -98,6 +99,7 @@ def propose(
     change = Deploy(use, _translate(file), mib << 20, outage, tuple(sorted(map(_sentence, sentences))))
     if _deployed(connection, name) is not None:
         raise InvalidInput(f"the name {name} is taken; choose another, or propose a version with 'contract upgrade'")
+    warn_of_deployment(connection.founding(), use)
     _propose(connection, name, change)
 
 
@@ -175,6 +177,7 @@ def review(connection: Connection, number: int, as_diff: bool) -> None:
         if before is not None:
             facts["deployed now"] = f"{before.use}, version {before.version}"
         if isinstance(operation.change, Deploy):
+            warn_of_deployment(ledger.founding, operation.change.use)
             facts |= terms(operation.change)
             source = to_source(operation.change.program)
             if as_diff and before is not None:

@@ -7,6 +7,7 @@ import click
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
+from p2pledger.cli.governance.vote_warnings import DEEPER_TREE_WARNING, deepens_tree, warn_of_change
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.moved import names_of
@@ -24,10 +25,6 @@ _NUMBER = click.argument("number", type=click.IntRange(min=1))
 _NOT_A_MEMBER = (
     "only members can make, see and vote on proposals. To be admitted, send your card.json to a member, who runs "
     "'member admit' and follows the vote with 'proposal list'; 'p2pledger doctor' shows your own node's state"
-)
-DEEPER_TREE_WARNING = (
-    "warning: clients of releases 0.1.0 and 0.2.0 cannot check the proofs of a deeper state tree, and the depth cannot "
-    "be lowered again. Upgrade all wallets, gateways, portals and other programs before the change takes effect"
 )
 _VOTE_ADVICE = {
     Code.E_DUP: "you have already voted this way on proposal {number}; 'proposal list' shows what it is waiting for",
@@ -156,6 +153,7 @@ def propose(connection: Connection, change: "Callable[[Membership], Change]") ->
         wanted = change(found)
         # Check locally first, to get a full error message instead of the chain's refusal code.
         following(wanted, found.present, found.present.first)
+        warn_of_change(ledger.founding, found.present, wanted)
         lost = await lost_by(ledger, found, wanted)
         try:
             receipt = await ledger.submit(
@@ -233,8 +231,10 @@ def _vote(connection: Connection, number: int, agrees: bool) -> None:
 
     async def work(ledger: "LedgerClient") -> "Receipt":
         found = await _membership(ledger)  # This raises a clear error if the chain does not support proposals.
-        if agrees and any(one.number == number and _deepens_tree(found, one.change) for one in found.open):
-            say(f"{DEEPER_TREE_WARNING}. Until then, you can take your vote back with 'proposal reject {number}'")
+        for change in (one.change for one in found.open if agrees and one.number == number):
+            warn_of_change(ledger.founding, found.present, change)
+            if deepens_tree(found.present, change):
+                say(f"{DEEPER_TREE_WARNING}. Until then, you can take your vote back with 'proposal reject {number}'")
         try:
             return await ledger.submit(CastVote(number, agrees))
         except Refused as refusal:
@@ -243,13 +243,6 @@ def _vote(connection: Connection, number: int, agrees: bool) -> None:
             raise
 
     show_receipt(connection, connection.ask(connection.organisation().account, work).executed)
-
-
-def _deepens_tree(found: "Membership", change: "Change") -> bool:
-    from p2pledger.execution.proposals import ExtendedParametersChange
-
-    present = found.present.parameters.extended.tree_depth
-    return isinstance(change, ExtendedParametersChange) and change.parameters.tree_depth > present
 
 
 def open_proposals(found: "Membership", time_ms: int) -> list[dict[str, Any]]:

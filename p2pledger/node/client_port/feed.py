@@ -11,10 +11,12 @@ from typing import Protocol
 
 import trio
 
+from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.chain.receipt import Executed, ReceiptProof
 from p2pledger.consensus.anchor import Anchor
 from p2pledger.health import queries
 from p2pledger.health.event_topics import Topic, person_of, topics_of
+from p2pledger.health.event_versions import event_for, events_for
 from p2pledger.health.registry import decode_event
 from p2pledger.network.feed_api import START_AHEAD_MAX, Cursor, FeedItem, FeedReply, Subscribe
 from p2pledger.primitives.codec import encode
@@ -40,8 +42,7 @@ _SLICE = 64
 class _FeedEvent:
     """An event that the feed reports."""
 
-    place: int
-    """The event's index among the events of its transaction."""
+    data: bytes
     topics: frozenset[Topic]
     person: Bytes16 | None
 
@@ -54,6 +55,19 @@ class _Entry:
     told: tuple[_FeedEvent, ...]
     persons: frozenset[Bytes16 | None]
     """Everybody that the transaction's events are about, including events that the feed does not report."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Reader:
+    """What a subscriber asks for, may see and can decode."""
+
+    topics: frozenset[Topic]
+    person: Bytes16 | None
+    version: int
+
+    def wants(self, told: _FeedEvent) -> bool:
+        is_asked = not told.topics.isdisjoint(self.topics) and self.person in (None, told.person)
+        return is_asked and event_for(self.version, told.data) is not None
 
 
 class History(Protocol):
@@ -93,12 +107,14 @@ class Feed:
     _digests: dict[Height, Sequence[_Entry]] = field(default_factory=dict)
     _digesting: trio.Lock = field(default_factory=trio.Lock)
 
-    async def next_page(self, account: AccountKey, request: Subscribe, place: Cursor) -> FeedReply:
+    async def next_page(
+        self, account: AccountKey, request: Subscribe, place: Cursor, version: int = PROTOCOL_VERSION
+    ) -> FeedReply:
         """Return the matching events of the first height at or after `place` that has any, waiting if necessary.
 
-        After `quiet_s` without a match, return an empty page with the updated cursor. Raises Rejected with E_ROLE
-        (permission is checked again for each page), E_FORMAT for a position far beyond the tip, or E_NOT_FOUND for a
-        position that has been archived.
+        Events that are newer than protocol `version` are left out. After `quiet_s` without a match, return an empty
+        page with the updated cursor. Raises Rejected with E_ROLE (permission is checked again for each page), E_FORMAT
+        for a position far beyond the tip, or E_NOT_FOUND for a position that has been archived.
         """
         if place.height > self._tip() + START_AHEAD_MAX:
             raise Rejected(
@@ -107,17 +123,17 @@ class Feed:
         place = max(place, Cursor(self.first, 0), key=lambda one: (one.height, one.index))
         deadline, looked_through = trio.current_time() + self.quiet_s, 0
         while True:
-            person = self._about(account, request)
+            reader = _Reader(frozenset(request.topics), self._about(account, request), version)
             if place.height > self._tip():
                 if not await self._wait_for_block(deadline):
                     return FeedReply(request.id, (), None, place)
                 continue
             self.demand(place.height)
-            entries = _matching(await self._digest(place.height), place.index, set(request.topics), person)
+            entries = _matching(await self._digest(place.height), place.index, reader)
             if entries:
                 anchor = self.sealed(place.height)
                 if anchor is not None:
-                    return self._page(request, entries, person, anchor)
+                    return self._page(request, entries, reader, anchor)
                 if not await self._wait_for_block(deadline):
                     return FeedReply(request.id, (), None, place)
                 continue
@@ -170,12 +186,12 @@ class Feed:
             await trio.sleep(trio.current_time() - began)  # limit all replays together to half of the thread's time
             return found
 
-    def _page(self, request: Subscribe, entries: Sequence[_Entry], person: Bytes16 | None, anchor: Anchor) -> FeedReply:
+    def _page(self, request: Subscribe, entries: Sequence[_Entry], reader: _Reader, anchor: Anchor) -> FeedReply:
         """Build a reply from as many of these transactions, all of one height, as fit."""
         items: list[FeedItem] = []
         room = ITEM_BYTES_MAX
         for entry in entries:
-            item = self._item(entry, person)
+            item = self._item(entry, reader)
             room -= sum(map(len, item.executed.known)) + 32 * len(item.proof.path) + 128
             if items and room < 0:
                 break
@@ -185,21 +201,17 @@ class Feed:
         after = Cursor(Height(receipt.height + 1), 0) if is_last else Cursor(receipt.height, receipt.index + 1)
         return FeedReply(request.id, tuple(items), anchor, after)
 
-    def _item(self, entry: _Entry, person: Bytes16 | None) -> FeedItem:
-        executed, proof = entry.executed, self.proof(entry.executed)
-        if person is None or entry.persons == {person}:
-            return FeedItem(executed, True, proof)
-        own = tuple(executed.known[told.place] for told in entry.told if told.person == person)
-        return FeedItem(Executed(executed.receipt, own), False, proof)  # leave out events about other people
+    def _item(self, entry: _Entry, reader: _Reader) -> FeedItem:
+        executed = entry.executed
+        events = executed.known
+        if reader.person is not None and entry.persons != {reader.person}:  # leave out events about other people
+            events = tuple(told.data for told in entry.told if told.person == reader.person)
+        events = events_for(reader.version, events)
+        return FeedItem(Executed(executed.receipt, events), events == executed.known, self.proof(executed))
 
 
-def _matching(entries: Sequence[_Entry], index: int, topics: set[Topic], person: Bytes16 | None) -> list[_Entry]:
-    return [
-        entry
-        for entry in entries
-        if entry.executed.receipt.index >= index
-        and any(told.topics & topics and person in (None, told.person) for told in entry.told)
-    ]
+def _matching(entries: Sequence[_Entry], index: int, reader: _Reader) -> list[_Entry]:
+    return [entry for entry in entries if entry.executed.receipt.index >= index and any(map(reader.wants, entry.told))]
 
 
 def _entry(executed: Executed) -> _Entry | None:
@@ -207,7 +219,7 @@ def _entry(executed: Executed) -> _Entry | None:
         return None  # its personal data was pruned
     told: list[_FeedEvent] = []
     persons: set[Bytes16 | None] = set()
-    for place, data in enumerate(executed.events):
+    for data in executed.events:
         try:
             event = decode_event(data)
         except InvalidInput:  # an event of an application that the feed does not know
@@ -216,5 +228,5 @@ def _entry(executed: Executed) -> _Entry | None:
         person, topics = person_of(event), topics_of(event)
         persons.add(person)
         if topics:
-            told.append(_FeedEvent(place, topics, person))
+            told.append(_FeedEvent(data, topics, person))
     return _Entry(executed, tuple(told), frozenset(persons)) if told else None

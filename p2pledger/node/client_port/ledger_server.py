@@ -23,6 +23,7 @@ from p2pledger.node.client_port.submissions import SubmissionHandler
 from p2pledger.node.monitoring.logs import Level
 from p2pledger.node.monitoring.peer_reports import PeerReports
 from p2pledger.node.reload import Reloaded
+from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, ConfigError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, Height, Nonce
@@ -30,6 +31,9 @@ from p2pledger.state import tree
 
 if TYPE_CHECKING:
     from p2pledger.network.api import Reply, Request
+
+_UPGRADE_HEADERS_MAX = 2 * limits.WINDOW_MAX
+"""An epoch ends this many blocks after the transaction that adopts the next one, at the latest (P17)."""
 
 
 @dataclass
@@ -175,7 +179,22 @@ class LedgerServer:
         snapshot, anchor = self._checkpoint()
         proof = tree.prove(snapshot.tree, request.key)
         value = provable_value(self.engine.executor, snapshot, request.key)
-        return ledger_api.StateReply(request.id, snapshot.height, value, proof, anchor)
+        return ledger_api.StateReply(request.id, snapshot.height, value, proof, self._into_newest_version(anchor))
+
+    def _into_newest_version(self, anchor: Anchor) -> Anchor:
+        """Extend a finality proof to a block of the protocol version in force, if an upgrade has come since.
+
+        An idle chain makes no checkpoint after an upgrade, and clients read the version from the proof's last header.
+        """
+        last, charter = anchor.headers[-1], self.engine.charters.newest
+        if last.version == charter.rules or charter.boundary.height - last.height > _UPGRADE_HEADERS_MAX:
+            return anchor
+        later = self.receipts.anchor(charter.boundary.height, lambda _: True)
+        between = [self.ledger.block(Height(height)) for height in range(last.height + 1, charter.boundary.height + 1)]
+        headers = [record.header for record in between if record is not None]
+        if later is None or len(headers) < len(between):
+            return anchor
+        return Anchor((*anchor.headers, *headers, *later.headers), later.certificate)
 
     def _account(self, session: Session, request: ledger_api.GetAccount) -> "Reply":
         state = self.engine.executor.state

@@ -6,7 +6,9 @@ import trio
 from msgspec.structs import replace
 
 from p2pledger.health import queries
+from p2pledger.health.consent import blocks
 from p2pledger.health.consent import contracts as consent_contracts
+from p2pledger.health.enrolment.status import status_of
 from p2pledger.health.policies import judge
 from p2pledger.health.policies.conditions import conditions_of
 from p2pledger.health.policies.hooks import Question
@@ -44,4 +46,23 @@ def require_no_policies(account: AccountKey, pid: bytes, state: StateView) -> No
     if judge.outage_rule(state) is not None or any(one is not None and one.revoked is None for one in conditional):
         raise Rejected(
             Code.E_POLICY, "policies apply to this patient, and this program would ignore them; upgrade it to 0.3.0"
+        )
+
+
+def require_no_objections(pid: bytes, state: StateView) -> None:
+    """Raise Rejected(E_POLICY) if a patient has a block, a paper objection or a merged identity.
+
+    A gateway of release 0.2.0 would ignore these during an outage. Later releases answer the refusal by asking for the
+    merged consents.
+    """
+    status = status_of(pid, state)
+    if not (status.paper or status.merged or blocks.has_blocks(pid, state)):
+        return
+    held = [one for one in consent_contracts.load_all(pid, state) if one.revoked is None]
+    forms = [one.terms for one in held if one.terms.consent_id in status.paper]
+    if status.merged or any(map(blocks.is_block, held)) or any(one.base == "deny" or one.exceptions for one in forms):
+        raise Rejected(
+            Code.E_POLICY,
+            "this patient has a block, a paper objection or a merged identity, which this program would ignore; "
+            "upgrade it to 0.3.0",
         )

@@ -8,7 +8,7 @@ from p2pledger.health import queries, state_keys
 from p2pledger.health.access.log import decode_line
 from p2pledger.health.medicines import stock
 from p2pledger.health.records import integrity
-from p2pledger.network import api, bulk_read_api, dry_run_api, lease_api, medicine_api, patient_api
+from p2pledger.network import api, bulk_read_api, dry_run_api, lease_api, medicine_api, patient_api, share_api
 from p2pledger.network.clients import Session
 from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.network.trace_api import TraceCommits, TraceReply
@@ -18,6 +18,8 @@ from p2pledger.node.client_port.lease_watch import LeaseWatch
 from p2pledger.node.client_port.ledger_server import LedgerServer
 from p2pledger.node.client_port.merged_consents import merged_consents
 from p2pledger.node.client_port.policy_checks import check_policies, require_no_policies
+from p2pledger.node.client_port.released_clients import ReleasedClients
+from p2pledger.node.client_port.released_subscribers import ReleasedSubscribers
 from p2pledger.node.keys.deposits import DepositHandler
 from p2pledger.node.keys.share_release import ShareReleaseHandler
 from p2pledger.primitives import limits
@@ -35,6 +37,8 @@ class Server(LedgerServer):
     feed: Feed = field(init=False)
     leases: LeaseWatch = field(init=False)
     affairs: BulkReadHandler = field(init=False)
+    released: ReleasedClients = field(init=False)
+    subscribers: ReleasedSubscribers = field(init=False)
     log_page_bytes: int = limits.LOG_PAGE_BYTES_MAX
     """The maximum total size of the access log entries in one reply, in bytes."""
 
@@ -51,6 +55,8 @@ class Server(LedgerServer):
             first,
             receipts.old_blocks.demand,
         )
+        self.released = ReleasedClients(self.engine, self.handle)
+        self.subscribers = ReleasedSubscribers(self.feed, self.engine.charters)
         self.leases = LeaseWatch(
             self.engine.executor, receipts.next_block, self._is_fresh, self._time_of, self._now_ms, self._is_cut_off
         )
@@ -83,9 +89,9 @@ class Server(LedgerServer):
         found = queries.organisations(self.engine.executor.state)
         return api.OrganisationsReply(request.id, tuple((one.id, one.name, one.kind) for one in found))
 
-    async def next_page(self, session: Session, request: Subscribe, place: Cursor) -> FeedReply:
-        """Return the next page of a subscription. Raises Rejected(E_ROLE)."""
-        return await self.feed.next_page(session.account, request, place)
+    async def next_page(self, session: Session, request: Subscribe, place: Cursor) -> FeedReply | TraceReply:
+        """Return the next reply of a subscription. Raises Rejected(E_ROLE)."""
+        return await self.subscribers.next_page(session, request, place)
 
     async def handle(self, session: Session, request: api.Query) -> api.Reply:
         """Answer one request. Raises Rejected or Unavailable, which the client port turns into a failure reply."""
@@ -112,6 +118,10 @@ class Server(LedgerServer):
                 return self._guardians(session, request)
             case api.GetShares():
                 return await self.releasing.shares(session, request)
+            case share_api.ProbeShare():
+                return await self.releasing.probe(session, request)
+            case share_api.CountShares():
+                return await self.releasing.count(session, request)
             case api.Deposit():
                 return await self.depositing.deposit(session, request)
             case api.Judge():

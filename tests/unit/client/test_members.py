@@ -1,5 +1,7 @@
 """Who has a seat is put together from several answers, and each may be of another checkpoint."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from p2pledger.chain.epoch_config import NextEpochConfig
@@ -19,6 +21,10 @@ class Answers:
 
     def __init__(self, before: tuple[int, int], adopted: tuple[int, int]) -> None:
         self.rows = {keys.CHARTER: before, keys.ADOPTED: adopted}
+        self.epochs = SimpleNamespace(charters=SimpleNamespace(newest=SimpleNamespace(epoch=before[1])))
+
+    async def update_epochs(self) -> None:
+        pass
 
     async def state(self, key: bytes) -> tuple[int, bytes | None]:
         height, epoch = self.rows.get(key, (0, None))

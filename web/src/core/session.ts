@@ -4,7 +4,7 @@
  * One frame is one WebSocket message. The hello is signed for this node's key, so no other node can use it.
  */
 
-import { type Bytes, concat, demand, equal, random } from './bytes'
+import { type Bytes, concat, demand, equal, random, utf8 } from './bytes'
 import { Refused, Unavailable } from './errors'
 import { type Value, pack, unpack } from './codec'
 import { said } from './crypto'
@@ -17,6 +17,8 @@ const QUESTIONS = { submit: 10, receipt: 11, log: 15, account: 16, organisations
 /** E_FORMAT of a node that is older than the question, E_BUSY, E_UNAVAILABLE, E_STALE: another node may answer. */
 const NOT_HERE = [1, 10, 67, 86]
 const [HELLO_MS, REPLY_MS, VAULT_MS] = [15_000, 40_000, 90_000]
+/** Starts the hello's nonce, and names the newest protocol version that these pages read (network/client_version.py). */
+const DECLARATION = concat(utf8('p2pl/v'), Uint8Array.of(0, 4))
 
 const failure = (code: number) => (NOT_HERE.includes(code) ? new Unavailable('not now') : new Refused(code))
 
@@ -33,7 +35,7 @@ export class Session {
     try {
       const [kind, of, nonce] = await session.exchange(HELLO, null, HELLO_MS)
       demand(kind === CHALLENGE && equal(bytes(of), chain), 'the node is of another ledger')
-      const own = random(32)
+      const own = concat(DECLARATION, random(24))
       const signature = await signer.sign(said('p2pl/client-hello/1', chain, pack([node, bytes(nonce), own])))
       const [answer] = await session.exchange(HELLO, [ANSWER, signer.account, own, signature], HELLO_MS)
       if (answer !== WELCOME) throw new Unavailable('the node does not let us in')

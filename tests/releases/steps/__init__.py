@@ -1,0 +1,1 @@
+"""The steps of the scenario. `scenario.py` says how to add one."""
