@@ -44,6 +44,7 @@ from p2pledger.network.ledger_api import StateReply as StateReply
 from p2pledger.network.ledger_api import Submit as Submit
 from p2pledger.network.ledger_api import SubmitMany as SubmitMany
 from p2pledger.network.ledger_api import Welcome as Welcome
+from p2pledger.network.lines_api import LineAnswer, LineQuery
 from p2pledger.network.medicine_api import HoldersReply, MedicineQuery, PackContentsReply
 from p2pledger.network.patient_api import GetMergedConsents, MergedConsentsReply
 from p2pledger.network.settings_api import Compact, CompactReply, Reload, ReloadReply
@@ -205,6 +206,7 @@ Query: TypeAlias = (
     | TraceCommits
     | JudgeQuery
     | LeaseQuery
+    | LineQuery
     | MedicineQuery
     | CountShares
     | ProbeShare
@@ -355,6 +357,7 @@ Reply: TypeAlias = (
     | JudgeReply
     | LeasesChanged
     | LeasesReply
+    | LineAnswer
     | DepositReply
     | ErasuresReply
     | AlertsReply

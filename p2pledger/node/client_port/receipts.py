@@ -15,7 +15,7 @@ from p2pledger.chain.receipt import Executed, ReceiptProof
 from p2pledger.chain.transaction import Transaction
 from p2pledger.consensus.anchor import ANCHOR_BYTES_MAX, ANCHOR_HEADERS_MAX, Anchor, ReceiptEvidence
 from p2pledger.engine.engine import Engine
-from p2pledger.engine.events import BlockExecuted, Now, ProofWanted
+from p2pledger.engine.events import BlockExecuted, EngineEvent, Now, ProofWanted
 from p2pledger.engine.ports import LedgerStore
 from p2pledger.execution import keys
 from p2pledger.execution.execute import NOT_INDEXED
@@ -107,7 +107,7 @@ class Receipts:
         """Receipts of transactions submitted here that used no nonce, such as a refused registration."""
         self.old_blocks = ArchivedBlocks(engine, ledger)
         self.spans = CommitSpans()
-        self.post: Callable[[ProofWanted], None] = _discard
+        self.post: Callable[[EngineEvent], None] = _discard
         """Hands an event to the engine's driver."""
         self._given_up = Height(0)
         """The last height for whose seal a request has waited in vain."""

@@ -67,13 +67,13 @@ class ReleasedClients:
 
     def _note(self, session: Session, request: api.Query) -> None:
         """Learn what a request shows about its program."""
-        program = session.program
+        program, state = session.program, self.engine.executor.state
         if isinstance(request, AffairsQuery) and not program.is_known:
             # Only the portal sends these, before it reads a log. It cannot take a Fork, and shows no node's words.
             program.inferred = UNDECLARED_MAX
         elif isinstance(request, api.GetCurrent) and request.key[:1] == state_keys.IDENTITY:
             asker = (session.account, program.declared, request.key[1:])
-            if session.role == "organisation" and second_release.can_join(self.engine.founding):
+            if second_release.can_join(self.engine.founding) and queries.may_see_all(session.account, state):
                 self._looked_up.pop(asker, None)
                 remember(self._looked_up, asker, trio.current_time())
 

@@ -8,7 +8,16 @@ from p2pledger.health import queries, state_keys
 from p2pledger.health.access.log import decode_line
 from p2pledger.health.medicines import stock
 from p2pledger.health.records import integrity
-from p2pledger.network import api, bulk_read_api, dry_run_api, lease_api, medicine_api, patient_api, share_api
+from p2pledger.network import (
+    api,
+    bulk_read_api,
+    dry_run_api,
+    lease_api,
+    lines_api,
+    medicine_api,
+    patient_api,
+    share_api,
+)
 from p2pledger.network.clients import Session
 from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.network.trace_api import TraceCommits, TraceReply
@@ -16,6 +25,7 @@ from p2pledger.node.client_port.bulk_reads import BulkReadHandler
 from p2pledger.node.client_port.feed import Feed
 from p2pledger.node.client_port.lease_watch import LeaseWatch
 from p2pledger.node.client_port.ledger_server import LedgerServer
+from p2pledger.node.client_port.lines import answer_about_lines
 from p2pledger.node.client_port.merged_consents import merged_consents
 from p2pledger.node.client_port.policy_checks import check_policies, require_no_policies
 from p2pledger.node.client_port.released_clients import ReleasedClients
@@ -95,6 +105,8 @@ class Server(LedgerServer):
 
     async def handle(self, session: Session, request: api.Query) -> api.Reply:
         """Answer one request. Raises Rejected or Unavailable, which the client port turns into a failure reply."""
+        if isinstance(request, lines_api.LineQuery):
+            return answer_about_lines(session.account, request, self.reports, self.receipts.post)
         match request:
             case bulk_read_api.GetAffairs() | bulk_read_api.GetValues() | bulk_read_api.GetDuties():
                 await self.receipts.seal_state()
