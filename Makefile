@@ -20,14 +20,14 @@ BY_TEST = -n $(WORKERS) --dist worksteal
 APT_INSTALL = bash tests/system/apt-install
 SINCE ?= main
 COVER ?= tests
-EXTENDED := simulate-all mutants model-short model test-pages gateway-faults gateway-peers renewals observers first-step \
+EXTENDED := simulate-all mutants model-short model test-pages gateway-faults gateway-peers renewals observers first-step released-programs \
 	bench-guard bench-cometbft test-remote test-containers consent-reference fuzz chaos soak mutation coverage docs
 
 # Tests start thousands of processes: each would compile the whole package anew.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages screenshots requirements clean
+.PHONY: remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step released-programs renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages screenshots requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 20
@@ -130,7 +130,7 @@ test-slice: $(VENV)/.dev  ## one slice of tier 4: SLICE=NAME, or else the one th
 else
 test-slice: $(VENV)/.dev $(if $(filter model-%,$(SLICE)),java $(VENV)/.model)
 	@echo "Extended tier, slice $(SLICE). To run it again: make test-slice SLICE=$(SLICE)"
-	$(PYTEST) $(BY_TEST) --slice $(SLICE)
+	$(PYTEST) $(if $(filter releases-%,$(SLICE)),$(BY_FILE),$(BY_TEST)) --slice $(SLICE)
 endif
 
 slices: $(VENV)/.dev  ## list the slices of tier 4
@@ -199,6 +199,9 @@ bench-cometbft: $(VENV)/.dev  ## the CometBFT baseline of the benchmark builds a
 first-step: $(VENV)/.dev  ## nodes of release 0.1.0 itself adopt protocol version 2 under load, while one stays behind
 	released=$$(mktemp -d) && trap "rm -rf $$released" EXIT && git archive 199cfdd p2pledger | tar -x -C $$released && \
 	RELEASED=$$released $(PY) -m pytest -q tests/node/test_first_step.py
+
+released-programs: $(VENV)/.dev  ## the programs of releases 0.2.0 and 0.3.0 against today's nodes; needs the Git history
+	$(PYTEST) $(BY_FILE) --group releases
 
 renewals: $(VENV)/.dev  ## every member's disk is replaced in turn, with real processes
 	$(PYTEST) --group renewals

@@ -20,6 +20,7 @@ GROUPS = {
     "seeds": 6,
     "mutants": 1,
     "model": 1,
+    "releases": 1,
     "bench-guard": 0,
     "browser": 0,
     "cometbft": 0,
