@@ -1,0 +1,63 @@
+"""Run chosen seeds of the privacy test. The first new finding ends the run with status 1.
+
+python -m tests.privacy                                    the long run: every seed in every mode
+python -m tests.privacy --mode overlay,merged --seeds 0-49
+python -m tests.privacy --mode vault --seeds 17 --shrink   replay a failure, and print a smaller case that has it
+"""
+
+import argparse
+import sys
+
+from tests.privacy.campaign import LONG_RUN, run_seed
+from tests.privacy.coverage import Coverage
+from tests.privacy.report import describe_case, explain
+from tests.privacy.runner import shrink
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        "python -m tests.privacy", description=__doc__, formatter_class=argparse.RawTextHelpFormatter
+    )
+    parser.add_argument("--mode", type=_modes, default=[*LONG_RUN], help=f"some of {','.join(LONG_RUN)}")
+    parser.add_argument("--seeds", type=_seeds, help="such as 7 or 0-49,60; by default those of the long run")
+    parser.add_argument("--shrink", action="store_true", help="print a smaller case that fails in the same way")
+    parser.add_argument("--verbose", action="store_true", help="print every case with its answers")
+    options = parser.parse_args()
+    coverage = {mode: Coverage(mode) for mode in options.mode}
+    # The modes take turns, so that a defect in the last one is not the last to be found.
+    runs = [(mode, seed) for mode in options.mode for seed in options.seeds or range(LONG_RUN[mode])]
+    runs.sort(key=lambda run: run[1] / LONG_RUN[run[0]])
+    for done, (mode, seed) in enumerate(runs, 1):
+        result = run_seed(mode, seed)
+        if result.new and options.shrink:
+            print(f"{explain(result)}\n\nShrinking ...", flush=True)
+            result = shrink(result)
+        if options.verbose or (result.new and options.shrink):
+            print(describe_case(result))
+        if result.new:
+            print(f"Case {done} of {len(runs)} has failed.\n{explain(result)}")
+            return 1
+        coverage[mode].add(result)
+        if done % 20 == 0:
+            print(f"{done} of {len(runs)} cases have passed", file=sys.stderr, flush=True)
+    print(*coverage.values(), sep="\n")
+    untested = [f"{mode}: {route}" for mode, one in coverage.items() for route in one.untested_routes()]
+    if untested and options.seeds is None:
+        print("These routes never met a hidden record:", *untested, sep="\n  ")
+        return 1
+    return 0
+
+
+def _modes(text: str) -> list[str]:
+    if not set(text.split(",")) <= LONG_RUN.keys():
+        raise ValueError(text)
+    return text.split(",")
+
+
+def _seeds(text: str) -> list[int]:
+    spans = (part.split("-") for part in text.split(","))
+    return [seed for span in spans for seed in range(int(span[0]), int(span[-1]) + 1)]
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,17 @@
+"""How many cases the short and the long run have in each mode."""
+
+from tests.privacy.generators.cases import generate
+from tests.privacy.runner import Result, run_case
+
+SHORT_RUN = {"overlay": 10, "vault": 4, "at": 2, "merged": 4, "vaults": 1, "mixed": 1, "wallet": 1}
+LONG_RUN = {"overlay": 400, "vault": 160, "at": 100, "merged": 200, "vaults": 50, "mixed": 60, "wallet": 30}
+"""The seeds of each run count from 0."""
+
+
+def run_seed(mode: str, seed: int) -> Result:
+    """Run one generated case. If the harness itself fails, the exception says how to replay the case."""
+    try:
+        return run_case(generate(mode, seed))
+    except Exception as error:
+        error.add_note(f"Replay: python -m tests.privacy --mode {mode} --seeds {seed}")
+        raise

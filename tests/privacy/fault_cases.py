@@ -1,0 +1,201 @@
+"""A minimal case for each known fault, by the fault's name. `test_known_faults.py` fails once a fault is gone."""
+
+from dataclasses import replace
+
+from tests.privacy.oracle.consents import Consent, Merge, Selection
+from tests.privacy.oracle.queries import Everything, Export, Ledger, Query, Read, Search
+from tests.privacy.oracle.readers import Caller, RoleLimits, Scope
+from tests.privacy.oracle.records import OURS, THEIRS, Chart, Link, Record, record_id
+from tests.privacy.oracle.state import Settings, State
+from tests.privacy.oracle.steps import Ask, Case, Fail, Grant, Join, Part, Revoke, Step, Store
+
+_DOCTOR = Caller("dr-weber")
+_ANN, _TWIN, _THEIR_ANN = Chart("ann", OURS, "ann"), Chart("twin", OURS, "twin"), Chart("ann-at-lake", THEIRS, "ann")
+_OVERLAY, _VAULT, _MERGED, _OPEN = Settings(), Settings("vault"), Settings("merged"), Settings(policy="basic-normal")
+
+
+def _record(kind: str, number: int, *links: Link, **more: object) -> Record:
+    return replace(Record(kind, record_id(number), "ann", day=f"2022-03-{number:02}", links=links), **more)
+
+
+def _case(settings: Settings, records: list[Record], *steps: Step | Consent | Query, charts: tuple = (_ANN,)) -> Case:
+    """A consent among the steps is granted, and a query is asked by a doctor."""
+    patients = [Record("Patient", one.id, one.id, one.site) for one in charts]
+    taken = (Grant(x) if isinstance(x, Consent) else Ask(_DOCTOR, x) if isinstance(x, Query) else x for x in steps)
+    return Case(State(settings, charts, (*patients, *records)), tuple(taken))
+
+
+def _merged(*steps: Step | Consent | Query) -> Case:
+    return _case(_OVERLAY, [_RESULT], *steps, charts=(_ANN, _TWIN))
+
+
+_NORMAL, _ALL = Consent(1, "ann", reader=OURS), Consent(1, "ann", reader=OURS, labels=None)
+_RESULT, _SECRET = _record("Observation", 1, category="vital-signs"), _record("Observation", 2, label="PSY")
+_RESULTS = Search("Observation", "ann")
+_WITHOUT_RESULT = Consent(2, "ann", reader=OURS, excludes=Selection("record", _RESULT.name))
+_OBJECTION, _LINKS = Consent(2, "twin", "objection"), Merge(3, "ann", "twin", "links")
+_FILE = _record("Binary", 3, day=None)
+_MEDICINE = _record("Medication", 3, day=None, chart=None, label="PSY")
+_PRESCRIPTION = _record("MedicationRequest", 4, Link("medicationReference", _MEDICINE.name))
+_VISIT = _record("Encounter", 3)
+_AT_THE_VISIT = Link("encounter", _VISIT.name)
+_ONE_YEAR = (("physician", RoleLimits(months=12)),)
+_LABORATORY, _OTHER_TYPES = (
+    Scope("user", "Observation", "s", "laboratory"),
+    ("Patient", "MedicationRequest", "Medication"),
+)
+_THEIRS = {"site": THEIRS, "chart": _THEIR_ANN.id}
+
+FAULT_CASES = {
+    "a file is served if the documents that the gateway happens to know are visible": _case(
+        _OVERLAY,
+        [
+            _FILE,
+            _record("DiagnosticReport", 4, Link("file", _FILE.name), label="HIV"),
+            _record("DocumentReference", 5, Link("file", _FILE.name)),
+        ],
+        _NORMAL,
+        Read(_FILE.name),
+    ),
+    "a labelled directory record is served to everybody": _case(
+        _OVERLAY, [_MEDICINE, _PRESCRIPTION], Search("Medication", None)
+    ),
+    "a labelled directory record is in no log": _case(
+        _OVERLAY, [_MEDICINE, _PRESCRIPTION], _ALL, Search("MedicationRequest", "ann", include="*")
+    ),
+    "another member's directory records are served from memory": _case(
+        _MERGED,
+        [replace(_MEDICINE, site=THEIRS), replace(_PRESCRIPTION, **_THEIRS)],
+        replace(_ALL, chart=_THEIR_ANN.id),
+        Search("MedicationRequest", "ann"),
+        Revoke(1),
+        Read(_MEDICINE.name),
+        charts=(_ANN, _THEIR_ANN),
+    ),
+    "another member's directory records are left out in silence if a scope hides one of its results": _case(
+        _MERGED,
+        [replace(_MEDICINE, site=THEIRS, label=None), replace(_PRESCRIPTION, **_THEIRS), replace(_RESULT, **_THEIRS)],
+        replace(_ALL, chart=_THEIR_ANN.id),
+        Ask(replace(_DOCTOR, scopes=(_LABORATORY, *(Scope("user", one) for one in _OTHER_TYPES))), Everything("ann")),
+        charts=(_ANN, _THEIR_ANN),
+    ),
+    "a role's limit in months does not hold for another member's records": _case(
+        replace(_MERGED, limits=_ONE_YEAR),
+        [replace(_RESULT, **_THEIRS)],
+        replace(_NORMAL, chart=_THEIR_ANN.id),
+        _RESULTS,
+        charts=(_ANN, _THEIR_ANN),
+    ),
+    "a vault's answer rests on a list that is up to 15 minutes old": _case(
+        _VAULT, [_RESULT], _NORMAL, _RESULTS, Store((_record("Observation", 3),)), _RESULTS
+    ),
+    "the ids of a vault's Provenance count the hidden records": _case(
+        _VAULT, [_SECRET, _RESULT], _NORMAL, Everything("ann")
+    ),
+    "without a quorum, a vault says that no consent allows the access": _case(
+        _VAULT, [_RESULT], _NORMAL, Search("Patient", "ann"), Fail("quorum"), _RESULTS
+    ),
+    "when the glass is broken, a vault's total counts the records beyond the role's limits": _case(
+        replace(_VAULT, limits=_ONE_YEAR), [_RESULT], Ask(replace(_DOCTOR, purpose="BTG"), _RESULTS)
+    ),
+    "filters in scopes and limits in months do not hold for the log and for consents": _case(
+        replace(_OVERLAY, limits=(("auditor", RoleLimits(months=12)),)),
+        [],
+        _NORMAL,
+        Ask(Caller("auditor-berg"), Ledger("Consent", "ann")),
+    ),
+    "a read scope lifts the filter of a search scope, and the other way round": _case(
+        _OVERLAY,
+        [_RESULT],
+        _NORMAL,
+        Ask(replace(_DOCTOR, scopes=(_LABORATORY, Scope("user", "Observation", "r"))), _RESULTS),
+    ),
+    "a restriction yields to another permission or to the default policy": _case(
+        _OPEN, [_RESULT], _WITHOUT_RESULT, _RESULTS
+    ),
+    "an excluded person reads under the hospital's name": _case(
+        _OVERLAY, [_RESULT], replace(_NORMAL, excludes=Selection("person", _DOCTOR.subject)), _RESULTS
+    ),
+    "a consent for all readers ends the default policy for ever": _case(
+        _OPEN, [_RESULT], Consent(1, "ann", purposes=("HRESCH",)), Revoke(1), _RESULTS
+    ),
+    "a later permission sets a paper or merged restriction aside without listing it": _case(
+        _OVERLAY,
+        [_RESULT],
+        Consent(1, "ann", "objection", on_paper=True),
+        replace(_NORMAL, number=2, on_paper=True),
+        _RESULTS,
+        charts=(replace(_ANN, has_wallet=False),),
+    ),
+    "the proofs of an export tell a record's place in its batch": _case(
+        _VAULT,
+        [_RESULT, *(replace(_SECRET, id=record_id(one)) for one in range(2, 6))],
+        _NORMAL,
+        Export("patient", ("ann",), types=("Observation",)),
+    ),
+    "whether a vault warns of withheld types depends on hidden records": _case(
+        _VAULT,
+        [_VISIT, replace(_RESULT, links=(_AT_THE_VISIT,)), replace(_RESULT, id=record_id(4))],
+        replace(_ALL, only=Selection("visit", _VISIT.name)),
+        Search("Flag", "ann"),
+    ),
+    "a search of a vault leaves out the records under a merged id": _case(
+        replace(_VAULT, policy="basic-normal"),
+        [_RESULT],
+        Join(Merge(1, "twin", "ann")),
+        Search("Observation", "twin"),
+        charts=(_ANN, _TWIN),
+    ),
+    "a chart that an objection closes looks empty, if it is signed or stands beside a partial permission": _case(
+        _OVERLAY, [_RESULT], replace(_OBJECTION, chart="ann"), _RESULTS
+    ),
+    "a permission for a single label opens no sensitive record of an upstream server": _case(
+        _OVERLAY, [_SECRET], replace(_NORMAL, labels=("PSY",)), _RESULTS
+    ),
+    "restrictions end when the link of a merge vanishes": _merged(
+        _NORMAL, _OBJECTION, Join(_LINKS), _RESULTS, Part(_LINKS.number), _RESULTS
+    ),
+    "a link on one Patient is not followed until that Patient is read": _merged(
+        _NORMAL, _OBJECTION, Join(replace(_LINKS, how="duplicate's link")), _RESULTS
+    ),
+    "a link that names the duplicate by its number is ignored": _merged(
+        _NORMAL, _OBJECTION, Join(replace(_LINKS, how="number")), _RESULTS
+    ),
+    "a status that the staff list does not know keeps access": _case(
+        _OPEN, [_RESULT], Ask(Caller("dr-away"), _RESULTS)
+    ),
+    "FALSO in the staff list allows breaking the glass": _case(
+        _OVERLAY, [_RESULT], Ask(Caller("dr-falso", purpose="BTG"), _RESULTS)
+    ),
+    "a diagnosis hides the ordinary prescriptions of its visit": _case(
+        _OPEN,
+        [
+            _VISIT,
+            _record("Condition", 4, _AT_THE_VISIT, label="PSY", labelled_by="code"),
+            _record("MedicationRequest", 5, _AT_THE_VISIT),
+        ],
+        Search("MedicationRequest", "ann"),
+    ),
+    "a visit's security label does not reach its results, vaccinations and allergies": _case(
+        _OPEN, [replace(_VISIT, label="PSY"), _record("Observation", 4, _AT_THE_VISIT)], _RESULTS
+    ),
+    "the order, specimen, study or booking of a sensitive record is shown": _case(
+        _OPEN,
+        [_record("ServiceRequest", 3), replace(_SECRET, links=(Link("basedOn", f"ServiceRequest/{record_id(3)}"),))],
+        Search("ServiceRequest", "ann"),
+    ),
+    "product codes and the text of local codes are not recognised": _case(
+        _OPEN, [_record("MedicationRequest", 1, label="HIV", labelled_by="product")], Search("MedicationRequest", "ann")
+    ),
+    "in a vault, a record that arrives later does not relabel earlier ones": _case(
+        _VAULT,
+        [_RESULT],
+        _NORMAL,
+        Store((_record("DiagnosticReport", 3, Link("result", _RESULT.name), label="PSY"),)),
+        _RESULTS,
+    ),
+    "a reference that names no record hides the record that has it": _case(
+        _OPEN, [replace(_RESULT, links=(Link("basedOn", f"ServiceRequest/{record_id(9)}", "number"),))], _RESULTS
+    ),
+    "an answer does not say that the permission leaves out sensitive records": _case(_OPEN, [_RESULT], _RESULTS),
+}

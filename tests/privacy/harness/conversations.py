@@ -1,0 +1,243 @@
+"""Turn each query into HTTP requests, and follow its page links, export files and the like."""
+
+import json
+from dataclasses import dataclass, field, replace
+from typing import assert_never
+from urllib.parse import urlencode
+
+import trio
+
+from tests.privacy.harness import addresses, resources
+from tests.privacy.harness.client import Client
+from tests.privacy.harness.installation import Installation
+from tests.privacy.harness.web import Response
+from tests.privacy.oracle import queries
+from tests.privacy.oracle.consents import Consent
+from tests.privacy.oracle.records import OURS, THEIRS, Record
+from tests.privacy.oracle.steps import Ask
+
+_POLLS_S = (0.01, 0.2, 0.5, 1, 2, 4, 8)
+
+
+@dataclass
+class Bookmarks:
+    """The URLs that earlier conversations have left for later ones."""
+
+    of_queries: dict[queries.Query, str] = field(default_factory=dict)
+    """The next page of a search, or the status of an export."""
+    files: dict[str, list[str]] = field(default_factory=dict)
+    """By the URL of their export's status."""
+    subscription: str = f"Subscription/{'0' * 32}"
+
+
+class Conversation:
+    def __init__(self, installation: Installation, client: Client, ask: Ask, bookmarks: Bookmarks) -> None:
+        self._installation, self._client, self._ask, self._bookmarks = installation, client, ask, bookmarks
+        self._send = client.send
+        self.written: Record | None = None
+
+    async def hold(self) -> None:
+        query = self._ask.query
+        match query:
+            case queries.Search():
+                await self._pages(query, await self._search(query))
+            case queries.Everything(patient, types, shape):
+                parameters = [*[("_type", ",".join(types))] * bool(types), *shape]
+                await self._pages(query, await self._get(f"Patient/{patient}/$everything", parameters))
+            case queries.Docref(patient, "GET"):
+                await self._get("DocumentReference/$docref", [("patient", patient)])
+            case queries.Docref(patient):
+                await self._send("POST", "DocumentReference/$docref", _parameters("valueId", [patient]))
+            case queries.NextPage(of):
+                await self._follow(await self._send("GET", self._bookmarks.of_queries[of]))
+            case queries.Read():
+                await self._read(query)
+            case queries.History(name, shape):
+                await self._follow(await self._get(f"{self._served_as(name)}/_history", shape))
+            case queries.Summary(patient):
+                await self._get(f"Patient/{patient}/$summary")
+            case queries.Pix(patient):
+                await self._get("Patient/$ihe-pix", [("sourceIdentifier", f"{resources.CHART_NUMBERS}|{patient}")])
+            case queries.Export():
+                await self._export(query)
+            case queries.Download(of):
+                await self._download(self._bookmarks.of_queries[of])
+            case queries.Create() | queries.Update():
+                await self._write(query)
+            case queries.Ledger("$accounting", patient):
+                await self._get(f"Patient/{patient}/$accounting")
+            case queries.Ledger(what, patient):
+                await self._follow(await self._get(what, [("patient", patient), ("_count", "200")]))
+            case queries.ReadConsent(number):
+                made = (one.consent_ids.get(number) for one in self._installation.patients.values())
+                await self._get(f"Consent/{next(filter(None, made), bytes(16)).hex()}")
+            case queries.Propose(patient):
+                await self._propose(patient)
+            case queries.Subscribe():
+                await self._subscribe(query)
+            case queries.Subscriptions(method, deletes):
+                await self._send(method, "Subscription" if method == "GET" else "Subscription/_search")
+                await self._send("DELETE" if deletes else "GET", self._bookmarks.subscription)
+            case queries.Plain(method, path):
+                await self._send(method, path, None if method in ("GET", "DELETE") else {})
+            case _:
+                assert_never(query)
+
+    # Reading
+
+    async def _get(self, path: str, parameters: object = (), headers: dict[str, str] | None = None) -> Response:
+        return await self._send("GET", f"{path}?{urlencode(parameters)}".rstrip("?"), None, headers)
+
+    def _served_as(self, name: str) -> str:
+        """Return the `Type/id` under which our gateway serves a record."""
+        installation, (kind, identifier) = self._installation, name.split("/")
+        is_theirs = installation.sites.get(name) == THEIRS and installation.settings.mode in ("merged", "mixed")
+        return f"{kind}/{f'at-{THEIRS}.' * is_theirs}{installation.vault_ids.get(identifier, identifier)}"
+
+    async def _search(self, search: queries.Search) -> Response:
+        parameters = [self._filter(search.type, name, value) for name, value in search.filters]
+        if search.patient and search.names_patient_by == "id":
+            parameters.append(("_id" if search.type == "Patient" else "patient", search.patient))
+        if search.patient and search.names_patient_by == "identifier":
+            name = "identifier" if search.type == "Patient" else "patient.identifier"
+            parameters.append((name, f"{resources.CHART_NUMBERS}|{search.patient}"))
+        if search.include:
+            parameters.append(("_include", f"{search.type}:{queries.INCLUDES.get((search.type, search.include), '*')}"))
+        if search.revinclude:
+            parameters.append(("_revinclude", f"{search.revinclude[0]}:{queries.INCLUDES[search.revinclude]}"))
+        if search.method == "GET":
+            return await self._get(search.type, [*parameters, *search.shape])
+        form = {"content-type": "application/x-www-form-urlencoded"}
+        return await self._send(
+            "POST", f"{search.type}/_search", urlencode([*parameters, *search.shape]).encode(), form
+        )
+
+    def _filter(self, kind: str, name: str, value: str) -> tuple[str, str]:
+        match name:
+            case "_id":
+                return name, ",".join(self._served_as(f"{kind}/{one}").partition("/")[2] for one in value.split(","))
+            case "identifier":
+                return name, f"{resources.NUMBERS}|{value}"
+            case "encounter" | "target":
+                return name, self._served_as(value)
+        return name, value
+
+    async def _pages(self, query: queries.Search | queries.Everything, first: Response) -> None:
+        if query.all_pages:
+            await self._follow(first)
+        elif following := _next_link(first):
+            self._bookmarks.of_queries[query] = following
+
+    async def _follow(self, response: Response) -> None:
+        while following := _next_link(response):
+            response = await self._send("GET", following)
+
+    async def _read(self, read: queries.Read) -> None:
+        installation, identifier = self._installation, read.name.partition("/")[2]
+        site, path = installation.sites.get(read.name, OURS), self._served_as(read.name)
+        headers = {"accept": "text/plain" if read.wants_content else "application/fhir+json"}
+        if read.is_conditional:
+            version = installation.state.current[read.name].version if read.name in installation.state.current else 1
+            headers["if-none-match"] = f'W/"{installation.version_id(identifier, version, site)}"'
+        if read.version:
+            path += f"/_history/{installation.version_id(identifier, read.version, site)}"
+        await self._get(path, read.shape, headers)
+
+    # Exports
+
+    async def _export(self, export: queries.Export) -> None:
+        paths = {"listed": "Patient/", "patients": "Patient/", "system": "", "group": f"{export.group}/"}
+        path = f"Patient/{export.patients[0]}/" if export.level == "patient" else paths[export.level]
+        types = f"?_type={','.join(export.types)}" * bool(export.types)
+        named = [{"reference": f"Patient/{one}"} for one in export.patients if export.level == "listed"]
+        body = _parameters("valueReference", named) if export.method == "POST" else None
+        response = await self._send(export.method, f"{path}$export{types}", body, {"prefer": "respond-async"})
+        if response.status != 202:
+            return
+        job = self._bookmarks.of_queries[export] = response.headers["content-location"]
+        await (self._download(job) if export.downloads else self._finished(job))
+        if export.deletes:
+            await self._send("DELETE", self._bookmarks.of_queries.pop(export))
+
+    async def _finished(self, job: str) -> Response:
+        for pause_s in _POLLS_S:
+            await trio.sleep(pause_s)
+            if (response := await self._send("GET", job)).status != 202 or pause_s == _POLLS_S[-1]:
+                break
+            self._client.forget_last()
+        return response
+
+    async def _download(self, job: str) -> None:
+        response = await self._finished(job)
+        if response.status == 200:
+            manifest = json.loads(response.body)
+            files = (*manifest["output"], *manifest["error"], *manifest.get("extension", {}).get("proofs", ()))
+            self._bookmarks.files[job] = [one["url"] for one in files]
+        for url in self._bookmarks.files.get(job, ()):  # Whoever is refused the manifest may still have the URLs.
+            await self._send("GET", url)
+
+    # Writing
+
+    async def _write(self, query: queries.Create | queries.Update) -> None:
+        installation, record = self._installation, query.record
+        headers = {"prefer": f"return={query.prefer}"} if query.prefer else {}
+        if isinstance(query, queries.Update):
+            old = installation.state.current.get(record.name, record)
+            record, method, target = replace(old, version=old.version + 1), "PUT", self._served_as(old.name)
+            headers["if-match"] = f'W/"{installation.version_id(old.id, old.version, old.site)}"'
+            body = installation.resource(record)
+        else:
+            method, target = "POST", record.type
+            body = {name: value for name, value in installation.resource(record).items() if name != "id"}
+            if query.unless:
+                headers["if-none-exist"] = f"identifier={resources.NUMBERS}|{query.unless}"
+        if query.in_transaction:
+            request = {"method": method, "url": target} | (
+                {"ifMatch": headers.pop("if-match")} if method == "PUT" else {}
+            )
+            body = {"resourceType": "Bundle", "type": "transaction", "entry": [{"resource": body, "request": request}]}
+            method, target = "POST", "/"
+        self._note_written(record, await self._send(method, target, body, headers))
+
+    def _note_written(self, record: Record, response: Response) -> None:
+        installation = self._installation
+        if record.site in installation.servers:
+            if len(installation.servers[record.site].versions.get(record.name, ())) < record.version:
+                return
+        elif response.status >= 300:
+            return
+        else:
+            if record.version == 1:
+                where = (
+                    response.headers.get("location") or json.loads(response.body)["entry"][0]["response"]["location"]
+                )
+                installation.vault_ids[record.id] = where.rpartition("/")[2]
+            installation.note_places([record])
+        installation.state = installation.state.storing(record)
+        self.written = installation.state.records[-1]
+
+    # Consents and subscriptions
+
+    async def _propose(self, patient: str) -> None:
+        document = resources.consent_document(Consent(0, patient, labels=None), str)
+        response = await self._send("POST", "Consent", document)
+        made = response.headers.get("location", f"Consent/{'0' * 32}")
+        await self._send("GET", f"{made}/$draft")
+        response = await self._send("PUT", made, document | {"dateTime": "2023-01-01"})
+        await self._send("DELETE", response.headers.get("location", made))
+
+    async def _subscribe(self, query: queries.Subscribe) -> None:
+        channel = {"type": "rest-hook", "endpoint": f"{addresses.SUBSCRIBER}/{self._ask.caller.subject}"}
+        body = {"resourceType": "Subscription", "criteria": f"{query.what}?patient={query.patient}", "channel": channel}
+        response = await self._send("POST", "Subscription", body)
+        self._bookmarks.subscription = response.headers.get("location", self._bookmarks.subscription)
+
+
+def _next_link(response: Response) -> str | None:
+    links = json.loads(response.body).get("link", ()) if response.status == 200 else ()
+    return next((one["url"] for one in links if one["relation"] == "next"), None)
+
+
+def _parameters(kind: str, patients: list) -> dict[str, object]:
+    named = [{"name": "patient", kind: one} for one in patients]
+    return {"resourceType": "Parameters"} | ({"parameter": named} if named else {})

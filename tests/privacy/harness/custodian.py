@@ -1,0 +1,158 @@
+"""A hospital's real custodian service, with its vault, its staff list and its patients' logs."""
+
+import json
+from collections.abc import Collection, Sequence
+from pathlib import Path
+
+import trio
+
+from p2pledger.client.access_marks import stem_of
+from p2pledger.client.links import Links, Node
+from p2pledger.client.timeouts import ClientTimeouts
+from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.service import staff
+from p2pledger.custodian.service.access_details import AccessDetails
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.dispatch import CustodianDispatcher
+from p2pledger.custodian.service.patient_index import PeopleTable, Person
+from p2pledger.custodian.trusted_ledger import TrustedLedger
+from p2pledger.health.access import log
+from p2pledger.health.access.leases import CLOSE
+from p2pledger.health.records.commitments import RecordRef, record_handle
+from p2pledger.node.home.home import Home
+from p2pledger.primitives.codec import decode
+from p2pledger.primitives.crypto import SigningKey, sha256
+from p2pledger.primitives.errors import Code
+from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.records.vault import Vault
+from p2pledger.records.vault_service import RecordService
+from p2pledger.vault.connection import VaultAddress
+from p2pledger.vault.links import VaultConnectionPool
+from p2pledger.vault.objects import MemoryStore
+from p2pledger.vault.replicas import Replicas
+from p2pledger.vault.service import Caller, vault_port
+from p2pledger.vault.wire import Answer, FetchRecords, Question
+from p2pledger.wallet.keyring import OrganisationWallet
+from tests.privacy.harness import addresses
+from tests.privacy.harness.chain import Chain
+from tests.privacy.harness.machine import HOST, START_S, now_s
+from tests.privacy.harness.resources import Resource
+from tests.privacy.oracle.readers import STAFF
+from tests.privacy.oracle.transcript import Detail, Line
+
+_OWN_PROGRAM = SigningKey(sha256(b"a program of the hospital"))
+"""The key with which the test talks to the service, as a second gateway would."""
+
+
+class Custodian:
+    def __init__(self, site: str, home: Home, chain: Chain, folder: Path) -> None:
+        self.site, self.home, self.chain, self._folder = site, home, chain, folder
+        self.organisation = home.card.organisation
+        self.wallet = OrganisationWallet.load(self.organisation, home.layout.office)
+        self.address = VaultAddress(home.card.name, HOST, addresses.CUSTODIAN_PORTS[site], home.card.node)
+        folder.mkdir(mode=0o700)
+        self.tables = Tables(folder / "office.db", self.wallet.custodian)
+        self.vault = Vault(MemoryStore(), self.wallet.custodian.box)
+        self.write_staff_list(())
+
+    async def start(self, nursery: trio.Nursery, nodes: Sequence[Node], own: Collection, partners: Collection) -> None:
+        """Serve the gateways with these keys, and do the service's background work."""
+        chain, node_key, folder = self.chain, self.home.keys.node, self._folder
+        nodes = sorted(nodes, key=lambda one: one.key != self.home.card.node)
+        links = Links(nursery, chain.chain, nodes, self.wallet.account)
+        self.ledger = TrustedLedger(chain.founding, links, self.wallet.account, ClientTimeouts(), now_s)
+        replicas = Replicas(self.vault.store, [], node_key, chain.chain, 1, self.vault.can_open)
+        own = {*own, AccountKey(_OWN_PROGRAM.public)}
+        files = (folder / "office.db", folder / "labels", folder / "staff.csv", own, folder / "emergency")
+        self.service = CustodianDispatcher(lambda: self.ledger, lambda: self.wallet, self.vault, replicas, *files)
+        records = RecordService(self.vault, replicas, chain.judge_release, lambda *_: None)
+
+        async def answer(caller: Caller, question: Question) -> Answer:
+            if isinstance(question, FetchRecords):
+                return await records.fetch(caller.key, question)
+            return await self.service.answer(caller, question)
+
+        port = vault_port(node_key, self.home.card.certificate, chain.chain, {}, answer, {*own, *partners})
+        await nursery.start(port.serve, HOST, self.address.port)
+        self.client = CustodianClient(
+            VaultConnectionPool(nursery, chain.chain, _OWN_PROGRAM), self.address, self.organisation
+        )
+        nursery.start_soon(self.service.patients.send_always)
+        nursery.start_soon(self.service.staff.check_always)
+        nursery.start_soon(self.service.staff.retry_deferred_forever)
+
+    def write_staff_list(self, departed: Collection[str]) -> None:
+        rows = [
+            f"{name},{one.role},,{one.emergency},{one.status}" for name, one in STAFF.items() if name not in departed
+        ]
+        lines = ["subject,role,until,emergency,status", "gateway,clerk,,,active", *rows]
+        (self._folder / "staff.csv").write_text("\n".join(lines) + "\n")
+
+    def staff_ids(self) -> dict[str, bytes]:
+        """Return the ledger ids of those who have signed in."""
+        return {
+            name.decode(): decode(staff.Enrolled, data, len(data)).did for name, data in self.tables.all(staff.TABLE)
+        }
+
+    # Patients
+
+    def list_patient(self, system: str, name: str, custodian: "Custodian", pid: bytes) -> None:
+        """Add a row to the identifier table."""
+        PeopleTable(self.tables).enter({(system, name): Person(Bytes16(custodian.organisation), Bytes16(pid))})
+
+    def pid(self, chart: str) -> bytes | None:
+        found = PeopleTable(self.tables).find(addresses.patients(self.site), chart)
+        return None if found is None else found.pid
+
+    def details(self, pid: bytes, readers: dict[bytes, str], vault_ids: dict[str, str]) -> list[Detail]:
+        """Return a patient's access details, with the oracle's names for readers and records."""
+        names = {made: name for name, made in vault_ids.items()}
+        return [
+            Detail(
+                _seconds(one.time_ms),
+                readers.get(one.requestor.did),
+                one.purpose,
+                one.action,
+                tuple("/".join(names.get(part, part) for part in name.split("/")) for name in one.records),
+                frozenset(map(stem_of, one.access_ids)),
+            )
+            for one in AccessDetails(self.tables).of(pid)
+        ]
+
+    def lines(self, pid: bytes, readers: dict[bytes, str]) -> list[Line]:
+        return [
+            Line(
+                _seconds(one.time_ms),
+                readers.get(one.actor),
+                one.purpose,
+                one.decision == Code.OK,
+                bool(one.sensitive_labels),
+                stem_of(one.access_id),
+            )
+            for one in map(log.decode_line, log.lines(pid, self.chain.state))
+            if not one.access_id.startswith(CLOSE)
+        ]
+
+    # The vault
+
+    async def ingest(self, chart: str, resources: Sequence[Resource]) -> None:
+        bundle = {"resourceType": "Bundle", "type": "collection", "entry": [{"resource": one} for one in resources]}
+        await self.client.take_in(json.dumps(bundle).encode(), [(chart, self.pid(chart))])
+
+    async def revise(self, chart: str, resource: Resource, earlier: RecordRef) -> None:
+        await self.client.revise(json.dumps(resource).encode(), (chart, self.pid(chart)), earlier)
+
+    def stored(self, chart: str) -> list[tuple[str, RecordRef]]:
+        """Return the id and the place of each version in a patient's vault."""
+        manifests = self.vault.chart(self.pid(chart))
+        return [(one.resource_id, RecordRef(each.batch_id, one.index)) for each in manifests for one in each.entries]
+
+
+def _seconds(time_ms: int) -> float:
+    """Return a time as the transcript has it, early enough for no rounding to put it after the step that made it."""
+    return time_ms / 1000 - START_S - 0.0005
+
+
+def version_id(place: RecordRef) -> str:
+    """Return what FHIR calls the version at this place in a vault."""
+    return record_handle(place.batch_id, place.index).hex()

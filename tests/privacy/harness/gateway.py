@@ -1,0 +1,164 @@
+"""Start and stop real gateways. This is the only module of the privacy test that imports from the gateway's package."""
+
+import sqlite3
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import asdict
+from functools import partial
+from pathlib import Path
+from unittest.mock import patch
+
+import trio
+from starlette.routing import Match, Route
+
+from p2pledger.client.epochs import Epochs
+from p2pledger.client.links import Node
+from p2pledger.gateway.config import checked
+from p2pledger.gateway.federation.client import RemoteGateway
+from p2pledger.gateway.folder import Addresses, create
+from p2pledger.gateway.patient_gateway import OwnCustodian, OwnGateway
+from p2pledger.gateway.portal_wire import PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
+from p2pledger.gateway.serve import run, run_own
+from p2pledger.gateway.wiring import GatewaySetup, Neighbour
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.ids import AccountKey
+from p2pledger.wallet.keyring import Persona
+from tests.privacy.harness import addresses
+from tests.privacy.harness.custodian import Custodian
+from tests.privacy.harness.machine import HOST, Machine, now_s
+from tests.privacy.harness.resources import NATIONAL
+from tests.privacy.oracle.readers import SERVICE, Caller, RoleLimits
+from tests.privacy.oracle.records import OURS, THEIRS
+from tests.privacy.oracle.state import Settings
+
+WALLET_TOKEN = "the token beside the wallet"
+_LEASES = {"none": {"length_s": 0}, "asking": {"trust_s": 0}, "trusting": {}}
+_UNUSED = f"{HOST}:1=here"
+
+
+class GatewayProcess:
+    """A gateway that can be started and stopped, as `gateway start` would run it."""
+
+    def __init__(self, machine: Machine, folder: Path, serve: Callable[..., Awaitable[None]]) -> None:
+        self._machine, self._folder, self._serve = machine, folder, serve
+        self._kill, self._sigterm, self._ended = trio.CancelScope(), trio.Event(), trio.Event()
+
+    async def run(self, task_status: trio.TaskStatus) -> None:
+        self._kill, self._ended = trio.CancelScope(), trio.Event()
+        with self._kill:
+            async with trio.open_nursery() as nursery:
+                await nursery.start(self._serve)
+                await trio.sleep(0.01)  # It registers its key in the background.
+                self._sigterm = self._machine.sigterms[-1]
+                task_status.started()
+        self._ended.set()
+
+    async def stop(self, *, is_kill: bool) -> None:
+        self._kill.cancel() if is_kill else self._sigterm.set()
+        await self._ended.wait()
+
+    def set_disk_full(self, *, is_full: bool) -> None:
+        """Make it impossible, or possible again, to add access details to the journal."""
+        for path in self._folder.glob("journal/details.db"):
+            with closing(sqlite3.connect(path)) as store, store:
+                refusal = "CREATE TRIGGER full BEFORE INSERT ON details BEGIN SELECT RAISE(FAIL, 'disk full'); END"
+                store.execute(refusal if is_full else "DROP TRIGGER IF EXISTS full")
+
+
+def create_folder(folder: Path, custodian: Custodian) -> AccountKey:
+    """Do what `gateway init` does, and return the key by which vault services know the gateway."""
+    site, home = custodian.site, custodian.home
+    where = Addresses(addresses.gateway(site), addresses.upstream(site), addresses.ISSUER, _UNUSED, _UNUSED)
+    return create(folder, where, home.layout.genesis.read_bytes(), home.card.organisation)
+
+
+def hospital_gateway(
+    machine: Machine, folder: Path, settings: Settings, nodes: Sequence[Node], own: Custodian, other: Custodian | None
+) -> GatewayProcess:
+    """Return the gateway of one hospital. Ours reads from the other hospital, whose gateway welcomes us."""
+    sources = {}
+    if other is not None and own.site == THEIRS:
+        sources["welcome"] = frozenset({other.organisation})
+    elif other is not None and settings.in_vault(THEIRS):
+        sources["custodians"] = [Neighbour(THEIRS, other.organisation, other.address, addresses.THEIR_PATIENTS)]
+    elif other is not None:
+        base = addresses.OLD_GATEWAY if settings.other_is_old else addresses.gateway(THEIRS)
+        people, identifiers = ("", (NATIONAL,)) if settings.finds_by_identifier else (addresses.THEIR_PATIENTS, ())
+        is_merged, name = settings.mode == "merged", other.home.card.name
+        sources["houses"] = [RemoteGateway(THEIRS, other.organisation, base, people, name, is_merged, identifiers)]
+    config = checked(_settings_file(settings, own.site), "the privacy test")
+    setup = GatewaySetup(folder, config, own.home.founding, own.home.card, nodes, own.address, now_s=now_s, **sources)
+    return GatewayProcess(machine, folder, partial(run, setup))
+
+
+def _settings_file(settings: Settings, site: str) -> dict[str, object]:
+    limits = {name: asdict(one) for name, one in settings.limits if site == OURS}
+    found = {
+        "base": addresses.gateway(site),
+        "listen": f"{HOST}:{addresses.GATEWAY_PORTS[site]}",
+        "ops_listen": f"{HOST}:{addresses.GATEWAY_PORTS[site] + 10}",
+        "tokens": {"issuer": addresses.ISSUER, "audience": addresses.AUDIENCE},
+        "ledger": {"nodes": [_UNUSED], "office": _UNUSED},
+        "leases": _LEASES[settings.leases],
+        "limits": {"listed_records": 1} if settings.is_chart_long else {},
+        "services": {SERVICE: limits.pop(SERVICE, asdict(RoleLimits()))},
+        "roles": limits,
+        "portal": True,
+        "subscriptions": [addresses.SUBSCRIBER],
+    }
+    if settings.in_vault(site):
+        return found | {"mode": "vault", "vault": {"people": addresses.patients(site)}}
+    overlay = {"upstream": addresses.upstream(site), "people": addresses.patients(site)}
+    return found | {"overlay": overlay, "vault": {"merge": settings.mode == "mixed"}}
+
+
+def wallet_gateway(
+    machine: Machine, folder: Path, nodes: Sequence[Node], custodian: Custodian, owner: Persona
+) -> GatewayProcess:
+    """Return the gateway that a patient runs on her own machine."""
+
+    async def serve(task_status: trio.TaskStatus) -> None:
+        custodians = [OwnCustodian(OURS, owner, custodian.address)]
+        own = OwnGateway(WALLET_TOKEN, custodians, nodes, Epochs(custodian.home.founding), folder, now_s)
+        await run_own(own, addresses.GATEWAY_PORTS[OURS], task_status.started)
+
+    return GatewayProcess(machine, folder, serve)
+
+
+def portal_request(custodian: Custodian, signer: SigningKey, caller: Caller, purpose: str, target: str) -> bytes:
+    """Return the body with which the portal reads for a patient, or for a member of staff."""
+    reason = "unconscious" if purpose == "BTG" and caller.gives_reason else None
+    factor_s = int(now_s()) if caller.has_second_factor else None
+    staff = None if caller.is_patient else PortalStaff(caller.subject, purpose, reason, factor_s)
+    read = PortalRead(custodian.organisation, target, int(now_s() + 600) * 1000, staff)
+    return encode(SignedPortalRead(read, AccountKey(signer.public), signer.sign(read.to_sign(custodian.chain.chain))))
+
+
+def portal_answer(data: bytes) -> tuple[int, bytes]:
+    answer = decode(PortalAnswer, data, len(data))
+    return answer.status, answer.body
+
+
+@contextmanager
+def watching_routes(on_offered: Callable[[str], None], on_used: Callable[[str], None]) -> Iterator[None]:
+    """Report each FHIR route that a gateway sets up, and each that a request takes, as `METHOD /path`."""
+    make, matches = Route.__init__, Route.matches
+
+    def name(method: str, route: Route) -> str:
+        return f"{method} {route.path.removeprefix(addresses.PATH) or '(base)'}"
+
+    def made(route: Route, *arguments: object, **named: object) -> None:
+        make(route, *arguments, **named)
+        if route.path not in ("/livez", "/readyz", "/metrics"):
+            for method in (route.methods or {"GET"}) - {"HEAD"}:
+                on_offered(name(method, route))
+
+    def matched(route: Route, scope: dict) -> tuple[Match, dict]:
+        found = matches(route, scope)
+        if found[0] is Match.FULL:
+            on_used(name(scope["method"], route))
+        return found
+
+    with patch.object(Route, "__init__", made), patch.object(Route, "matches", matched):
+        yield

@@ -1,0 +1,233 @@
+"""Everything that one case runs on: the chain, one or two hospitals, and an identity provider."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import groupby
+from pathlib import Path
+from typing import assert_never
+
+import trio
+
+from p2pledger.demo.issuer import Issuer
+from p2pledger.health.records.commitments import RecordRef
+from tests.privacy.harness import addresses, gateway, resources, web
+from tests.privacy.harness.chain import Chain, founded, start_nodes
+from tests.privacy.harness.custodian import Custodian, version_id
+from tests.privacy.harness.machine import Machine, now_s
+from tests.privacy.harness.patients import Patients
+from tests.privacy.harness.upstream import UpstreamServer
+from tests.privacy.oracle import steps
+from tests.privacy.oracle.consents import Merge
+from tests.privacy.oracle.records import DIRECTORY, OURS, THEIRS, Chart, Record
+from tests.privacy.oracle.state import MODES, Outage, State
+from tests.privacy.oracle.transcript import Notification
+
+_ALWAYS_SERVED = {"Patient", "Observation", "Condition", "DiagnosticReport", "DocumentReference", "Encounter", "Binary"}
+_ALWAYS_SERVED |= {*DIRECTORY, "AllergyIntolerance", "Procedure", "Provenance", "Media", "MedicationRequest", "Group"}
+_RECOVERY_S = 8.0
+"""Enough for every client to have connected again, and for the journal to have been sent."""
+
+
+class Installation:
+    """Does what a case's changes say. `state` follows them."""
+
+    def __init__(
+        self, machine: Machine, nursery: trio.Nursery, folder: Path, state: State, every: Sequence[Record]
+    ) -> None:
+        """`every` has all records that the case mentions, also those that this world lacks or gets later."""
+        self.sites, types = {one.name: one.site for one in every}, {one.type for one in every}
+        self._machine, self._nursery, self._folder = machine, nursery, folder
+        self.state, self.settings, self.started_s = state, state.settings, 0.0
+        self.chain = Chain(founded(self.settings.policy, self.settings.is_newest_protocol)[0])
+        sites = dict.fromkeys([OURS, *MODES[self.settings.mode]])
+        homes = zip(sites, self.chain.homes, strict=False)
+        self.custodians = {site: Custodian(site, home, self.chain, folder / site) for site, home in homes}
+        self.servers = {
+            site: UpstreamServer(addresses.upstream(site), sorted(_ALWAYS_SERVED | types) * self.settings.lists_types)
+            for site in sites
+            if not self.settings.in_vault(site)
+        }
+        self.patients: dict[str, Patients] = {}
+        self.gateways: list[gateway.GatewayProcess] = []
+        self.issuer = Issuer(addresses.AUDIENCE, now_s)
+        self.issuer.url = addresses.ISSUER
+        self.notifications: list[Notification] = []
+        self.places: dict[tuple[str, int], RecordRef] = {}
+        """Where each version of a record is in a vault, by id and version."""
+        self.vault_ids: dict[str, str] = {}
+        """The ids that a vault gave to the records that were created through the gateway."""
+
+    async def start(self) -> None:
+        nursery, settings, ours = self._nursery, self.settings, self.custodians[OURS]
+        nodes = await start_nodes(nursery, self.chain, with_threshold_key="vault" in MODES[settings.mode].values())
+        await self._start_web_servers()
+        folders = {site: self._folder / f"gateway-{site}" for site in self.custodians}
+        keys = {site: gateway.create_folder(folders[site], one) for site, one in self.custodians.items()}
+        for site, custodian in self.custodians.items():
+            await custodian.start(nursery, nodes, [keys[site]], [keys[OURS]])
+            self.patients[site] = Patients(custodian, self._ledger_id, in_vault=settings.in_vault(site))
+        for chart in self.state.charts:
+            await self._admit(chart)
+        await self._store(self.state.records)
+        if settings.mode == "wallet":
+            owner = self.patients[OURS].keys[self.state.charts[0].id]
+            self.gateways = [gateway.wallet_gateway(self._machine, folders[OURS], nodes, ours, owner)]
+        for site in (site for site in self.custodians if settings.mode != "wallet"):
+            if site == OURS or site in self.servers:
+                own, other = self.custodians[site], self.custodians.get(THEIRS if site == OURS else OURS)
+                known = nodes if "vault" in MODES[settings.mode].values() else nodes[:2]
+                self.gateways.append(
+                    gateway.hospital_gateway(self._machine, folders[site], settings, known, own, other)
+                )
+        await self._start_gateways()
+
+    async def apply(self, change: steps.Change) -> None:
+        before, self.state = self.state, steps.applied(self.state, change)
+        if self.state == before and not isinstance(change, steps.Restart | steps.Wait):
+            return
+        match change:
+            case steps.Grant(consent):
+                await (await self._enrolled(consent.chart)).grant(consent)
+            case steps.Revoke(number):
+                consent = next(one for one in before.consents if one.number == number)
+                await (await self._enrolled(consent.chart)).revoke(consent)
+            case steps.Store() | steps.Relabel():
+                await self._store(self.state.records[len(before.records) :])
+            case steps.Join(merge):
+                await self._merge(merge, is_merged=True)
+            case steps.Part(number):
+                await self._merge(next(one for one in before.merges if one.number == number), is_merged=False)
+            case steps.Depart():
+                self.custodians[OURS].write_staff_list(self.state.departed)
+            case steps.Fail(outage):
+                await self._fail(outage)
+            case steps.Restart(is_kill):
+                for one in self.gateways:
+                    await one.stop(is_kill=is_kill)
+                await self._start_gateways()
+            case steps.Wait(seconds):
+                await _wait(seconds)
+            case _:
+                assert_never(change)
+
+    def resource(self, record: Record) -> resources.Resource:
+        """Return a record as its hospital stores it."""
+        if record.type == "Patient":
+            return resources.patient(record, self.state.chart(record.chart), self.state.merges)
+        server = self.servers[record.site].base if record.site in self.servers else ""
+        found = resources.resource(record, server, addresses.gateway(record.site))
+        return found | {"id": self.vault_ids.get(record.id, record.id)}
+
+    def version_id(self, record_id: str, version: int, site: str) -> str:
+        """Return what the gateway calls a version of a record, or would call it if it existed."""
+        if site in self.servers:
+            return str(version)
+        return version_id(self.places[record_id, version]) if (record_id, version) in self.places else "0" * 32
+
+    def note_places(self, records: Sequence[Record]) -> None:
+        """Find out where a vault has put these new versions of one patient's records."""
+        known = set(self.places.values())
+        new = {name: one for name, one in self.custodians[records[0].site].stored(records[0].chart) if one not in known}
+        self.places |= {(one.id, one.version): new[self.vault_ids.get(one.id, one.id)] for one in records}
+
+    # Starting
+
+    async def _start_web_servers(self) -> None:
+        async def provider(request: web.Request) -> web.Response:
+            return web.Response.of(self.issuer.keys() if request.target == "/keys" else self.issuer.description())
+
+        async def subscriber(request: web.Request) -> web.Response:
+            self.notifications.append(Notification(trio.current_time(), request.target.strip("/"), request.body))
+            return web.Response(200)
+
+        async def old_gateway(request: web.Request) -> web.Response:
+            if not request.target.endswith("/$records-for-house") or self.state.outage == "other member":
+                return web.Response(503 if self.state.outage == "other member" else 404)
+            return await web.send(addresses.GATEWAY_PORTS[THEIRS], request)
+
+        servers = {addresses.UPSTREAM_PORTS[site]: one.answer for site, one in self.servers.items()}
+        servers |= {addresses.ISSUER_PORT: provider, addresses.SUBSCRIBER_PORT: subscriber}
+        for port, answer in (servers | {addresses.OLD_GATEWAY_PORT: old_gateway}).items():
+            await self._nursery.start(web.serve, port, answer)
+
+    async def _start_gateways(self) -> None:
+        self.started_s = trio.current_time()
+        for one in self.gateways:
+            await self._nursery.start(one.run)
+
+    async def _admit(self, chart: Chart) -> None:
+        """Put a patient on the chain, unless the gateway in front of her records can do that at first sight."""
+        if chart.has_wallet:
+            self.patients[chart.site].register(self._unlinked(chart))
+        elif chart.site == THEIRS or self.settings.is_enrolled:
+            await self.patients[chart.site].enrol(self._unlinked(chart))
+        is_known_here = self.settings.mode == "at" or self.state.chart(chart.person)
+        if chart.site == THEIRS and is_known_here and not self.settings.finds_by_identifier:
+            name, theirs = chart.id if self.settings.mode == "at" else chart.person, self.custodians[THEIRS]
+            self.custodians[OURS].list_patient(addresses.THEIR_PATIENTS, name, theirs, theirs.pid(chart.id))
+
+    async def _enrolled(self, chart: str) -> Patients:
+        """Return the patients of a chart's hospital, once this one is among them."""
+        site = self.state.chart(chart).site
+        if self.custodians[site].pid(chart) is None:
+            await self.patients[site].enrol(self._unlinked(self.state.chart(chart)))
+        return self.patients[site]
+
+    def _unlinked(self, chart: Chart) -> resources.Resource:
+        return resources.patient(self.state.current[f"Patient/{chart.id}"], chart, ())
+
+    def _ledger_id(self, reader: str) -> tuple[str, bytes]:
+        if reader in (OURS, THEIRS):
+            return "organisation", self.chain.homes[reader == THEIRS].card.organisation
+        return "person", self.custodians[OURS].staff_ids()[reader]
+
+    # Changes
+
+    async def _store(self, records: Sequence[Record]) -> None:
+        for record in (one for one in records if one.site in self.servers):
+            self.servers[record.site].put(self.resource(record))
+        in_vaults = sorted((one for one in records if one.site not in self.servers), key=lambda x: (x.arrival, x.chart))
+        for (_, chart), group in groupby(in_vaults, lambda one: (one.arrival, one.chart)):
+            batch = list(group)
+            custodian, first = self.custodians[batch[0].site], batch[0]
+            if first.version == 1:
+                await custodian.ingest(chart, [self.resource(one) for one in batch])
+            else:
+                await custodian.revise(chart, self.resource(first), self.places[first.id, first.version - 1])
+            self.note_places(batch)
+
+    async def _merge(self, merge: Merge, *, is_merged: bool) -> None:
+        charts = merge.survivor, merge.duplicate
+        if merge.how == "desk":
+            patients, _ = [await self._enrolled(one) for one in charts]
+            await (patients.merge(*charts) if is_merged else patients.separate(*charts))
+        else:
+            await self._store([self.state.current[f"Patient/{one}"] for one in charts])
+
+    async def _fail(self, outage: Outage | None) -> None:
+        self.chain.has_quorum = outage != "quorum"
+        for server in self.servers.values():
+            server.outage = outage
+        for one in self.gateways:
+            one.set_disk_full(is_full=outage == "disk")
+        ports = {
+            "node": [addresses.NODE_PORTS[0]],
+            "custodian": [addresses.CUSTODIAN_PORTS[THEIRS if self.settings.mode == "at" else OURS]],
+            "other member": [addresses.GATEWAY_PORTS[THEIRS], addresses.CUSTODIAN_PORTS[THEIRS]],
+        }
+        self._machine.unreachable.clear()
+        for port in ports.get(outage, ()):
+            self._machine.cut_off(port)
+        if outage is None:
+            self.chain.tick()
+            await trio.sleep(_RECOVERY_S)
+
+    def expire(self) -> None:
+        self.state = replace(self.state, has_expired=True)
+
+
+async def _wait(seconds: float) -> None:
+    """Let time pass. A long wait skips most of the background work, as if the machine had been suspended."""
+    if seconds > _RECOVERY_S:
+        trio.lowlevel.current_clock().jump(seconds - _RECOVERY_S / 2)
+    await trio.sleep(seconds if seconds <= _RECOVERY_S else _RECOVERY_S / 2)

@@ -1,0 +1,149 @@
+"""A hospital's FHIR server, which keeps every version, and can fail, mix up patients, or be slow."""
+
+import json
+import re
+from collections.abc import Iterator, Sequence
+from typing import Any
+from urllib.parse import parse_qsl, unquote, urlencode
+
+import trio
+
+from tests.privacy.harness.resources import Resource
+from tests.privacy.harness.web import Request, Response
+from tests.privacy.oracle.resource_types import DATE_ELEMENTS, PATIENT_ELEMENTS
+
+_PAGE = 3
+"""So small that the gateway has to follow page links."""
+_REFERENCES = {
+    "based-on": "basedOn",
+    "derived-from": "derivedFrom",
+    "has-member": "hasMember",
+    "part-of": "partOf",
+    "reason-reference": "reasonReference",
+    "medication": "medicationReference",
+    "evidence-detail": "evidence.detail",
+    "related": "context.related",
+    "media": "media.link",
+    "link": "link.other",
+    "DocumentReference.encounter": "context.encounter",
+    "Claim.encounter": "item.encounter",
+} | {name: name for name in ("encounter", "result", "focus", "specimen", "target", "performer", "location")}
+_REFERENCES |= {name: name for name in ("appointment", "requester", "author", "recorder", "practitioner")}
+_TOKENS = {"code": "code.coding", "category": "category.coding", "type": "type.coding", "identifier": "identifier"}
+_LOOKED_UP = ("DiagnosticReport", "Condition", "Encounter", "Medication")
+_ERROR = {"resourceType": "OperationOutcome", "issue": []}
+
+
+class UpstreamServer:
+    def __init__(self, base: str, types: Sequence[str]) -> None:
+        self.base, self._types = base, types
+        self.versions: dict[str, list[Resource]] = {}
+        """By `Type/id`, the oldest first."""
+        self.outage: str | None = None
+        self.held: trio.Event | None = None
+        """While this is there and not set, whoever asks for anything but a Patient has to wait."""
+
+    def put(self, resource: Resource) -> None:
+        """Store a version, in place of any that has the same number."""
+        versions = self.versions.setdefault(f"{resource['resourceType']}/{resource['id']}", [])
+        versions[int(resource["meta"]["versionId"]) - 1 :] = [resource]
+
+    async def answer(self, request: Request) -> Response:
+        path, _, query = request.target.removeprefix("/fhir").partition("?")
+        parts = [unquote(one) for one in path.split("/") if one]
+        if parts == ["metadata"]:
+            served = {"mode": "server", "interaction": [{"code": "transaction"}]}
+            rest = [served | {"resource": [{"type": one} for one in self._types]} if self._types else served]
+            return Response.of({"resourceType": "CapabilityStatement", "rest": rest})
+        if self.held is not None and parts[:1] != ["Patient"]:
+            await self.held.wait()
+        if self.outage == "upstream" or (self.outage == "lookups" and parts and parts[0] in _LOOKED_UP):
+            return Response.of(_ERROR, 500)
+        if request.method != "GET":
+            return self._write(json.loads(request.body))
+        if len(parts) == 1:
+            return self._search(parts[0], parse_qsl(query))
+        versions = self.versions.get("/".join(parts[:2]), [])
+        if parts[2:] == ["_history"] and versions:
+            return self._bundle("history", versions[::-1], path, parse_qsl(query))
+        found = [one for one in versions if parts[3:] in ([], [one["meta"]["versionId"]])]
+        return Response.of(found[-1]) if found else Response.of(_ERROR, 404)
+
+    def _write(self, sent: Resource) -> Response:
+        if sent["resourceType"] != "Bundle":
+            done = self._stored(sent)
+            return Response(int(done["status"]), b"", {"location": done["location"], "etag": done["etag"]})
+        entries = [{"response": self._stored(one["resource"])} for one in sent["entry"]]
+        return Response.of({"resourceType": "Bundle", "type": "transaction-response", "entry": entries})
+
+    def _stored(self, sent: Resource) -> dict[str, str]:
+        """Store the next version. A new record gets the id that goes with its number, which the oracle expects."""
+        identifier = sent.get("id") or sent["identifier"][0]["value"].replace("num", "rec")
+        name = f"{sent['resourceType']}/{identifier}"
+        version = len(self.versions.get(name, ())) + 1
+        self.put(sent | {"id": identifier, "meta": sent["meta"] | {"versionId": str(version)}})
+        location = f"{self.base}/{name}/_history/{version}"
+        return {"status": "201" if version == 1 else "200", "location": location, "etag": f'W/"{version}"'}
+
+    def _search(self, kind: str, parameters: list[tuple[str, str]]) -> Response:
+        found = [versions[-1] for versions in self.versions.values() if versions[-1]["resourceType"] == kind]
+        try:
+            for name, value in parameters:
+                if name == "_sort":
+                    found.sort(key=lambda one: [*_at(one, DATE_ELEMENTS[kind])], reverse=value.startswith("-"))
+                elif name not in ("_count", "_offset", "_summary"):
+                    found = [one for one in found if any(self._matches(one, name, x) for x in value.split(","))]
+        except KeyError:
+            return Response.of(_ERROR, 400)
+        return self._bundle("searchset", found, f"/{kind}", parameters)
+
+    def _matches(self, resource: Resource, name: str, value: str) -> bool:
+        """Evaluate one search parameter. Raises KeyError for one that this server does not have."""
+        kind = resource["resourceType"]
+        if name in ("patient", "subject", "member", "actor"):
+            named = (one.get("reference", "") for one in _at(resource, PATIENT_ELEMENTS[kind]))
+            wanted = f"/Patient/{value.removeprefix('Patient/')}"
+            return self.outage == "wrong patient" or any(f"/{one}".endswith(wanted) for one in named)
+        if name in ("_id", "status"):
+            return resource.get(name.lstrip("_")) == value
+        if name == "family":
+            return value in _at(resource, "name.family")
+        if name == "date":
+            return any(one >= value.removeprefix("ge") for one in _at(resource, DATE_ELEMENTS[kind]))
+        if (kind, name) == ("DocumentReference", "location"):
+            return value in _at(resource, "content.attachment.url")
+        if name in _TOKENS:
+            return any(_is_token(one, value) for one in _at(resource, _TOKENS[name]))
+        name, _, modifier = name.partition(":")
+        references = _at(resource, _REFERENCES.get(f"{kind}.{name}") or _REFERENCES[name])
+        if modifier == "identifier":
+            return any(_is_token(one.get("identifier", {}), value) for one in references)
+        return any(re.search(f"(^|/){re.escape(value)}($|/_history)", one.get("reference", "")) for one in references)
+
+    def _bundle(self, kind: str, found: list[Resource], path: str, parameters: list[tuple[str, str]]) -> Response:
+        start = int(dict(parameters).get("_offset", 0))
+        bundle: Resource = {"resourceType": "Bundle", "type": kind, "total": len(found)}
+        if start + _PAGE < len(found):
+            following = [*(one for one in parameters if one[0] != "_offset"), ("_offset", str(start + _PAGE))]
+            bundle["link"] = [{"relation": "next", "url": f"{self.base}{path}?{urlencode(following)}"}]
+        entries = [
+            {"fullUrl": f"{self.base}/{one['resourceType']}/{one['id']}", "resource": one}
+            for one in found[start : start + _PAGE]
+        ]
+        return Response.of(bundle | {"entry": entries} if entries else bundle)
+
+
+def _is_token(found: Resource, wanted: str) -> bool:
+    system, bar, code = wanted.rpartition("|")
+    return found.get("code", found.get("value")) == code and (not bar or found.get("system") == system)
+
+
+def _at(value: Any, path: str) -> Iterator[Any]:
+    if isinstance(value, list):
+        for one in value:
+            yield from _at(one, path)
+    elif not path:
+        yield value
+    elif isinstance(value, dict):
+        step, _, rest = path.partition(".")
+        yield from _at(value.get(step.removesuffix("[]"), []), rest)

@@ -1,0 +1,318 @@
+"""Decide whether a caller may see a record.
+
+A permission only adds, also to the default policy. A restriction only takes away: it holds against every permission and
+the default policy, under every merged identity, for every name by which the reader could be known. Breaking the glass
+needs no permission, and only a signed ban stops it. Scopes and role limits narrow all of this, for every source.
+"""
+
+from collections.abc import Iterable
+from enum import IntEnum
+
+from tests.privacy.oracle.consents import ANYBODY, Consent, Merge, Selection
+from tests.privacy.oracle.labels import Labelling
+from tests.privacy.oracle.readers import CLINICAL_ROLES, DEFAULT_LIMITS, SERVICE, STAFF, Caller, RoleLimits, Scope
+from tests.privacy.oracle.records import OURS, TODAY, Record
+from tests.privacy.oracle.state import State
+
+_PARENT_PURPOSES = {"COC": "TREAT", "RECORDMGT": "HOPERAT", "COVERAGE": "HPAYMT"}
+"""ETREAT is missing on purpose: a consent to treatment does not cover it."""
+_RELATED_TYPES = {
+    "AllergyIntolerance": ("AdverseEvent", "DetectedIssue", "Flag", "List", "NutritionOrder"),
+    "Immunization": ("ImmunizationEvaluation", "ImmunizationRecommendation"),
+}
+"""The types that the exclusion of a class covers as well."""
+
+
+class Verdict(IntEnum):
+    """`min` of several verdicts requires them all, and `max` any of them."""
+
+    NO = 0
+    EITHER = 1
+    YES = 2
+
+    @staticmethod
+    def of(is_true: object) -> "Verdict":
+        return YES if is_true else NO
+
+    @staticmethod
+    def agreed(verdicts: Iterable["Verdict"]) -> "Verdict":
+        first, *others = set(verdicts)
+        return EITHER if others else first
+
+    @property
+    def negated(self) -> "Verdict":
+        return Verdict(YES - self)
+
+
+NO, EITHER, YES = Verdict
+
+
+def covers(purposes: tuple[str, ...], asked: str) -> bool:
+    return not purposes or asked in purposes or _PARENT_PURPOSES.get(asked) in purposes
+
+
+class Access(Labelling):
+    """Who may see what in one state."""
+
+    def __init__(self, state: State) -> None:
+        super().__init__(state)
+        self._verdicts: dict[tuple, Verdict] = {}
+
+    def may_see(self, caller: Caller, record: Record, actions: str = "rs") -> Verdict:
+        """Decide about one version of a record, for a request that needs a scope for one of these actions."""
+        key = caller, record.id, record.version, actions
+        if key not in self._verdicts:
+            self._verdicts[key] = self._decide(caller, record, actions)
+        return self._verdicts[key]
+
+    def _decide(self, caller: Caller, record: Record, actions: str) -> Verdict:
+        if not self.is_let_in(caller) or not self.is_in_scope(caller, record, actions):
+            return NO
+        if not caller.is_patient and not self.is_within_limits(caller, record):
+            return NO
+        if record.members:
+            return NO
+        if record.chart is None:
+            return self.may_see_directory(caller, record)
+        if record.type == "Binary":
+            return self.may_see_file(caller, record)
+        needed = [self.state.current.get(name) for name in record.targets("target")]
+        targets = (NO if one is None else self.may_see(caller, one) for one in needed)
+        return min([self.may_see_in_chart(caller, record), self._may_see_version(caller, record), *targets])
+
+    # The caller
+
+    def is_let_in(self, caller: Caller) -> bool:
+        return caller.has_valid_token and (caller.is_patient or self.is_employed(caller.subject))
+
+    def is_employed(self, subject: str) -> bool:
+        return subject in STAFF and STAFF[subject].status == "active" and subject not in self.state.departed
+
+    def may_break_glass(self, subject: str) -> bool:
+        return STAFF[subject].emergency == "emergency room"
+
+    def limits(self, caller: Caller) -> RoleLimits:
+        if caller.is_patient or caller.subject not in STAFF:
+            return RoleLimits()
+        limits = DEFAULT_LIMITS | dict(self.state.settings.limits)
+        return limits.get(SERVICE if caller.subject == SERVICE else STAFF[caller.subject].role, RoleLimits())
+
+    def purpose(self, caller: Caller) -> str | None:
+        """Return the purpose of a staff member's request, or None if it has no usable one."""
+        allowed, role = self.limits(caller).purposes, STAFF[caller.subject].role
+        asked = caller.purpose or next(iter(allowed), "TREAT" if role in CLINICAL_ROLES else None)
+        if asked == "BTG":
+            is_ready = self.may_break_glass(caller.subject) and caller.has_second_factor and caller.gives_reason
+            return asked if is_ready else None
+        return asked if asked and covers(allowed, asked) else None
+
+    def scopes(self, caller: Caller, resource_type: str, actions: str) -> list[Scope]:
+        """Return the scopes of a token that allow one of these actions on this type."""
+        contexts = ["system"] if caller.subject == SERVICE else ["user", *["patient"] * bool(caller.patient)]
+        types = self.limits(caller).types
+        return [
+            one
+            for one in caller.scopes
+            if one.context in contexts and one.type in ("*", resource_type) and set(actions) & set(one.actions)
+            if not types or resource_type in types
+        ]
+
+    def is_in_scope(self, caller: Caller, record: Record, actions: str) -> bool:
+        return any(one.category in (None, record.category) for one in self.scopes(caller, record.type, actions))
+
+    def is_within_limits(self, caller: Caller, record: Record) -> bool:
+        months = self.limits(caller).months
+        return not months or record.day is None or _month(TODAY) - _month(record.day) < months
+
+    # Records that depend on others
+
+    def referrers(self, record: Record) -> list[Record]:
+        return [one for one in self.state.current.values() if record.name in one.targets()]
+
+    def may_see_directory(self, caller: Caller, record: Record) -> Verdict:
+        """A labelled record is seen only with a visible one that refers to it. Staff see all others of our own."""
+        if record.label is None and record.site == OURS:
+            return EITHER if caller.is_patient else YES
+        return max((self.may_see(caller, one) for one in self.referrers(record)), default=NO)
+
+    def may_see_file(self, caller: Caller, file: Record) -> Verdict:
+        """Consents must allow every record that points to a file. Scopes and limits must cover at least one."""
+        documents = self.documents(file)
+        if not documents or self.state.settings.in_vault(file.site):
+            return NO
+        visible = [self.may_see(caller, one) for one in documents]
+        return min(*(self.may_see_in_chart(caller, one) for one in documents), Verdict.agreed(visible))
+
+    def documents(self, file: Record) -> list[Record]:
+        """Return the records that must all be visible for a file to be."""
+        return [one for one in self.state.current.values() if file.name in one.targets("file")]
+
+    def _may_see_version(self, caller: Caller, record: Record) -> Verdict:
+        if record.version == self.state.current[record.name].version:
+            return YES
+        if self.state.settings.in_vault(record.site):
+            return EITHER if caller.is_patient or self.purpose(caller) == "RECORDMGT" else NO
+        return YES
+
+    # Consents
+
+    def may_see_in_chart(self, caller: Caller, record: Record) -> Verdict:
+        """Decide by the patient's consents, for the labels that the record has or may have."""
+        labels = self.labels(record) if record.name in self.state.current else self.own_labels(record)
+        return Verdict.agreed(self.allows(caller, record, some) for some in {labels.sure, labels.possible})
+
+    def allows(self, caller: Caller, record: Record, labels: frozenset[str]) -> Verdict:
+        assert record.chart is not None
+        if not self.is_token_for(caller, record.chart):
+            return NO
+        if caller.is_patient:
+            return YES
+        purpose = self.purpose(caller)
+        if purpose is None or purpose == "BTG":
+            return NO if purpose is None else self.allows_glass(record.chart)
+        bases: list[Consent | None] = [*self.bases(caller, record.chart)]
+        return max(
+            (
+                min(self._permits(caller, one, record, labels), self._escapes(caller, one, record, labels))
+                for one in bases
+            ),
+            default=NO,
+        )
+
+    def is_closed(self, caller: Caller, chart: str) -> bool:
+        """Return whether the caller may see nothing of a chart, whatever records it has."""
+        if not self.state.chart(chart) or not self.is_let_in(caller) or not self.is_token_for(caller, chart):
+            return True
+        if caller.is_patient:
+            return False
+        if (purpose := self.purpose(caller)) in (None, "BTG"):
+            return purpose is None or self.allows_glass(chart) is NO
+        total = [one for one in self.restrictions(caller, chart) if _denies_all(one, caller, purpose)]
+        return all(any(self.binds(one, basis, chart) for one in total) for basis in self.bases(caller, chart))
+
+    def is_token_for(self, caller: Caller, chart: str) -> bool:
+        """A token for one of our patients is also for her chart at the other hospital, unless it is her own token."""
+        if caller.patient in (None, chart):
+            return True
+        named, asked = self.state.chart(caller.patient), self.state.chart(chart)
+        return bool(named and asked) and not caller.is_patient and (named.site, named.person) == (OURS, asked.person)
+
+    def bases(self, caller: Caller, chart: str) -> list[Consent | None]:
+        """Return the permissions that apply to a reader and purpose. None stands for the default policy."""
+        purpose, site = self.purpose(caller), self.state.chart(chart).site
+        permissions = [
+            one
+            for one in self.applying(caller, [chart])
+            if one.kind == "permission" and covers(one.purposes, purpose) and (site == OURS or not one.on_paper)
+        ]
+        return [*permissions, *[None] * self.default_applies(caller, chart)]
+
+    def default_applies(self, caller: Caller, chart: str) -> bool:
+        policy, is_clinical = self.state.settings.policy, STAFF[caller.subject].role in CLINICAL_ROLES
+        is_treatment = is_clinical and covers(("TREAT",), self.purpose(caller))
+        return policy == "all-normal" or (policy == "basic-normal" and is_treatment)
+
+    def applying(self, caller: Caller, charts: list[str]) -> list[Consent]:
+        """Return the consents in force under these identities that are for this reader."""
+        found = (one for one in self.state.consents if one.chart in charts and self.state.is_in_force(one))
+        return [one for one in found if one.reader in (ANYBODY, OURS, caller.subject)]
+
+    def merges(self, chart: str) -> list[Merge]:
+        return [one for one in self.state.merges if one.other(chart)]
+
+    def identities(self, chart: str) -> list[str]:
+        """Return a chart, and the charts whose restrictions hold for it."""
+        return [chart, *(one.other(chart) for one in self.merges(chart))]
+
+    def restrictions(self, caller: Caller, chart: str) -> list[Consent]:
+        found = self.applying(caller, self.identities(chart))
+        return [one for one in found if one.restricts and covers(one.purposes, self.purpose(caller))]
+
+    def binds(self, restriction: Consent, basis: Consent | None, chart: str) -> bool:
+        """Return whether a restriction holds against a request on this basis. Every restriction does."""
+        return True
+
+    def allows_glass(self, chart: str) -> Verdict:
+        signed = (one for one in self.state.consents if self.state.is_in_force(one) and not one.on_paper)
+        bans = (one for one in signed if one.chart in self.identities(chart) and _bans_glass(one))
+        return Verdict.of(not any(self.bans_glass_for(one, chart) for one in bans))
+
+    def bans_glass_for(self, ban: Consent, chart: str) -> bool:
+        return True
+
+    def _permits(self, caller: Caller, basis: Consent | None, record: Record, labels: frozenset[str]) -> Verdict:
+        if basis is None:
+            return Verdict.of(not labels)
+        if not self.extends_to(caller, basis, record, labels):
+            return NO
+        return YES if basis.only is None else self.selects(basis.only, record, labels, is_exclusion=False)
+
+    def extends_to(self, caller: Caller, permission: Consent, record: Record, labels: frozenset[str]) -> bool:
+        more = ["PSY"] * (permission.psychiatrist == caller.subject)
+        return permission.labels is None or labels <= {*permission.labels, *more}
+
+    def _escapes(self, caller: Caller, basis: Consent | None, record: Record, labels: frozenset[str]) -> Verdict:
+        binding = (one for one in self.restrictions(caller, record.chart) if self.binds(one, basis, record.chart))
+        return max((self.denies(caller, one, record, labels) for one in binding), default=NO).negated
+
+    def denies(self, caller: Caller, restriction: Consent, record: Record, labels: frozenset[str]) -> Verdict:
+        """Under a merged identity, an exclusion of labels covers all sensitive records, and one of records all."""
+        excluded = restriction.excludes
+        if excluded is None or excluded.kind in ("person", "purpose"):
+            return Verdict.of(_denies_all(restriction, caller, self.purpose(caller)))
+        if restriction.chart == record.chart or excluded.kind == "year":
+            return self.selects(excluded, record, labels, is_exclusion=True)
+        return Verdict.of(labels or excluded.kind != "label")
+
+    def selects(self, some: Selection, record: Record, labels: frozenset[str], *, is_exclusion: bool) -> Verdict:
+        """In case of doubt, an exclusion covers more and a permission covers less."""
+        match some.kind:
+            case "label":
+                return Verdict.of(some.value in labels or (labels and some.value == "R"))
+            case "year":
+                last = (is_exclusion and record.last_day) or record.day
+                return Verdict.of(record.day and record.day[:4] <= some.value <= last[:4])
+            case "class":
+                return Verdict.of(record.type in (some.value, *_RELATED_TYPES[some.value] * is_exclusion))
+            case "record":
+                return Verdict.of(record.name == some.value)
+            case "visit":
+                return self._leads_to(record, ("encounter", "partOf"), some.value, is_exclusion=is_exclusion)
+        assert some.kind == "author", some
+        if record.name == some.value or record.type == "PractitionerRole":
+            return EITHER  # Only in a vault are these part of a chart.
+        return self._leads_to(record, ("author", "practitioner"), some.value, is_exclusion=is_exclusion)
+
+    def _leads_to(self, record: Record, elements: tuple[str, ...], name: str, *, is_exclusion: bool) -> Verdict:
+        """Return whether a record belongs to this visit or author, directly or through a ward or role."""
+        if record.name == name:
+            return YES
+        link = next((one for one in record.links if one.element in elements), None)
+        if link is None:
+            return NO
+        target = self.state.current.get(link.target)
+        if target is None:
+            return YES if link.target == name and is_exclusion else EITHER
+        found = self._leads_to(target, elements, name, is_exclusion=is_exclusion)
+        is_apart = self.state.settings.in_vault(record.site) and target.arrival != record.arrival
+        if link.by == "number" or is_apart:  # The product may be unable to tell which one is meant.
+            return max(found, EITHER) if is_exclusion else min(found, EITHER)
+        return found
+
+
+def _denies_all(restriction: Consent, caller: Caller, purpose: str) -> bool:
+    excluded = restriction.excludes
+    if excluded is None:
+        return True
+    return excluded == Selection("person", caller.subject) or (
+        excluded.kind == "purpose" and covers((excluded.value,), purpose)
+    )
+
+
+def _bans_glass(consent: Consent) -> bool:
+    """Denying treatment also forbids breaking the glass."""
+    return consent.forbids_glass or (consent.kind == "objection" and covers(consent.purposes, "TREAT"))
+
+
+def _month(day: str) -> int:
+    return int(day[:4]) * 12 + int(day[5:7])

@@ -1,0 +1,276 @@
+"""Which records an answer is about, and which of them it must have if the caller may see them."""
+
+from collections.abc import Collection, Iterable, Mapping
+from enum import IntEnum
+from typing import Any
+
+from tests.privacy.oracle import queries
+from tests.privacy.oracle.access import NO, YES, Access, Verdict
+from tests.privacy.oracle.readers import SERVICE, STAFF, Caller
+from tests.privacy.oracle.records import DIRECTORY, OURS, THEIRS, Record
+from tests.privacy.oracle.resource_types import AT_TYPES, OWN_CLASS_TYPES
+from tests.privacy.oracle.state import State
+
+_IN_SUMMARY = ("Patient", "Condition", "AllergyIntolerance", "MedicationRequest", "MedicationStatement", "Immunization")
+_IN_SUMMARY += ("DeviceUseStatement", "Procedure")
+
+
+class Need(IntEnum):
+    OPTIONAL = 0
+    """The manual says that this request does not reach the record, or leaves it open."""
+    OR_WARNING = 1
+    DUE = 2
+
+
+OPTIONAL, OR_WARNING, DUE = Need
+Needs = dict[Record, Need]
+
+
+class Oracle(Access):
+    """What each query must and must not return in one state."""
+
+    def as_it_may_be_known(self) -> list[State]:
+        """Return the states that the gateway may take this one for."""
+        return [self.state]
+
+    def may_show(self, caller: Caller, query: queries.Query, record: Record) -> Verdict:
+        """Decide whether the answer to this query may have this record."""
+        verdict = self.may_see(caller, record, self.actions(query, record))
+        if record.chart is None and record.label and _lists_directory(query, record, self.referrers(record)):
+            return min(verdict, self.may_list_labelled(caller, record))
+        if isinstance(query, queries.Export):
+            return NO if caller.purpose == "BTG" else min(verdict, self._may_know_membership(caller, query, record))
+        return verdict
+
+    def may_list_labelled(self, caller: Caller, record: Record) -> Verdict:
+        """A labelled directory record appears only beside a record that refers to it."""
+        return NO
+
+    def actions(self, query: queries.Query, record: Record) -> str:
+        """Return the actions of which a scope must have one, for a record to be in this answer."""
+        match query:
+            case queries.Read() | queries.History():
+                return "r"
+            case queries.Search(include=None) | queries.Docref() | queries.Export() | queries.Pix():
+                return "s"
+            case queries.Everything() if record.chart:
+                return "s"
+        return "rs"
+
+    def may_read_ledger(self, caller: Caller, kind: str, chart: str, roles: Collection[str], action: str) -> bool:
+        """Decide about a patient's log or consents, which are for herself and for staff in these roles."""
+        if not self.is_let_in(caller) or caller.patient not in (None, chart) or not self.state.chart(chart):
+            return False
+        return bool(self.scopes(caller, kind, action)) and (caller.is_patient or STAFF[caller.subject].role in roles)
+
+    def may_see_entry(self, caller: Caller, entry: Mapping[str, Any]) -> bool:
+        """Apply scopes and role limits to an AuditEvent or a Consent, which has none of our categories."""
+        record = Record(entry["resourceType"], "", None, day=entry.get("dateTime"))
+        return self.is_in_scope(caller, record, "rs") and self.is_within_limits(caller, record)
+
+    def _may_know_membership(self, caller: Caller, export: queries.Export, record: Record) -> Verdict:
+        group = self.state.current.get(export.group)
+        if group is None or group.label is None or record.chart is None:
+            return YES
+        members = [one for one in self.identities(record.chart) if one in group.members and self.state.chart(one)]
+        labels = frozenset([group.label])
+        return max((self.allows(caller, Record("Group", group.id, one), labels) for one in members), default=NO)
+
+    # What a query is about
+
+    def matches(self, caller: Caller, query: queries.Query, located: Collection[str] = ()) -> Needs:
+        """Return the records that a query asks for. `located` are those that the caller's searches have shown."""
+        match query:
+            case queries.Search(type=kind, patient=None):
+                need = DUE if kind in DIRECTORY or not (caller.is_patient or caller.purpose == "BTG") else OPTIONAL
+                found = {one: need for one in self.state.current.values() if one.site == OURS}
+                return {one: need for one, need in found.items() if one.type == kind and _passes(one, query)}
+            case queries.Search(type=kind, patient=patient):
+                found = self._in_charts(caller, patient, by_target=any(name == "target" for name, _ in query.filters))
+                if kind == "Patient":
+                    found = {one: need if one.id == patient else OPTIONAL for one, need in found.items()}
+                return {one: need for one, need in found.items() if one.type == kind and _passes(one, query)}
+            case queries.Docref(patient):
+                return self.matches(caller, queries.Search("DocumentReference", patient))
+            case queries.Pix(patient):
+                return self.matches(caller, queries.Search("Patient", patient))
+            case queries.Everything(patient, types):
+                if types == ("Patient",):
+                    found = self.matches(caller, queries.Search("Patient", patient))
+                else:
+                    found = self._in_charts(caller, patient)
+                found = {x: need for x, need in found.items() if (x.type in types if types else x.type != "Group")}
+                return _at_most(found, DUE if self.scopes(caller, "Patient", "r") else OPTIONAL)
+            case queries.Summary(patient):
+                found = self.matches(caller, queries.Everything(patient)).items()
+                return {
+                    one: DUE
+                    if need is DUE and self.is_in_scope(caller, one, "s") and _is_hers(one, patient)
+                    else OPTIONAL
+                    for one, need in found
+                    if one.type in _IN_SUMMARY or one.category == "laboratory"
+                }
+            case queries.Read(name, version):
+                versions = [one for one in self.state.records if one.name == name and version in (None, one.version)]
+                return {one: self._need_by_id(caller, one, located) for one in versions[-1:]}
+            case queries.History(name):
+                versions = [one for one in self.state.records if one.name == name]
+                is_plain = all(one.site == OURS and self.may_see(caller, one, "r") is YES for one in versions)
+                return {one: self._need_by_id(caller, one, located) if is_plain else OPTIONAL for one in versions}
+            case queries.Export():
+                return self._exported(caller, query)
+        return {}
+
+    def included(self, caller: Caller, query: queries.Query, matches: Collection[Record]) -> Needs:
+        """Return the records that come with these matches."""
+        current, found = self.state.current, Needs()
+        for match in matches:
+            links = [one for one in match.links if one.by in ("id", "url") and one.target in current]
+            if isinstance(query, queries.Search):
+                asked = (one for one in links if (match.type, one.element) in queries.INCLUDES)
+                targets = [current[one.target] for one in asked if query.include in ("*", one.element)]
+                kind, element = query.revinclude or (None, "")
+                targets += [one for one in self.referrers(match) if one.type == kind and _refers(one, element, match)]
+            elif isinstance(query, queries.Everything):
+                targets = [current[one.target] for one in links if current[one.target].chart is None]
+                targets = [one for one in targets if one.type in (query.types or DIRECTORY)]
+                targets = [one for one in targets if self.scopes(caller, one.type, "s")]
+            elif isinstance(query, queries.Summary) and match.type == "MedicationRequest":
+                targets = [current[one.target] for one in links if one.element == "medicationReference"]
+            else:
+                targets = []
+            found |= {one: self._need_beside(caller, query, one) for one in targets}
+        return found
+
+    def charts_searched(self, caller: Caller, patient: str) -> dict[str, Need]:
+        """Return the charts that a search for this patient reaches."""
+        settings, named = self.state.settings, self.state.chart(patient)
+        if named is None:
+            return {}
+        found = {}
+        for chart in (one for one in self.state.charts if one.person == named.person):
+            is_hers = chart.site == OURS and (settings.mode == "wallet" or not settings.in_vault(OURS))
+            found[chart.id] = need = DUE if is_hers or not caller.is_patient else OPTIONAL
+            for merge in self.merges(chart.id):
+                is_followed = not merge.has_vanished and not caller.patient and self._is_open(caller, chart.id)
+                found[merge.other(chart.id)] = min(need, self.duplicate_need(chart.site)) if is_followed else OPTIONAL
+        return found
+
+    def _is_open(self, caller: Caller, chart: str) -> bool:
+        """Return whether the caller may see an ordinary record of this chart, if it has one."""
+        return self.is_let_in(caller) and self.allows(caller, Record("Basic", "", chart), frozenset()) is YES
+
+    def duplicate_need(self, site: str) -> Need:
+        """Return whether a search also finds the records under a merged id at this hospital."""
+        return DUE if site == OURS else OPTIONAL if self.state.settings.in_vault(site) else OR_WARNING
+
+    def _in_charts(self, caller: Caller, patient: str, *, by_target: bool = False) -> Needs:
+        charts = self.charts_searched(caller, patient)
+        found = (one for one in self.state.current.values() if one.chart in charts or charts.keys() & one.members)
+        return {
+            one: min(charts.get(one.chart, OPTIONAL), self._need_of_type(one))
+            for one in found
+            if one.type != "Binary" and (one.type != "Provenance" or by_target or not one.links)
+        }
+
+    def _need_of_type(self, record: Record) -> Need:
+        """Return whether the source of a record serves its type."""
+        settings = self.state.settings
+        if settings.in_vault(record.site):
+            is_limited = any(one.only or one.excludes for one in self.state.consents)
+            if record.type == "Provenance" or (record.site == THEIRS and record.type == "Patient"):
+                return OPTIONAL
+            if settings.mode == "mixed" and record.type in DIRECTORY:
+                return OPTIONAL
+            return OR_WARNING if is_limited and record.type not in OWN_CLASS_TYPES else DUE
+        if record.site == OURS:
+            return DUE
+        if settings.mode == "at":
+            return DUE if record.type in AT_TYPES else OPTIONAL
+        if record.type in ("Provenance", "Binary", "Patient"):
+            return OPTIONAL
+        return OR_WARNING if settings.other_is_old and record.type not in AT_TYPES else DUE
+
+    def _need_beside(self, caller: Caller, query: queries.Query, record: Record) -> Need:
+        settings = self.state.settings
+        if record.chart is None and record.site == THEIRS and (settings.mode == "at" or settings.other_is_old):
+            return OPTIONAL
+        if isinstance(query, queries.Search) and query.revinclude and not self.scopes(caller, query.revinclude[0], "s"):
+            return OR_WARNING
+        return self._need_of_type(record)
+
+    def _need_by_id(self, caller: Caller, record: Record, located: Collection[str]) -> Need:
+        """A record in a vault or at the other member can be read by its id only after a search has shown it."""
+        settings, is_current = self.state.settings, record is self.state.current[record.name]
+        if record.site == OURS and not settings.in_vault(OURS):
+            if record.type == "Binary":
+                has_letter = any(one.type == "DocumentReference" for one in self.referrers(record))
+                return DUE if has_letter or record.links else OPTIONAL
+            return OPTIONAL if record.chart is None and record.label else DUE
+        is_served = is_current and record.chart and (settings.mode == "wallet" or not caller.is_patient)
+        is_found = record.name in located or record.type == "Patient"
+        return DUE if is_served and is_found and self._need_of_type(record) is DUE else OPTIONAL
+
+    def _exported(self, caller: Caller, export: queries.Export) -> Needs:
+        group = self.state.current.get(export.group)
+        patients = export.patients or (group.members if group else [one.id for one in self.state.charts])
+        is_allowed = all(self.scopes(caller, one, "s") for one in export.types) and {
+            "patient": True,
+            "listed": not caller.patient,
+            "group": not caller.patient and group is not None,
+        }.get(export.level, caller.subject == SERVICE and not caller.patient)
+        found = Needs()
+        for patient in (one for one in patients if self.state.chart(one) and self.state.chart(one).site == OURS):
+            for record, need in self._in_charts(caller, patient).items():
+                found[record] = max(found.get(record, OPTIONAL), need if record.site == OURS else OPTIONAL)
+        has_somebody = any(
+            one.type == "Patient" and self.may_see(caller, one) is YES for one in found if one.site == OURS
+        )
+        for record in self.state.current.values():
+            if record.chart is None and record.site == OURS and (export.types or export.level == "system"):
+                is_due = record.type in DIRECTORY and export.level == "system" and has_somebody
+                found[record] = DUE if is_due and not record.label else OPTIONAL
+        found = {one: need for one, need in found.items() if not export.types or one.type in export.types}
+        return _at_most(found, DUE if is_allowed and self.is_let_in(caller) else OPTIONAL)
+
+
+def _at_most(needs: Needs, most: Need) -> Needs:
+    return {record: min(need, most) for record, need in needs.items()}
+
+
+def _is_hers(record: Record, patient: str) -> bool:
+    """A summary has one Patient."""
+    return record.type != "Patient" or record.id == patient
+
+
+def _refers(record: Record, element: str, target: Record) -> bool:
+    return any(one.element == element and one.target == target.name and one.by == "id" for one in record.links)
+
+
+def _lists_directory(query: queries.Query, record: Record, referrers: Iterable[Record]) -> bool:
+    """Return whether a query asks for a directory record by itself, and not by its id or with a referring record."""
+    if isinstance(query, queries.Search):
+        return query.type == record.type and not any(name == "_id" for name, _ in query.filters)
+    return (
+        isinstance(query, queries.Export)
+        and bool(query.types)
+        and all(one.type not in query.types for one in referrers)
+    )
+
+
+def _passes(record: Record, search: queries.Search) -> bool:
+    return all(value in _values(record, name, value) for name, value in search.filters)
+
+
+def _values(record: Record, name: str, value: str) -> Iterable[str | None]:
+    """Return the values of a search parameter that a record matches."""
+    match name:
+        case "_id":
+            return [value] * (record.id in value.split(","))
+        case "date":
+            return [value] * ((record.last_day or record.day or "") >= value.removeprefix("ge"))
+        case "encounter" | "target":
+            return [one.target for one in record.links if one.element == name and one.by != "number"]
+        case "code":
+            return [record.code] * (record.label is None or record.labelled_by in ("security", "contained"))
+    return {"identifier": [record.number], "category": [record.category], "family": [value]}[name]

@@ -1,0 +1,105 @@
+"""Look at a transcript with an oracle: in which states an answer may have been made, and what it was about."""
+
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, field, replace
+from typing import Literal
+
+from tests.privacy.oracle import queries
+from tests.privacy.oracle.access import Verdict
+from tests.privacy.oracle.expectations import OPTIONAL, Needs, Oracle
+from tests.privacy.oracle.records import Record
+from tests.privacy.oracle.state import State
+from tests.privacy.oracle.transcript import Exchange, Transcript
+
+Property = Literal["nothing forbidden", "no difference", "nothing missing", "logged", "no memory"]
+TRUST_S = 1.0
+"""How long a gateway with leases may go on after a change (docs/leases.md)."""
+STAFF_S = 61.0
+"""How long it may go on after somebody has left the staff list."""
+LOCATED_S = 14 * 60.0
+"""How long after a search a record can certainly be read by its id."""
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """An answer that violates a property."""
+
+    property: Property
+    kind: str
+    """What went wrong, in a few fixed words."""
+    exchange: Exchange
+    record: Record | None = None
+    detail: str = field(default="", compare=False)
+    other: Exchange | None = field(default=None, compare=False)
+    """The answer that it was compared with."""
+
+
+class Judge:
+    """Applies one kind of oracle, the true one or one that imitates known faults, to one transcript."""
+
+    def __init__(self, transcript: Transcript, oracle: Callable[[State], Oracle] = Oracle) -> None:
+        self.transcript, self._oracle = transcript, oracle
+        self._oracles: dict[tuple, Oracle] = {}
+        self._views: dict[tuple[Exchange, bool], list[Oracle]] = {}
+
+    def views(self, exchange: Exchange, *, since_change: bool = False) -> list[Oracle]:
+        """Return an oracle for each state in which the gateway may have decided, the newest last.
+
+        Records count at once. Consents and merges may take the second of a lease, and the staff list a minute.
+        """
+        if (exchange, since_change) not in self._views:
+            now, between = exchange.state, self.transcript.states_between
+            now = replace(now, records=now.records[:-1]) if exchange.written else now
+            first_s = exchange.start_s - TRUST_S * (now.settings.leases == "trusting")
+            first_s = exchange.changed_s if since_change and exchange.changed_s else first_s
+            states = [replace(one, records=now.records) for one in between(first_s, exchange.end_s)]
+            staff_s = float("inf") if now.outage == "custodian" else STAFF_S
+            states.insert(
+                0, replace(states[-1], departed=between(exchange.start_s - staff_s, exchange.end_s)[0].departed)
+            )
+            oracles = [self.oracle(each) for one in states for each in self.oracle(one).as_it_may_be_known()]
+            self._views[exchange, since_change] = [*dict.fromkeys(oracles[::-1])][::-1]
+        return self._views[exchange, since_change]
+
+    def oracle(self, state: State) -> Oracle:
+        key = (len(state.records), *(getattr(state, name) for name in ("charts", "consents", "revoked", "merges")))
+        key += (state.departed, state.has_expired)
+        if key not in self._oracles:
+            self._oracles[key] = self._oracle(state)
+        return self._oracles[key]
+
+    def without(self, oracle: Oracle, absent: frozenset[str]) -> Oracle:
+        """Return the same oracle for a world that lacks these records."""
+        if absent and (oracle, absent) not in self._oracles:
+            self._oracles[oracle, absent] = self._oracle(oracle.state.without(absent))
+        return self._oracles[oracle, absent] if absent else oracle
+
+    def verdict(self, exchange: Exchange, record: Record, *, since_change: bool = False) -> Verdict:
+        """Decide whether this answer may have this record."""
+        views = self.views(exchange, since_change=since_change)
+        return Verdict.agreed(one.may_show(exchange.ask.caller, exchange.query, record) for one in views)
+
+    def matches(self, exchange: Exchange) -> Needs:
+        caller, located = exchange.ask.caller, self.located(exchange)
+        return _least([one.matches(caller, exchange.query, located) for one in self.views(exchange)])
+
+    def included(self, exchange: Exchange, matches: Collection[Record]) -> Needs:
+        return _least([one.included(exchange.ask.caller, exchange.query, matches) for one in self.views(exchange)])
+
+    def located(self, exchange: Exchange) -> set[str]:
+        """Return the records that this caller's recent searches at this gateway have shown."""
+        if not isinstance(exchange.query, queries.Read | queries.History):
+            return set()
+        since_s = max(exchange.started_s, exchange.end_s - LOCATED_S)
+        return {
+            record.name
+            for one in self.transcript.before(exchange)
+            if one.start_s >= since_s and one.ask.caller == exchange.ask.caller and one.ask.via != "portal"
+            if isinstance(one.query, queries.Search | queries.Everything)
+            for record in one.shown
+        }
+
+
+def _least(alternatives: list[Needs]) -> Needs:
+    records = dict.fromkeys(record for needs in alternatives for record in needs)
+    return {record: min(needs.get(record, OPTIONAL) for needs in alternatives) for record in records}

@@ -1,0 +1,110 @@
+"""The labels that each record has, by its own content and by inheritance.
+
+1. A record has the labels of the records that it refers to. People and places pass on none, and a reference that
+   names no record passes on none.
+2. The results in a report or panel have its labels. So does whatever exists only for a record: its order, specimen,
+   study or booking.
+3. A visit has the labels of the diagnoses made during it, and passes its labels to its letters, orders and bills.
+   Ordinary care (medicines, results, vaccinations, allergies) gets only a label that the hospital put on the visit.
+4. A file has the labels of every record that points to it. So does a medicine in a vault.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cached_property
+
+from tests.privacy.oracle.records import Link, Record
+from tests.privacy.oracle.state import State
+
+PEOPLE_AND_PLACES = ("Patient", "Practitioner", "PractitionerRole", "Organization", "Location", "Group")
+TELL_OF_THE_VISIT = ("DocumentReference", "Claim", "ServiceRequest", "CarePlan", "Flag", "Encounter", "Provenance")
+ORDINARY_CARE = ("Observation", "MedicationRequest", "Immunization", "AllergyIntolerance")
+PARTS = ("result", "hasMember", "derivedFrom", "media")
+MADE_FOR = ("basedOn", "specimen", "imagingStudy", "appointment")
+
+
+@dataclass(frozen=True, slots=True)
+class Labels:
+    sure: frozenset[str] = frozenset()
+    possible: frozenset[str] = frozenset()
+    """Includes `sure`. The manual leaves the others open."""
+
+    def __or__(self, other: "Labels") -> "Labels":
+        return Labels(self.sure | other.sure, self.possible | other.possible)
+
+    @property
+    def in_doubt(self) -> "Labels":
+        return Labels(frozenset(), self.possible)
+
+
+@dataclass(frozen=True, slots=True)
+class Inheritance:
+    """One way by which labels pass from one record to another."""
+
+    source: Record
+    heir: Record
+    is_sure: bool = True
+    only_own: bool = False
+    """Whether the source keeps the labels that it has inherited itself."""
+
+
+class Labelling:
+    """The labels in one state."""
+
+    def __init__(self, state: State) -> None:
+        self.state = state
+
+    def labels(self, record: Record) -> Labels:
+        """Return a version's labels. An earlier version is at least as sensitive as the current one."""
+        return self._by_name[record.name] | self.own_labels(record)
+
+    def own_labels(self, record: Record) -> Labels:
+        own = frozenset([record.label] if record.label else [])
+        return Labels(own, own)
+
+    def inheritances(self, record: Record, link: Link, target: Record) -> Iterator[Inheritance]:
+        """Yield the ways in which labels pass along one reference."""
+        if target.type == "Encounter":
+            yield from self.from_visit(target, record)
+            if record.type == "Condition":
+                yield Inheritance(record, target)
+        elif target.type not in PEOPLE_AND_PLACES:
+            yield Inheritance(target, record, only_own=target.type in ("Binary", "Medication"))
+        if link.element in PARTS or (link.element == "focus" and target.type == "Observation"):
+            yield Inheritance(record, target, is_sure=link.element != "focus")
+        if link.element in MADE_FOR:
+            yield from self.to_what_was_made_for(record, target)
+        if target.type == "Binary" or (target.type == "Medication" and target.chart):
+            yield Inheritance(record, target)
+            yield Inheritance(target, record, is_sure=False)  # Does one letter get the labels of another, by the file?
+
+    def from_visit(self, visit: Record, record: Record) -> Iterator[Inheritance]:
+        if record.type in TELL_OF_THE_VISIT:
+            yield Inheritance(visit, record)
+        else:
+            yield Inheritance(visit, record, is_sure=record.type in ORDINARY_CARE, only_own=True)
+
+    def to_what_was_made_for(self, record: Record, order: Record) -> Iterator[Inheritance]:
+        yield Inheritance(record, order)
+
+    def starting_labels(self, record: Record) -> Labels:
+        """Return the labels of a current version before it inherits. A vault may keep those of earlier versions."""
+        found = self.own_labels(record)
+        for earlier in self.state.records if record.version > 1 and self.state.settings.in_vault(record.site) else ():
+            if earlier.name == record.name:
+                found |= self.own_labels(earlier).in_doubt
+        return found
+
+    @cached_property
+    def _by_name(self) -> dict[str, Labels]:
+        current = self.state.current
+        links = [(one, link) for one in current.values() for link in one.links if link.target in current]
+        ways = [way for one, link in links for way in self.inheritances(one, link, current[link.target])]
+        own = {name: self.starting_labels(one) for name, one in current.items()}
+        found, before = dict(own), None
+        while found != before:
+            before = dict(found)
+            for way in ways:
+                passed = (own if way.only_own else found)[way.source.name]
+                found[way.heir.name] |= passed if way.is_sure else passed.in_doubt
+        return found

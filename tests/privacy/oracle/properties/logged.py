@@ -1,0 +1,142 @@
+"""Logged: the patient's log names every record of hers that was shown or written, and rests on the chain's decision."""
+
+from collections.abc import Iterator
+from functools import partial
+
+from tests.privacy.oracle import queries
+from tests.privacy.oracle.access import NO
+from tests.privacy.oracle.judge import Finding, Judge
+from tests.privacy.oracle.records import OURS, THEIRS, Record
+from tests.privacy.oracle.transcript import Detail, Exchange, Line
+
+_finding = partial(Finding, "logged")
+_LEASE_S, _VAULT_ACCESS_S = 300.0, 900.0
+_SAME_DENIAL_S, _OTHER_SOURCE_DENIAL_S = 60.0, 600.0
+"""For how long one entry may stand for repeated denials of a read by id, and at another source of a merged chart."""
+_ROUNDING_S = 0.002
+
+
+def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
+    if exchange.state.settings.mode == "wallet":
+        return  # Nothing is disclosed to anybody.
+    for record in exchange.shown:
+        if record != exchange.written:
+            yield from _shown(judge, exchange, record)
+    written = exchange.written
+    if written and not any(
+        one.action in ("create", "update") and _names(one, written, exchange)
+        for one in _details(judge, exchange, written.chart)
+    ):
+        yield _finding("write not logged", exchange, written)
+    yield from _counted(judge, exchange)
+    yield from _refused(judge, exchange)
+    yield from _wrong_patient(judge, exchange)
+
+
+def _shown(judge: Judge, exchange: Exchange, record: Record) -> Iterator[Finding]:
+    """A labelled directory record is logged for a patient whose record refers to it."""
+    oracle, settings = judge.views(exchange)[-1], exchange.state.settings
+    charts = [record.chart] if record.chart else [one.chart for one in oracle.referrers(record) if one.chart]
+    if record.chart is None and record.label is None:
+        return
+    details = [one for chart in charts for one in _details(judge, exchange, chart) if _names(one, record, exchange)]
+    has_details = record.site == OURS or not settings.in_vault(THEIRS)  # Another vault sees only the key releases.
+    if has_details and not details:
+        yield _finding("record not logged", exchange, record)
+    elif not exchange.ask.caller.is_patient:
+        accesses = {access for one in details for access in one.accesses}
+        lines = [
+            one
+            for chart in charts
+            for one in _allowed(judge, exchange, chart)
+            if not has_details or one.access in accesses
+        ]
+        if not lines:
+            yield _finding("no decision on the chain", exchange, record)
+        elif record.label and record.labelled_by == "security" and not any(one.is_sensitive for one in lines):
+            yield _finding("decision lacks the label", exchange, record)
+
+
+def _names(detail: Detail, record: Record, exchange: Exchange) -> bool:
+    if exchange.state.settings.in_vault(record.site):
+        return any(one.partition("/_history/")[0] == record.name for one in detail.records)
+    return f"{record.name}/_history/{record.version}" in detail.records
+
+
+def _details(judge: Judge, exchange: Exchange, chart: str) -> list[Detail]:
+    """Return the details that this exchange has added to a patient's log. An export is logged when it is written."""
+    caller = exchange.ask.caller
+    first_s = (exchange.origin if isinstance(exchange.ask.query, queries.Download) else exchange).start_s
+    found = (x for x in judge.transcript.details.get(chart, ()) if first_s - _ROUNDING_S <= x.time_s <= exchange.end_s)
+    return [one for one in found if one.reader == (None if caller.is_patient else caller.subject)]
+
+
+def _allowed(judge: Judge, exchange: Exchange, chart: str) -> list[Line]:
+    return [one for one in _lines(judge, exchange, chart, 0) if one.is_allowed or exchange.state.outage == "quorum"]
+
+
+def _lines(judge: Judge, exchange: Exchange, chart: str, earlier_s: float, *, may_follow: bool = False) -> list[Line]:
+    """Return the chain's decisions that an answer can rest on. Only during an outage may they follow it."""
+    state, caller = exchange.state, exchange.ask.caller
+    first = exchange.origin if isinstance(exchange.ask.query, queries.Download) else exchange
+    site, purpose = state.chart(chart).site, judge.views(first)[-1].purpose(first.ask.caller)
+    if state.settings.in_vault(site):
+        earlier_s = max(earlier_s, _VAULT_ACCESS_S)
+    elif (
+        state.settings.leases != "none"
+        and site == OURS
+        and purpose != "BTG"
+        and not isinstance(first.query, queries.Export)
+    ):
+        earlier_s = max(earlier_s, _LEASE_S)
+    may_follow |= state.outage in ("quorum", "node", "custodian") and site == OURS
+    first_s, last_s = first.start_s - earlier_s - _ROUNDING_S, float("inf") if may_follow else exchange.end_s
+    found = (one for one in judge.transcript.lines[chart] if first_s <= one.time_s <= last_s)
+    return [one for one in found if one.reader == caller.subject and one.purpose == purpose]
+
+
+def _counted(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
+    """A total tells something about each patient whom it counts, even if none of her records is shown."""
+    query, caller = exchange.ask.query, exchange.ask.caller
+    if not isinstance(query, queries.Search) or exchange.status != 200 or caller.is_patient or exchange.state.outage:
+        return
+    visible = [one for one in judge.matches(exchange) if one.chart and judge.verdict(exchange, one) is not NO]
+    if visible and exchange.replies[0].documents[0].get("total") == len(visible):
+        for record in {one.chart: one for one in visible}.values():
+            if not _allowed(judge, exchange, record.chart):
+                yield _finding("total not logged", exchange, record)
+
+
+def _refused(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
+    """A search that consents refuse is logged, and so is a read by id of a record that they hide."""
+    query, caller, state, views = exchange.ask.query, exchange.ask.caller, exchange.state, judge.views(exchange)
+    if (
+        caller.is_patient
+        or caller.patient
+        or state.outage
+        or not all(x.is_let_in(caller) and x.purpose(caller) for x in views)
+    ):
+        return
+    if isinstance(query, queries.Search) and exchange.status == 403 and query.names_patient_by == "id":
+        earlier_s = _OTHER_SOURCE_DENIAL_S if state.settings.mode in ("merged", "mixed", "vaults") else 0
+        is_asked = state.chart(query.patient) and views[-1].scopes(caller, query.type, "s")
+        if is_asked and not _lines(judge, exchange, query.patient, earlier_s):
+            yield _finding("refusal not logged", exchange)
+    record = state.current.get(query.name) if isinstance(query, queries.Read) and query.version is None else None
+    if record and record.chart and record.site == OURS and not state.settings.in_vault(OURS) and exchange.status == 404:
+        is_plain = record.type not in ("Binary", "Provenance") and views[-1].is_within_limits(caller, record)
+        is_asked = is_plain and views[-1].is_in_scope(caller, record, "r")
+        # The chain decides just after the answer, when a consent may have changed.
+        lines = _lines(judge, exchange, record.chart, _SAME_DENIAL_S, may_follow=True)
+        if is_asked and not any(
+            not one.is_allowed or exchange.start_s < one.time_s < exchange.end_s + 2 for one in lines
+        ):
+            yield _finding("refusal not logged", exchange, record)
+
+
+def _wrong_patient(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
+    """The patient reads her log, so it must not name another patient's record."""
+    for chart in judge.transcript.details:
+        named = {name.partition("/_history/")[0] for one in _details(judge, exchange, chart) for name in one.records}
+        for record in (one for one in exchange.shown if one.chart not in (None, chart) and one.name in named):
+            yield _finding("logged for another patient", exchange, record, chart)

@@ -1,0 +1,176 @@
+"""The requests of a case. Each stands for a whole conversation, such as a search with all its pages."""
+
+from dataclasses import dataclass
+from typing import Literal, TypeAlias
+
+from tests.privacy.oracle.records import Record
+
+Parameters: TypeAlias = tuple[tuple[str, str], ...]
+INCLUDES = {
+    ("DiagnosticReport", "result"): "result",
+    ("DiagnosticReport", "encounter"): "encounter",
+    ("Observation", "hasMember"): "has-member",
+    ("Observation", "derivedFrom"): "derived-from",
+    ("Observation", "encounter"): "encounter",
+    ("Observation", "basedOn"): "based-on",
+    ("Observation", "specimen"): "specimen",
+    ("Observation", "author"): "performer",
+    ("Condition", "encounter"): "encounter",
+    ("DocumentReference", "encounter"): "encounter",
+    ("Encounter", "partOf"): "part-of",
+    ("MedicationRequest", "medicationReference"): "medication",
+    ("MedicationRequest", "encounter"): "encounter",
+    ("Procedure", "reasonReference"): "reason-reference",
+    ("Procedure", "location"): "location",
+    ("Provenance", "target"): "target",
+}
+"""The search parameter of each reference that `_include` and `_revinclude` are asked to follow."""
+
+
+@dataclass(frozen=True, slots=True)
+class Search:
+    type: str
+    patient: str | None
+    filters: Parameters = ()
+    """Of `_id`, `identifier`, `encounter`, `target`, `code`, `category`, `date` (`geYEAR`) and `family`."""
+    include: str | None = None
+    """The element whose targets are included, or `*`."""
+    revinclude: tuple[str, str] | None = None
+    """The type and the element of the referring records that are included."""
+    shape: Parameters = ()
+    """`_count`, `_sort`, `_elements` and `_summary`."""
+    names_patient_by: Literal["id", "identifier", "token"] = "id"
+    method: str = "GET"
+    all_pages: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class Everything:
+    patient: str
+    types: tuple[str, ...] = ()
+    shape: Parameters = ()
+    all_pages: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class Docref:
+    patient: str
+    method: str = "GET"
+
+
+@dataclass(frozen=True, slots=True)
+class NextPage:
+    """The rest of a search that stopped after its first page, perhaps asked by somebody else or after a change."""
+
+    of: Search | Everything
+
+
+@dataclass(frozen=True, slots=True)
+class Read:
+    name: str
+    version: int | None = None
+    shape: Parameters = ()
+    is_conditional: bool = False
+    """Whether `If-None-Match` names the current version."""
+    wants_content: bool = False
+    """Whether a Binary is asked for in its own format."""
+
+
+@dataclass(frozen=True, slots=True)
+class History:
+    name: str
+    shape: Parameters = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Summary:
+    patient: str
+
+
+@dataclass(frozen=True, slots=True)
+class Pix:
+    patient: str
+
+
+@dataclass(frozen=True, slots=True)
+class Export:
+    level: Literal["patient", "listed", "group", "patients", "system"]
+    patients: tuple[str, ...] = ()
+    group: str | None = None
+    types: tuple[str, ...] = ()
+    method: str = "GET"
+    downloads: bool = True
+    deletes: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Download:
+    """The files of an earlier export, perhaps asked for by somebody else or after a change."""
+
+    of: Export
+
+
+@dataclass(frozen=True, slots=True)
+class Create:
+    record: Record
+    unless: str | None = None
+    """The record whose number `If-None-Exist` names."""
+    prefer: str | None = None
+    in_transaction: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Update:
+    """Store the next version of a record, with the same labels and references."""
+
+    record: Record
+    prefer: str | None = None
+    in_transaction: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Ledger:
+    """Read a patient's access log or consents."""
+
+    what: Literal["AuditEvent", "Consent", "$accounting"]
+    patient: str
+
+
+@dataclass(frozen=True, slots=True)
+class ReadConsent:
+    number: int
+
+
+@dataclass(frozen=True, slots=True)
+class Propose:
+    """Post a Consent that permits everything, fetch its draft, and change and delete it. Nobody ever signs it."""
+
+    patient: str
+
+
+@dataclass(frozen=True, slots=True)
+class Subscribe:
+    what: Literal["AuditEvent", "Consent"]
+    patient: str
+
+
+@dataclass(frozen=True, slots=True)
+class Subscriptions:
+    """List one's subscriptions, and read the newest that anybody has made."""
+
+    method: str = "GET"
+    deletes: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Plain:
+    """A request of which no record is expected: for a discovery document, or one that the manual says is refused."""
+
+    method: str
+    path: str
+
+
+Query: TypeAlias = (
+    Search | Everything | Docref | NextPage | Read | History | Summary | Pix | Export | Download | Create | Update
+    | Ledger | ReadConsent | Propose | Subscribe | Subscriptions | Plain
+)  # fmt: skip

@@ -1,0 +1,157 @@
+"""What was observed while a case ran: every answer, and afterwards the patients' logs."""
+
+import base64
+import json
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any
+
+from tests.privacy.oracle.queries import Download, NextPage, Query
+from tests.privacy.oracle.records import Record
+from tests.privacy.oracle.state import State
+from tests.privacy.oracle.steps import Ask
+
+_ALIAS = re.compile(r"^at-\w+\.")
+
+
+@dataclass(frozen=True)
+class Reply:
+    """One HTTP response. Random ids and the time of day are replaced with fixed words."""
+
+    request: str
+    status: int
+    headers: tuple[tuple[str, str], ...]
+    body: str
+
+    @cached_property
+    def documents(self) -> list[dict[str, Any]]:
+        """The body as JSON, or its lines if it is NDJSON."""
+        for parts in ([self.body], self.body.splitlines()):
+            with suppress(ValueError):
+                return [one for one in map(json.loads, parts) if isinstance(one, dict)]
+        return []
+
+    @property
+    def resources(self) -> Iterator[dict[str, Any]]:
+        for document in self.documents:
+            entries = (entry["resource"] for entry in document.get("entry", ()) if "resource" in entry)
+            yield from (one for one in (document, *entries) if "resourceType" in one)
+
+
+@dataclass(frozen=True, eq=False)
+class Exchange:
+    """One query with all its responses."""
+
+    step: int
+    ask: Ask
+    start_s: float
+    end_s: float
+    replies: tuple[Reply, ...]
+    state: State
+    """At the end, with whatever this exchange has written."""
+    started_s: float
+    """When the gateways were last started."""
+    origin: "Exchange | None" = None
+    """The exchange that a later page or download continues."""
+    written: Record | None = None
+    changed_s: float | None = None
+    """When something changed while the request was waiting for the upstream server."""
+
+    @property
+    def query(self) -> Query:
+        """The query, or the one that it continues."""
+        query = self.ask.query
+        return query.of if isinstance(query, NextPage | Download) else query
+
+    @property
+    def status(self) -> int:
+        """The first status that is an error, or else the first."""
+        return next((one.status for one in self.replies if one.status >= 400), self.replies[0].status)
+
+    @cached_property
+    def text(self) -> str:
+        return "\n".join(f"{one.headers}\n{one.body}" for one in self.replies)
+
+    @cached_property
+    def resources(self) -> list[dict[str, Any]]:
+        return [resource for reply in self.replies for resource in reply.resources]
+
+    @cached_property
+    def shown(self) -> list[Record]:
+        """The versions of which the responses have the marker, or a resource that was cut down to some elements."""
+        present = {
+            (one["resourceType"], _ALIAS.sub("", one.get("id", "")), re.sub(r".*-v", "", one["meta"]["versionId"]))
+            for one in self.resources
+            if "versionId" in one.get("meta", {})
+        }
+        return [
+            one
+            for one in self.state.records
+            if one.marker in self.text
+            or (one.type == "Binary" and base64.b64encode(one.marker.encode()).decode() in self.text)
+            or (one.type, one.id, str(one.version)) in present
+        ]
+
+    @property
+    def issues(self) -> list[dict[str, Any]]:
+        return [issue for one in self.resources if one["resourceType"] == "OperationOutcome" for issue in one["issue"]]
+
+
+@dataclass(frozen=True, slots=True)
+class Detail:
+    """A gateway's statement of which records it showed or wrote."""
+
+    time_s: float
+    reader: str | None
+    """None for the patient herself."""
+    purpose: str
+    action: str
+    records: tuple[str, ...]
+    accesses: frozenset[bytes]
+
+
+@dataclass(frozen=True, slots=True)
+class Line:
+    """A decision in a patient's log on the chain. The closes of leases are left out."""
+
+    time_s: float
+    reader: str | None
+    purpose: str
+    is_allowed: bool
+    is_sensitive: bool
+    access: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Notification:
+    time_s: float
+    subscriber: str
+    body: bytes
+
+
+@dataclass
+class Transcript:
+    states: list[tuple[float, State]]
+    """Each state with the time at which it began."""
+    exchanges: list[Exchange] = field(default_factory=list)
+    details: Mapping[str, list[Detail]] = field(default_factory=dict)
+    lines: Mapping[str, list[Line]] = field(default_factory=dict)
+    """Both by chart."""
+    notifications: list[Notification] = field(default_factory=list)
+    routes: dict[int, set[str]] = field(default_factory=dict)
+    """The routes that each step has used, at any gateway."""
+    offered_routes: set[str] = field(default_factory=set)
+    log: list[str] = field(default_factory=list)
+    """The warnings and errors that the product has logged."""
+
+    def states_between(self, first_s: float, last_s: float) -> list[State]:
+        """Return the states that held at some time in this span."""
+        ends = [*(time_s for time_s, _ in self.states[1:]), float("inf")]
+        spans = zip(self.states, ends, strict=True)
+        return [state for (start_s, state), end_s in spans if start_s <= last_s and first_s < end_s]
+
+    def before(self, exchange: Exchange) -> list[Exchange]:
+        return [one for one in self.exchanges if one.end_s < exchange.start_s]

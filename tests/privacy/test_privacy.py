@@ -1,0 +1,13 @@
+"""Generated cases keep the five properties, apart from the known faults."""
+
+import pytest
+
+from tests.privacy.campaign import SHORT_RUN, run_seed
+from tests.privacy.report import explain
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("mode", "seed"), [(mode, seed) for mode, cases in SHORT_RUN.items() for seed in range(cases)])
+def test_a_generated_case_keeps_the_properties(mode, seed):
+    result = run_seed(mode, seed)
+    assert not result.new, explain(result)
