@@ -66,9 +66,9 @@ class ProblemKind(StrEnum):
     """The kinds of problem that a node can report. They are metric labels, so the set is small and fixed."""
 
     NO_SEAT = "no_seat"
-    """The node follows the chain, but is not in the validator set."""
+    """The node is not a former member's, and follows the chain without a consensus key in the validator set."""
     NOT_ADMITTED = "not_admitted"
-    """The node is not in the validator set, and no validator has accepted its connection."""
+    """The node is not in the validator set, and fewer than a quorum of validators have accepted its connection."""
     NO_SOURCE = "no_source"
     """The node is an observer, and no other node is serving it blocks."""
     KEPT_BEHIND = "kept_behind"
@@ -152,6 +152,10 @@ class Condition:
     """How far this node's clock has jumped recently."""
     seen: tuple[ValidatorHealth, ...]
     """All validators, sorted by name."""
+    has_left: bool = False
+    """Whether the node was a validator, and its member has none now. It keeps running for the member's records."""
+    is_key_waiting: bool = False
+    """Whether the validator set lists this node with another consensus key than the one that it has."""
     refused: str = ""
     """Why block sync rejected the last blocks that a peer sent."""
     scarce_mib: int | None = None
@@ -204,8 +208,9 @@ def judge(condition: Condition) -> list[Problem]:
     if condition.sources is not None:
         return [*_follows(condition), *_stores(condition), *_own_clock(condition)]
     is_outside = all(one.node != condition.node for one in condition.seen)
-    if is_outside and not any(one.is_heard for one in condition.seen):
-        return [_not_admitted(condition), *_stores(condition), *_own_clock(condition)]
+    heard = sum(one.is_heard for one in condition.seen)
+    if is_outside and heard < (1 if condition.fetching is not None else condition.quorum):
+        return [_not_admitted(condition, heard), *_stores(condition), *_own_clock(condition)]
     own = [*_votes(condition), *_stores(condition), *_own_clock(condition)]
     if is_outside and condition.fetching is not None:
         return own  # It knows the validators of an old block only, and they may have left since.
@@ -244,9 +249,18 @@ def _follows(condition: Condition) -> Iterator[Problem]:
         )
 
 
-def _not_admitted(condition: Condition) -> Problem:
-    """Describe a newcomer's own state. It knows nothing about the chain's, so it must not blame the members."""
+def _not_admitted(condition: Condition, heard: int) -> Problem:
+    """Describe an outsider's own state. It knows too little about the chain's, so it must not blame the members."""
     failures = "; ".join(f"{one.organisation}: {one.failure}" for one in condition.seen if one.failure)
+    if heard or condition.has_left:
+        return Problem(
+            ProblemKind.NOT_ADMITTED,
+            f"this node is not a validator, and reaches only {heard} of the {len(condition.seen)} validators"
+            + (f" ({failures})" if failures else ""),
+            "if it has just started or been admitted, wait a minute. Otherwise check the network, and ask a member "
+            "whether the validators are running and have not suspended your organisation",
+            Check.QUORUM_LINKED,
+        )
     return Problem(
         ProblemKind.NOT_ADMITTED,
         "this node is not a validator, and no member has let it in yet, so it cannot see the chain"
@@ -259,11 +273,21 @@ def _not_admitted(condition: Condition) -> Problem:
 
 
 def _votes(condition: Condition) -> Iterator[Problem]:
+    if condition.has_left:
+        return
     if all(one.node != condition.node for one in condition.seen):
         yield Problem(
             ProblemKind.NO_SEAT,
             "this node is not a validator: it follows the chain, but does not vote",
-            "no action is needed if the members intended this; 'p2pledger proposal list' shows any pending changes",
+            "if it is joining or replaces a machine, 'p2pledger proposal list' at a member shows what the change waits "
+            "for. If another machine has replaced it, stop it",
+            Check.VOTING,
+        )
+    elif condition.is_key_waiting:
+        yield Problem(
+            ProblemKind.NO_SEAT,
+            "this node does not vote, because the chain has not adopted its new consensus key",
+            "run 'p2pledger member replace' with this home's card.json; 'proposal list' then shows what it waits for",
             Check.VOTING,
         )
     elif condition.unsigned:

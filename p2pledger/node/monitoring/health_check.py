@@ -104,6 +104,8 @@ class HealthMonitor:
             seen=()
             if follows
             else tuple(self._seen(node, now) for node in sorted(engine.peer_activity.members, key=charters.name)),
+            has_left=self._has_left(),
+            is_key_waiting=replica.me is None and any(seat.node == engine.me for seat in replica.validators.members),
             refused=engine.syncer.refusal,
             scarce_mib=self.scarce_mib(),
             unarchived=self.unarchived(),
@@ -116,6 +118,11 @@ class HealthMonitor:
             is_counting_lines=not engine.lines.checker.is_counted,
             has_asked_everybody=engine.lines.fetcher.is_exhausted,
         )
+
+    def _has_left(self) -> bool:
+        engine = self.engine
+        own = {seat.organisation for seat in engine.charters.seats if seat.node == engine.me}
+        return bool(own) and own.isdisjoint(seat.organisation for seat in engine.charters.newest.validators.members)
 
     def _seen(self, node: NodeId, now: Now) -> ValidatorHealth:
         engine, peer_activity = self.engine, self.engine.peer_activity

@@ -66,6 +66,25 @@ def test_a_newcomer_reports_its_own_state_and_does_not_blame_the_members() -> No
     assert [one.kind for one in judge(catching_up)] == [ProblemKind.NO_SEAT, ProblemKind.BEHIND]
 
 
+def test_a_newcomer_that_only_some_have_let_in_does_not_report_a_lost_quorum() -> None:
+    unheard = tuple(msgspec.structs.replace(one, is_linked=False, is_heard=False) for one in WELL.seen)
+    problem = only(but(replace(WELL, node=NodeId(b"n" * 32), seen=unheard), "City", is_heard=True))
+    assert problem.kind == ProblemKind.NOT_ADMITTED and "1 of the 4" in problem.reason
+    assert "recover" not in problem.remedy
+
+
+def test_a_former_member_is_ready_while_it_follows_the_chain() -> None:
+    former = replace(WELL, node=NodeId(b"n" * 32), has_left=True)
+    assert judge(former) == []
+    cut_off = but(but(former, "City", is_heard=False), "Mutual", is_heard=False)
+    assert only(cut_off).breaks == Check.QUORUM_LINKED and "member admit" not in only(cut_off).remedy
+
+
+def test_a_node_with_a_new_consensus_key_says_how_to_get_it_adopted() -> None:
+    problem = only(replace(WELL, is_key_waiting=True))
+    assert (problem.kind, problem.breaks) == (ProblemKind.NO_SEAT, Check.VOTING) and "member replace" in problem.remedy
+
+
 def test_a_node_is_ready_while_nothing_breaks_a_check() -> None:
     assert judge(WELL) == judge(OBSERVING) == []
     assert failed(judge(but(WELL, "City", is_linked=False, is_heard=False))) == set(), "one of four may be away"
