@@ -38,6 +38,7 @@ from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.integrity import IntegrityAlert
 from p2pledger.network.port import ClientCounters
 from p2pledger.node.config import UNLISTED, Address
+from p2pledger.node.home.damage import GLANCE_S, require_sound_state
 from p2pledger.node.home.disk_space import has_room
 from p2pledger.node.home.home import Home
 from p2pledger.node.monitoring.ops_server import HealthBoard, HealthFacts, OpsServer
@@ -52,7 +53,7 @@ from p2pledger.records.own_records import OwnRecords
 from p2pledger.records.vault import Vault
 from p2pledger.records.vault_service import RecordService
 from p2pledger.storage.address_book import read_address_book
-from p2pledger.storage.home_lock import exclusive_lock
+from p2pledger.storage.home_lock import exclusive_lock, holder_of
 from p2pledger.storage.state_store import LmdbStateStore
 from p2pledger.vault.bucket import BucketStore
 from p2pledger.vault.connection import VaultAddress, VaultConnection, open_vault
@@ -460,6 +461,8 @@ def committed_roots(home: Home, most: int | None = None, custodian: bytes | None
     custodian = custodian or home.card.organisation
     if not home.state.is_dir():
         return None
+    if holder_of(home.layout.lock) is None:  # Damage may be why the node is not running.
+        require_sound_state(home, GLANCE_S)
     state = LmdbStateStore(home.state, home.founding.chain, home.map_size)
     try:
         with state.snapshot() as snapshot:

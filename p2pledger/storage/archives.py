@@ -28,12 +28,13 @@ class ArchiveFile(NamedTuple):
 
 def archives_in(folder: Path) -> list[ArchiveFile]:
     """Return the archives in a folder, ordered by first block. A missing folder has none."""
-    found = []
-    for path in folder.iterdir() if folder.is_dir() else ():
-        match = _NAME.fullmatch(path.name)
-        if match is not None:
-            found.append(ArchiveFile(Height(int(match[1])), Height(int(match[2])), path))
-    return sorted(found)
+    return sorted(one for one in map(archive_named, folder.iterdir() if folder.is_dir() else ()) if one is not None)
+
+
+def archive_named(path: Path) -> ArchiveFile | None:
+    """Return the range of blocks that a file's name gives, or None if it is not named like an archive."""
+    match = _NAME.fullmatch(path.name)
+    return None if match is None else ArchiveFile(Height(int(match[1])), Height(int(match[2])), path)
 
 
 class NewArchive:

@@ -82,8 +82,9 @@ def sealed_record(value: object) -> bytes:
 
 def failed(what: str, error: lmdb.Error | OSError) -> StoreError:
     """Convert an LMDB error: to UnusableStore for damage, which needs an operator, else to StoreError."""
-    kind = UnusableStore if isinstance(error, _DAMAGE) else StoreError
-    return kind(f"{what} failed: {error}")
+    if isinstance(error, _DAMAGE):
+        return UnusableStore(f"{what} failed: {error}. Stop the node; 'p2pledger doctor' says how to repair the store")
+    return StoreError(f"{what} failed: {error}")
 
 
 def _open_error(what: str, error: lmdb.Error | OSError) -> UnusableStore | ConfigError:

@@ -8,7 +8,7 @@ import click
 
 from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.output import CommandContext, say, with_session
-from p2pledger.primitives.errors import ConfigError, Unavailable, Unreachable
+from p2pledger.primitives.errors import ConfigError, StoreError, Unavailable, Unreachable
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 _POLL_S = 1.0
 """How often to check whether the node is ready again."""
+_UNLOCKED_POLLS_MAX = 10
+"""The node releases its home for a moment before and after compacting. For longer, it has exited."""
 
 
 @click.command()
@@ -69,27 +71,35 @@ def _compacted_by_node(session: CommandContext, home: "Home", anyway: bool) -> S
 
     require_room_to_compact(home)
     files = [store / "data.mdb" for store in (home.ledger, home.state)]
-    before = [file.stat().st_size for file in files]
+    before = [file.stat() for file in files]
     connection = Connection(session, None, (), None, None)
     reply = connection.ask(home.keys.node, work)
     if reply.failure:
         raise ConfigError(reply.failure)
     say("the node is compacting its stores")
     _await_return(connection, home)
+    if unchanged := [file for file, old in zip(files, before, strict=True) if file.stat().st_ino == old.st_ino]:
+        raise StoreError(f"{unchanged[0].parent} was not compacted; 'compaction_failed' in the node's log says why")
     return [
-        {"store": file.parent.name, "before": size, "after": file.stat().st_size}
-        for file, size in zip(files, before, strict=True)
+        {"store": file.parent.name, "before": old.st_size, "after": file.stat().st_size}
+        for file, old in zip(files, before, strict=True)
     ]
 
 
 def _await_return(connection: Connection, home: "Home") -> None:
     import time
 
+    from p2pledger.storage.home_lock import holder_of
+
     async def work(ledger: "LedgerClient") -> bool:
         return (await ledger.status()).is_ready
 
+    unlocked = 0
     while True:
         time.sleep(_POLL_S)
+        unlocked = 0 if holder_of(home.layout.lock) is not None else unlocked + 1
+        if unlocked > _UNLOCKED_POLLS_MAX:
+            raise StoreError("the node has stopped instead of coming back; see its log, or run 'p2pledger doctor'")
         try:
             if connection.ask(home.keys.node, work):
                 return

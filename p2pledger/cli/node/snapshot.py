@@ -8,6 +8,7 @@ import click
 from p2pledger.cli.common.connection import FILE
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
+from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput
 
 
@@ -46,6 +47,9 @@ def install(session: CommandContext, file: Path) -> None:
 
     Stop the node first. The command adds the missing blocks and replaces the state store. Votes and the sign floor (the
     double-sign protection) are not touched. If the file is invalid, nothing changes and the exit status is 5.
+
+    If the node could not continue from the snapshot, for example because it has archived later blocks, its state stays
+    as it is. The command then only takes log lines that the node lacks, or exits with status 78 if there are none.
     """
     from p2pledger.node.home.home import Home
     from p2pledger.node.maintenance.snapshot import install
@@ -56,7 +60,14 @@ def install(session: CommandContext, file: Path) -> None:
             saved = install(home, source)
     except FileNotFoundError as error:
         raise InvalidInput(f"{file} does not exist") from error
-    session.show({"chain": saved.chain, "checkpoint": saved.checkpoint, "tip": saved.tip, "keys": saved.keys})
+    shown = {"chain": saved.chain, "checkpoint": saved.checkpoint, "tip": saved.tip, "keys": saved.keys}
+    session.show(shown | {"state installed": saved.only_lines is None})
     if saved.missing_lines:
         say(f"warning: {saved.missing_lines} log lines are missing; the node will fetch them from other members")
-    say(f"installed. Start the node: p2pledger start --home {home.layout.root}")
+    done = "installed"
+    if saved.only_lines is not None:
+        done = (
+            "the snapshot's state was not installed, because the node could not continue from it. The node keeps its "
+            f"own state, and has taken {counted(saved.only_lines, 'log line')} that it lacked"
+        )
+    say(f"{done}. Start the node: p2pledger start --home {home.layout.root}")

@@ -123,8 +123,9 @@ class LineFetcher:
 
     def on_held(self, node: NodeId) -> None:
         """Note that a peer has sent `LinesHeld`, and so knows `ChunksRequest` too."""
-        if node in self._peers:
+        if node in self._peers and not self._peers[node].takes_packs:
             self._peers[node].takes_packs = True
+            self.hurry()  # A `LinesRequest` has brought nothing of the chunks in which the peer has a gap too.
 
     # Rounds
 

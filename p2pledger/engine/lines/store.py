@@ -162,7 +162,7 @@ class LineStore:
             own = self.lines(log, first, first + len(lines) - 1)
             return list(map(own.get, range(first, first + len(lines)))) == list(lines)
         if has_same_ids:
-            self._put_pack(log, first, data, len(lines))
+            self.put(_pack_key(log, first), data)  # Packing removes any damaged loose rows of these lines later.
         return has_same_ids
 
     def _put_pack(self, log: bytes, first: int, data: bytes, count: int) -> None:

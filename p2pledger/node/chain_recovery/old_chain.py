@@ -22,6 +22,7 @@ from p2pledger.execution.epoch_configs import adopted
 from p2pledger.health.identity import directory
 from p2pledger.node.application import rules_of
 from p2pledger.node.chain_recovery.state_handover import LastBodies, first_flush
+from p2pledger.node.home.damage import require_sound_state
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import stopped_ledger
 from p2pledger.node.home.stores import closing_mark
@@ -78,6 +79,7 @@ def execute_old(home: Home, claim: Certificate, brought: Blocks | None = None, f
                 f"this member closed the old chain at block {own.height}, which the new chain would leave out"
             )
         finish_replacing(home.state)
+        require_sound_state(home)
         state = LmdbStateStore(home.state, home.founding.chain, home.map_size)
         stack.callback(state.close)
         rules = rules_of(home)

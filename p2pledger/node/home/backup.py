@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from p2pledger.node.application import rules_of
+from p2pledger.node.home.damage import require_sound_stores
 from p2pledger.node.home.disk_space import free_bytes
 from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance.resync import Progress, VerifiedState, stopped
@@ -70,10 +71,13 @@ def copy_home(home: Home, folder: Path, pace: Callable[[int], None], progress: P
     partial = folder.with_name(f"{folder.name}.partial")
     if folder.exists():
         raise InvalidInput(f"{folder} exists already: name a new folder for each backup")
+    if partial.exists() and any(partial.iterdir()) and not (partial / "data" / "state").is_dir():
+        raise InvalidInput(f"{partial} is in the way, and is not from an interrupted backup: name another folder")
     shutil.rmtree(partial, ignore_errors=True)
     make_folder(partial)
     try:
         _check_room(home, partial)
+        require_sound_stores(home)
         size = _copy(home, partial, pace)
         proven = prove_copy(partial, progress)
         partial.rename(folder)

@@ -158,6 +158,11 @@ class Layout:
         return self.root / "vault-backups"
 
     @property
+    def last_backup(self) -> Path:
+        """The record of the newest backup (`last_backup.py`)."""
+        return self.root / "last-backup.json"
+
+    @property
     def vault_copies(self) -> Path:
         """The replicas that we keep for other custodians, with a subfolder for each custodian."""
         return self.root / "vault-copies"

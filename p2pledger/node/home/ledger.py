@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from p2pledger.node.home.damage import require_sound_ledger
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.storage.home_lock import exclusive_lock
@@ -26,6 +27,7 @@ def stopped_ledger(home: Home) -> Iterator[LmdbLedgerStore]:
     if not home.ledger.exists():
         raise ConfigError(f"{home.ledger} is missing: this node has never taken part in its chain")
     with exclusive_lock(home.layout.lock):
+        require_sound_ledger(home)
         ledger = open_ledger(home, may_create=False)
         try:
             yield ledger

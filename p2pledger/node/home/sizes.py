@@ -5,6 +5,7 @@ from pathlib import Path
 
 from p2pledger.execution import keys as ledger_keys
 from p2pledger.health import state_keys as health_keys
+from p2pledger.node.home.damage import require_sound_stores
 from p2pledger.node.home.home import Home
 from p2pledger.storage.log_file import LOG_BYTES
 from p2pledger.storage.sizes import Size, opened, sizes_by_kind, table_sizes
@@ -33,6 +34,7 @@ WORDS = {
 
 def home_sizes(home: Home) -> Iterator[tuple[str, Size]]:
     """Yield (location, size) for each table, kind of state and folder. Raises ConfigError or StoreError."""
+    require_sound_stores(home)
     for size in _ledger_sizes(home.ledger):
         yield "ledger", _named(size)
     for size in table_sizes(home.state):

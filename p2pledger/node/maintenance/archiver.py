@@ -81,6 +81,13 @@ class ArchiveStep:
         if self._file is not None and self.upto is not None:
             self._file.keep(self.upto)
 
+    def write(self, folder: Path | None) -> None:
+        """Do all of the above without pausing. Raises OSError or StoreError."""
+        self.begin(folder)
+        while not self.is_over:
+            self.more()
+        self.keep()
+
     def close(self) -> None:
         """Release the state snapshot, and delete the file unless `keep` has finished it."""
         self._snapshot.close()
@@ -94,10 +101,7 @@ def archive_at_once(
     """Write one archive without pausing, and return its last height. Raises OSError or StoreError."""
     step = ArchiveStep(founding, ledger, state, asked)
     try:
-        step.begin(folder)
-        while not step.is_over:
-            step.more()
-        step.keep()
+        step.write(folder)
         if step.upto is not None:
             state.drop_receipts(step.upto, step.keys)
     finally:

@@ -10,6 +10,7 @@ from p2pledger.engine.ports import LedgerStore, LedgerWrite, TakeBack
 from p2pledger.engine.statesync.install import batch_writes
 from p2pledger.engine.statesync.pruned_blocks import receipt_keys
 from p2pledger.messages import PastBlock, PastReply
+from p2pledger.node.home.damage import require_sound_state
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import stopped_ledger
 from p2pledger.node.maintenance.part_files import read_parts
@@ -74,6 +75,7 @@ def restore_archives(home: Home, paths: Sequence[Path]) -> Height:
     running, and InvalidInput if the archives leave a gap or belong to another chain.
     """
     with stopped_ledger(home) as ledger:
+        require_sound_state(home)
         state = LmdbStateStore(home.state, home.founding.chain, home.map_size)
         try:
             for path in sorted(paths, key=_first_of, reverse=True):

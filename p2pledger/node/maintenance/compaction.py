@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import structlog
 
+from p2pledger.node.home.damage import require_sound_stores
 from p2pledger.node.home.disk_space import free_bytes
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import open_ledger
@@ -56,6 +57,7 @@ def compact_stores(home: Home) -> list[CompactedStore]:
 
     Raises ConfigError or StoreError, after which each store is either unchanged or fully compacted.
     """
+    require_sound_stores(home)
     require_room_to_compact(home)
     if (home.ledger / LOG_NAME).exists():  # The log of a crashed node may still hold pruned operations.
         with closing(open_ledger(home)) as ledger:

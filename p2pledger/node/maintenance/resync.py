@@ -5,7 +5,7 @@ data, and only it is replaced. The new store is built next to the old one, and t
 header, including the disputed one, has been reproduced. After a crash, run the resync again.
 
 Pruned blocks cannot be executed. In that case execution starts from the node's own last checkpoint, after verifying it
-against the chain like another member's snapshot.
+against the chain like another member's snapshot, and the log lines are carried over from the old store.
 """
 
 import shutil
@@ -21,21 +21,25 @@ from p2pledger.consensus.journal import ForkRecord, HaltRecord
 from p2pledger.consensus.messages import Certificate
 from p2pledger.engine.epochs import load_epoch_configs
 from p2pledger.engine.executor import Executor, RootMismatch
+from p2pledger.engine.lines.gaps import GapCount
 from p2pledger.engine.lines.store import VERIFIED
 from p2pledger.engine.ports import LiftHalt, PutJournal
 from p2pledger.execution.contract import Rulebook
+from p2pledger.execution.logs import LogFormat
 from p2pledger.node.chain_recovery.state_handover import first_flush
+from p2pledger.node.home.damage import described, page_damage, require_sound_ledger, require_sound_state
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import open_ledger
 from p2pledger.node.maintenance import snapshot as snapshots
-from p2pledger.node.maintenance.line_files import log_format_in, stored_lines
+from p2pledger.node.maintenance.line_files import log_format_in
+from p2pledger.node.maintenance.line_repair import count_lacking, keep_own_lines
 from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError, StoreError, Unavailable, UnusableStore
 from p2pledger.primitives.ids import BlockHash, Height
 from p2pledger.state.tree import root
 from p2pledger.storage.audit import audit_state
 from p2pledger.storage.home_lock import exclusive_lock
 from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.state_store import LmdbStateStore, finish_replacing, replace_store
+from p2pledger.storage.state_store import LINES, LmdbStateStore, finish_replacing, replace_store
 
 Progress = Callable[[str, int, int], None]
 """A progress callback: (activity, heights done, total heights)."""
@@ -54,6 +58,8 @@ class VerifiedState:
     keys: int
     missing_lines: int = 0
     """The number of log lines that are absent or damaged. A running node fetches them from its peers."""
+    lost_lines: int = 0
+    """The number of further lines that are absent, and that the operator has accepted as lost."""
 
 
 def halt_mark(ledger: LmdbLedgerStore) -> HaltRecord | None:
@@ -85,6 +91,8 @@ class StoppedNode:
         """Check the whole state store against its own Merkle tree. Return a description of the damage, or None."""
         if not self._home.state.exists():
             return "there is no state store"
+        if pages := page_damage(self._home.state):
+            return described(self._home.state, pages)
         try:
             state = LmdbStateStore(self._home.state, self._home.founding.chain, self._map_size)
         except (StoreError, ConfigError) as error:
@@ -95,7 +103,7 @@ class StoppedNode:
             _audit(state)
             with state.snapshot() as snapshot:
                 is_verified = snapshot.lines.get(VERIFIED) is not None
-            if is_verified and (missing := self._missing_lines(state)):
+            if is_verified and (missing := self._lacking(state).missing):
                 return f"{missing} log lines do not match the heads of their logs"
         except StoreError as error:
             return str(error)
@@ -103,17 +111,20 @@ class StoppedNode:
             state.close()
         return None
 
-    def _missing_lines(self, state: LmdbStateStore) -> int:
-        charters = load_epoch_configs(self._home.founding, self._ledger)
-        logs = log_format_in(self._home.founding, charters.newest.rules)
-        with state.snapshot() as snapshot:
-            return 0 if logs is None else stored_lines(logs, snapshot).count_missing()
+    @property
+    def _logs(self) -> LogFormat | None:
+        return log_format_in(self._home.founding, load_epoch_configs(self._home.founding, self._ledger).newest.rules)
+
+    def _lacking(self, state: LmdbStateStore) -> GapCount:
+        logs = self._logs
+        return GapCount() if logs is None else count_lacking(logs, state)
 
     def prove(self, progress: Progress) -> VerifiedState:
         """Verify that a node can run from these stores, executing blocks up to the ledger's tip.
 
         Raises RootMismatch or UnusableStore.
         """
+        require_sound_state(self._home)
         proven = self._check_ledger(progress)
         with ExitStack() as stack:
             state = LmdbStateStore(self._home.state, self._home.founding.chain, self._map_size)
@@ -123,7 +134,8 @@ class StoppedNode:
             stack.callback(executor.close)
             for header in executor.replay(self.tip):
                 progress("executing", header.height, self.tip)
-            return VerifiedState(self.tip, state.height(), proven, keys, self._missing_lines(state))
+            lacking = self._lacking(state)
+            return VerifiedState(self.tip, state.height(), proven, keys, lacking.missing, lacking.lost)
 
     def rebuild(self, progress: Progress) -> VerifiedState:
         """Execute the ledger again, replace the state store with the result, and lift the halt.
@@ -196,7 +208,8 @@ class StoppedNode:
                 progress("executing", header.height, self.tip)
             if self.halt is not None and self.halt.disputed is not None:
                 self._compare_disputed(executor, self.halt.disputed)
-            return VerifiedState(self.tip, fresh.height(), proven, _audit(fresh), self._missing_lines(fresh))
+            lacking = keep_own_lines(self._home, self._logs, fresh)
+            return VerifiedState(self.tip, fresh.height(), proven, _audit(fresh), lacking.missing, lacking.lost)
 
     def _is_pruned(self) -> bool:
         """Return whether any block has been pruned by the members or archived by this node."""
@@ -209,15 +222,17 @@ class StoppedNode:
         return any(self._ledger.pruned(key) is not None for header in headers for key in header.batches)
 
     def _own_checkpoint(self) -> snapshots.VerifiedSnapshot:
-        """Return the contents of the state store, verified against the chain. Raises ConfigError if that fails."""
+        """Return the contents of the state store, verified and without log lines. Raises ConfigError."""
         founding = self._home.founding
         try:
             if not self._home.state.exists():
                 raise ConfigError("there is no state store")
+            if (pages := page_damage(self._home.state)).keys() - {LINES}:
+                raise ConfigError(described(self._home.state, pages))
             with TemporaryFile(dir=self._home.data) as file, ExitStack() as stack:
                 state = LmdbStateStore(self._home.state, founding.chain, self._map_size)
                 stack.callback(state.close)
-                snapshots.write(founding, self._ledger, stack.enter_context(state.snapshot()), file)
+                snapshots.write(founding, self._ledger, stack.enter_context(state.snapshot()), file, has_lines=False)
                 file.seek(0)
                 return snapshots.check(founding, file)
         except (ConfigError, ProofError, StoreError, Unavailable) as error:
@@ -244,6 +259,7 @@ def stopped(home: Home, rules: Rulebook) -> Iterator[StoppedNode]:
     with ExitStack() as stack:
         stack.enter_context(exclusive_lock(home.layout.lock))
         finish_replacing(home.state)
+        require_sound_ledger(home)
         ledger = open_ledger(home, may_create=False)
         stack.callback(ledger.close)
         yield StoppedNode(home, ledger, rules)

@@ -11,7 +11,7 @@ The state, the log lines and all receipts are held in memory while a snapshot is
 
 import shutil
 from collections.abc import Iterator, Mapping
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import BinaryIO, TypeAlias
@@ -29,7 +29,9 @@ from p2pledger.consensus.epoch_change import EpochChangeProof, follow
 from p2pledger.consensus.journal import CommittedRecord, HaltRecord, ViewRecord
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine.epochs import entering, load_epoch_configs
+from p2pledger.engine.events import Archive
 from p2pledger.engine.lines.export import VerifiedLines, check_lines
+from p2pledger.engine.lines.gaps import GapCount
 from p2pledger.engine.lines.store import LineStore
 from p2pledger.engine.ports import (
     AppendBlock,
@@ -42,9 +44,13 @@ from p2pledger.engine.ports import (
 )
 from p2pledger.engine.statesync.install import batch_writes
 from p2pledger.execution import keys
+from p2pledger.node.application import rules_of
+from p2pledger.node.home.damage import page_damage, require_sound_ledger, require_sound_stores
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import is_new, open_ledger
+from p2pledger.node.maintenance.archiver import ArchiveStep
 from p2pledger.node.maintenance.line_files import LogLines, log_format_in, stored_lines, write_lines
+from p2pledger.node.maintenance.line_repair import OtherLines, carry_lines, keep_own_lines
 from p2pledger.node.maintenance.part_files import read_parts, write_part
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape, decode, encode
@@ -53,6 +59,7 @@ from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError, S
 from p2pledger.primitives.ids import U64, AccountKey, ChainId, Height
 from p2pledger.state import tree
 from p2pledger.state.ordered import OrderedMap
+from p2pledger.state.view import NOTHING
 from p2pledger.storage.files import make_folder
 from p2pledger.storage.home_lock import exclusive_lock
 from p2pledger.storage.ledger import LmdbLedgerStore
@@ -126,6 +133,8 @@ class SnapshotSummary:
     keys: int
     missing_lines: int = 0
     """The number of log lines that the state counts, but that are absent."""
+    only_lines: int | None = None
+    """If the snapshot was too old to be installed: the number of log lines that the node took from it instead."""
 
 
 # Saving
@@ -135,6 +144,7 @@ def save(home: Home, target: BinaryIO) -> SnapshotSummary:
     """Write a snapshot of a stopped node. Raises Unavailable if no certified header covers its checkpoint yet."""
     founding = home.founding
     with exclusive_lock(home.layout.lock):
+        require_sound_stores(home)
         ledger = open_ledger(home, may_create=False)
         try:
             state = LmdbStateStore(home.state, founding.chain, home.map_size)
@@ -148,7 +158,12 @@ def save(home: Home, target: BinaryIO) -> SnapshotSummary:
 
 
 def write(
-    founding: VerifiedGenesis, ledger: LmdbLedgerStore, snapshot: LmdbStateSnapshot, target: BinaryIO
+    founding: VerifiedGenesis,
+    ledger: LmdbLedgerStore,
+    snapshot: LmdbStateSnapshot,
+    target: BinaryIO,
+    *,
+    has_lines: bool = True,
 ) -> SnapshotSummary:
     """Write a snapshot from stores that are already open. Otherwise like `save`."""
     base = founding.header.height
@@ -188,7 +203,7 @@ def write(
             write_part(target, Rows(tuple(rows)))
             rows = []
     write_part(target, Rows(tuple(rows)))
-    lines = None if logs is None else stored_lines(logs, snapshot)
+    lines = None if logs is None or not has_lines else stored_lines(logs, snapshot)
     write_lines(target, lines or ())
     return SnapshotSummary(founding.chain, checkpoint, Height(tip), count, 0 if lines is None else lines.missing)
 
@@ -238,6 +253,10 @@ class VerifiedSnapshot:
     gone: Height
     """Blocks up to this height have headers only."""
     lines: VerifiedLines | None = None
+    not_whole: frozenset[int] = frozenset()
+    """The heights above the checkpoint of which the file lacks a whole batch."""
+    version: int = 1
+    """The protocol version of the last block."""
 
 
 def parts(source: BinaryIO) -> Iterator[tuple[bytes, Part]]:
@@ -282,6 +301,7 @@ class _SnapshotChecker:
     """The height just below the first one that has receipts."""
     rows: dict[bytes, bytes] = field(default_factory=dict)
     lines: dict[bytes, bytes] = field(default_factory=dict)
+    not_whole: set[int] = field(default_factory=set)
 
     def take(self, part: Part) -> None:
         if (self.head is None) != isinstance(part, Head):
@@ -327,6 +347,8 @@ class _SnapshotChecker:
                 raise ProofError(f"a batch of block {header.height} is missing, or is both whole and pruned")
             kept.append(whole if pruned is None else pruned)  # type: ignore[arg-type]
         assert self.head is not None, "it comes first"
+        if header.height > self.head.checkpoint and sum(isinstance(one, bytes) for one in kept) < len(header.batches):
+            self.not_whole.add(header.height)
         is_bare = self.head.format >= BARE_FORMAT and not self.outcomes and not kept
         found = [] if is_bare else check_batches(self.charters.chain, header, kept)
         self.bodies = {one.id: decode(Body, one.body, limits.TRANSACTION_BYTES_MAX) for one in found}
@@ -398,7 +420,10 @@ class _SnapshotChecker:
         lines = None if logs is None else VerifiedLines(logs, state, self.lines.get)
         flush = structs.replace(self._flush(head, records), lines={} if lines is None else lines.packed())
         hashes: dict[int, bytes] = {header.height: header.hash for header in self.headers}
-        return VerifiedSnapshot(saved, hashes, self.digests, flush, self.gone, lines)
+        version = self.headers[-1].version
+        return VerifiedSnapshot(
+            saved, hashes, self.digests, flush, self.gone, lines, frozenset(self.not_whole), version
+        )
 
     def _flush(self, head: Head, records: Mapping[bytes, bytes | None]) -> StateFlush:
         receipts = [executed for outcome in self.outcomes for executed in outcome.receipts]
@@ -421,54 +446,115 @@ def _root_key(height: int) -> bytes:
 def install(home: Home, source: BinaryIO) -> SnapshotSummary:
     """Install a snapshot in a stopped node's home, keeping the node's own blocks, vote journal and sign floor.
 
-    Missing blocks are appended and the state store is replaced. A halt is lifted if the snapshot contains the disputed
-    header. Data that the members have pruned but this node still has is removed when the node next runs.
+    Missing blocks are appended, a halt is lifted, and the state store is replaced. The log lines of the old store are
+    kept, and receipts that the snapshot lacks are archived. If the node could not continue from the snapshot, it only
+    takes the log lines that it lacks.
 
-    Raises ProofError for an invalid file, with nothing changed; ConfigError if the node is running or has signed with
-    another journal; and UnusableStore if the ledger has different blocks.
+    Raises ProofError for an invalid file; ConfigError if the node is running, has signed with another journal, or has
+    no use for the snapshot; and UnusableStore if the ledger has different blocks. Nothing has changed in these cases.
     """
     founding, layout = home.founding, home.layout
     make_folder(home.data)
     with exclusive_lock(layout.lock):
-        checked = _with_own_lines(home, check(founding, source))
+        checked = check(founding, source)
         floor = SignFloor(layout.sign_floor)
         if floor.exists and not home.ledger.exists():
             raise ConfigError(
                 f"this key has signed before, but its vote journal {home.ledger} is gone: start once with "
                 "--accept-resign-risk, stop the node, and then install the snapshot"
             )
+        require_sound_ledger(home)
+        finish_replacing(home.state)
         ledger = open_ledger(home)
         try:
+            if (obstacle := _obstacle(home, ledger, checked)) is not None:
+                return _take_only_lines(home, checked, obstacle)
             if not floor.exists and is_new(home, ledger):
                 floor.adopt(ledger.identity, ledger.tip())
             else:
                 standing = next((record for record in ledger.journal() if isinstance(record, ViewRecord)), None)
                 floor.check(ledger.identity, ledger.tip(), standing)
+            _archive_receipts(home, ledger, checked.gone)
             source.seek(0)
             _note_start(home, ledger, floor)
             _append(ledger, checked, source)
-            _replace_state(home, checked)
-            _lift_halt(ledger, checked)
+            lacking = _replace_state(home, checked)
+            if any(isinstance(record, HaltRecord) for record in ledger.journal()):
+                ledger.apply([LiftHalt()])
         finally:
             ledger.close()
-    return checked.saved
+    return replace(checked.saved, missing_lines=lacking.missing)
 
 
-def _with_own_lines(home: Home, checked: VerifiedSnapshot) -> VerifiedSnapshot:
-    """Complete a snapshot with lines from the state store that it replaces, which may have the last copy of them."""
-    theirs = checked.lines
-    if theirs is None or not checked.saved.missing_lines or not home.state.exists():
-        return checked
-    with (
-        suppress(StoreError, ConfigError),  # A damaged store is the usual reason for installing a snapshot.
-        closing(LmdbStateStore(home.state, home.founding.chain, home.map_size)) as store,
-        store.snapshot() as old,
-    ):
-        own = LineStore(theirs.logs, old.lines)
-        both = replace(theirs, source=lambda key: theirs.source(key) or own.get(key) or old.get(key))
-        flush = structs.replace(checked.flush, lines=both.packed())
-        return replace(checked, flush=flush, saved=replace(checked.saved, missing_lines=both.missing))
-    return checked
+def _obstacle(home: Home, ledger: LmdbLedgerStore, checked: VerifiedSnapshot) -> str | None:
+    """Return why the node could not continue from the snapshot's state, or None. Raises UnusableStore for a fork."""
+    saved, tip = checked.saved, ledger.tip()
+    common = min(tip, saved.tip)
+    if ledger.committed_hash(common) != checked.hashes[common]:
+        raise UnusableStore(f"block {common} of this node's ledger differs from the snapshot's: the chain has forked")
+    if checked.version not in rules_of(home):
+        return f"its last block has protocol version {checked.version}, which this release does not know"
+    own = range(saved.checkpoint + 1, tip + 1)
+    lacked = (height for height in own if not all(map(ledger.body, _record(ledger, height).header.batches)))
+    if (height := next(lacked, min(checked.not_whole - set(own), default=None))) is not None:
+        return (
+            f"its state is of height {saved.checkpoint}, and block {height} cannot be executed, because it was "
+            "archived or pruned"
+        )
+    for record in ledger.journal():
+        # If the certified chain has the disputed header, our own execution was wrong, and the halt can be lifted.
+        if isinstance(record, HaltRecord) and (
+            record.disputed is None or checked.hashes.get(record.disputed.height) != record.disputed.hash
+        ):
+            return f"the node has halted itself, and the snapshot does not settle why: {record.reason}"
+    return None
+
+
+def _take_only_lines(home: Home, checked: VerifiedSnapshot, obstacle: str) -> SnapshotSummary:
+    taken, lacking = 0, GapCount()
+    if checked.lines is not None:
+        with _own_store(home) as store:
+            if store is not None:
+                lines = OtherLines(LineStore(checked.lines.logs, NOTHING), checked.lines.source)
+                taken, lacking = carry_lines(checked.lines.logs, store, lines)
+    if not taken:
+        raise ConfigError(
+            f"this node could not continue from the snapshot: {obstacle}. Nothing was changed. Ask another member for "
+            "a newer snapshot"
+        )
+    return replace(checked.saved, missing_lines=lacking.missing, only_lines=taken)
+
+
+@contextmanager
+def _own_store(home: Home) -> Iterator[LmdbStateStore | None]:
+    """Open the home's state store, unless it is missing or damaged, which is the usual reason for a snapshot."""
+    store = None
+    with suppress(StoreError, ConfigError):
+        if (home.state / "data.mdb").is_file() and not page_damage(home.state):
+            store = LmdbStateStore(home.state, home.founding.chain, home.map_size)
+    try:
+        yield None if store is None or store.is_new or store.is_torn else store
+    finally:
+        if store is not None:
+            store.close()
+
+
+def _archive_receipts(home: Home, ledger: LmdbLedgerStore, gone: Height) -> None:
+    """Archive the blocks whose receipts this node has and the snapshot lacks, as a retention limit would."""
+    with _own_store(home) as store, suppress(UnusableStore):
+        if store is None or home.archives is None:
+            return
+        with store.snapshot() as snapshot:
+            done: Height | None = max(snapshot.gone(), ledger.gone(), home.founding.header.height)
+        while done is not None and done < (last := min(gone, store.height())):
+            with closing(ArchiveStep(home.founding, ledger, store, Archive(Height(done + 1), last))) as step:
+                try:
+                    step.write(home.archives)
+                except OSError as error:
+                    raise StoreError(
+                        f"{home.archives} cannot be written: {error}; repair that, and run this again"
+                    ) from error
+            done = step.upto
 
 
 def _note_start(home: Home, ledger: LmdbLedgerStore, floor: SignFloor) -> None:
@@ -485,9 +571,6 @@ def _note_start(home: Home, ledger: LmdbLedgerStore, floor: SignFloor) -> None:
 
 
 def _append(ledger: LmdbLedgerStore, checked: VerifiedSnapshot, source: BinaryIO) -> None:
-    common = min(ledger.tip(), checked.saved.tip)
-    if ledger.committed_hash(common) != checked.hashes[common]:
-        raise UnusableStore(f"block {common} of this node's ledger differs from the snapshot's: the chain has forked")
     if checked.gone > ledger.gone():
         ledger.apply([LetGo(checked.gone, range(ledger.tip() + 1))])  # keep the blocks that are already here
     for digest, (data, part) in zip(checked.parts, parts(source), strict=False):
@@ -513,25 +596,16 @@ def _writes(ledger: LedgerStore, block: KeptBlock) -> list[LedgerWrite]:
     return [*writes, AppendBlock(block.record)]
 
 
-def _replace_state(home: Home, checked: VerifiedSnapshot) -> None:
+def _replace_state(home: Home, checked: VerifiedSnapshot) -> GapCount:
     fresh = home.state.with_name("state.install")
     shutil.rmtree(fresh, ignore_errors=True)
-    finish_replacing(home.state)
-    store = LmdbStateStore(fresh, home.founding.chain, home.map_size)
-    try:
+    with closing(LmdbStateStore(fresh, home.founding.chain, home.map_size)) as store:
         store.install([checked.flush], checked.gone)
-    finally:
-        store.close()
+        lacking = GapCount()
+        if checked.lines is not None and checked.saved.missing_lines:
+            lacking = keep_own_lines(home, checked.lines.logs, store)
     replace_store(home.state, fresh)
-
-
-def _lift_halt(ledger: LmdbLedgerStore, checked: VerifiedSnapshot) -> None:
-    """Lift a halt if the certified chain has the disputed header, which shows that our own execution was wrong."""
-    for record in ledger.journal():
-        if isinstance(record, HaltRecord) and record.disputed is not None:
-            height = record.disputed.height
-            if checked.hashes.get(height) == record.disputed.hash:
-                ledger.apply([LiftHalt()])
+    return lacking
 
 
 def saved_to(home: Home, path: Path) -> SnapshotSummary:

@@ -5,6 +5,7 @@ from pathlib import Path
 
 from p2pledger.node.config import Address
 from p2pledger.node.fork_evidence import HaltedOnFork
+from p2pledger.node.home.damage import GLANCE_S, require_sound_stores
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import check_stores
 from p2pledger.primitives.errors import ConfigError, StoreError
@@ -17,6 +18,8 @@ def diagnose_offline(home: Home, failure: str) -> tuple[str, str]:
     if process is not None and _is_stopped(process):
         return f"its process {process} was stopped by a signal", f"resume it with 'kill -CONT {process}'"
     try:
+        if process is None:
+            require_sound_stores(home, GLANCE_S)
         check_stores(home)
         if process is None:
             _check_ports(home)

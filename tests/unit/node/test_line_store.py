@@ -135,7 +135,7 @@ async def test_lines_survive_a_crash_a_compaction_and_a_backup(home: Home, tmp_p
 async def test_a_resync_finds_and_repairs_damaged_lines(home: Home) -> None:
     damage(home)
     with resync.stopped(home, KNOWN) as node:
-        assert node.damage() == f"{LINES} log lines do not match the heads of their logs"
+        assert node.damage() == "3 log lines do not match the heads of their logs"
         assert node.rebuild(lambda *_: None).missing_lines == 0
     assert await proven_lines(home) == LINES
 
