@@ -44,6 +44,8 @@ FAULTS = {
     "ViewChanges": Fault({"p2pledger_consensus_view_changes_total": (0, 2)}, steps=40),
     "BadSignatures": Fault({"p2pledger_verify_bad_signatures_total": (0, 100)}, steps=40),
     "DiskFillsUp": Fault({"p2pledger_store_free_bytes": (1e11, 4e9)}),
+    "LogLinesMissing": Fault({"p2pledger_lines_missing": (0, 1)}),
+    "FewLogCopies": Fault({"p2pledger_lines_complete_copies": (4, 1), "p2pledger_consensus_validators": (4, 4)}),
     "NoShare": Fault({"p2pledger_sharing_key_epoch": (1, 1), "p2pledger_sharing_holds_share": (1, 0)}),
     "CeremonyStuck": Fault({"p2pledger_sharing_phase": (0, 1)}, steps=40),
     "ReleasesUnreported": Fault({"p2pledger_release_unreported": (0, 1)}, steps=40),

@@ -59,12 +59,24 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Less than 5 GB is free, or the volume is no longer mounted. The node exits when it cannot write, so free some space.
+      - alert: P2PLedgerLogLinesMissing
+        expr: p2pledger_lines_missing > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: This node has {{ $value }} lines of patients' logs left to fetch. No member may give up a disk until 'p2pledger node lines status' shows them complete.
+      - alert: P2PLedgerFewLogCopies
+        expr: p2pledger_lines_complete_copies <= floor((p2pledger_consensus_validators - 1) / 3)
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: Only {{ $value }} validators are known to hold all lines of the patients' logs. Keep every disk and backup; 'p2pledger node lines status' names the members.
       - alert: P2PLedgerNoShare
         expr: p2pledger_sharing_key_epoch > 0 and p2pledger_sharing_holds_share == 0
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: This validator has no share of the newest threshold key, so readers depend on the other validators. Run 'p2pledger chain threshold-key refresh'.
+          summary: This validator has no share of the newest threshold key, so readers depend on the other validators. The validators refresh the key by themselves; 'p2pledger doctor' says what they wait for.
       - alert: P2PLedgerCeremonyStuck
         expr: p2pledger_sharing_phase > 0
         for: 30m

@@ -13,6 +13,7 @@ from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.genesis import GENESIS_BYTES_MAX, VerifiedGenesis, parse_genesis
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.client.access_marks import needs_no_keys
+from p2pledger.client.log_gaps import PartialLog, check_partial_log
 from p2pledger.client.verify import (
     VerifiedLog,
     check_epoch_proofs,
@@ -46,6 +47,8 @@ POLICY_LINE_FORMAT = "p2pledger/access-log-line/3"
 """Version 3 names the policies and the newer denial codes in the readable part. It is written only for lines that have
 them, because releases up to 0.2.0 cannot read it. Their own exports of such lines still verify.
 """
+GAPS_FORMAT = "p2pledger/access-log-with-gaps/1"
+"""The format of a log that has lost lines. `verify_export` refuses it, in every release, because it is not whole."""
 _NEWER_CODES = (Code.E_OBJECTION, Code.E_POLICY)
 _FILE_BYTES_MAX = 256 * 1024 * 1024
 """Enough for about 200,000 lines."""
@@ -95,6 +98,8 @@ def verify_export(data: bytes, chain: ChainId, known: EpochConfigs | None = None
     anchor, state root, state proof, lines or releases.
     """
     export = read_export(data)
+    if not all((*export.lines, *export.releases)):
+        raise ProofError("lines: the log has gaps; 'p2pledger verify' and verify_partial_export check the rest")
     founding, log = _check(export, chain)
     is_third = any(map(_needs_third_format, log.lines)) and _parts_of(data)["format"] == POLICY_FORMAT
     if _dump(export, founding, log, is_third=is_third) != data:
@@ -104,13 +109,72 @@ def verify_export(data: bytes, chain: ChainId, known: EpochConfigs | None = None
     return log
 
 
+def write_partial_export(export: Export, chain: ChainId) -> bytes:
+    """Like `write_export`, for a log in which a lost line is empty. Without any, the file is an ordinary export."""
+    if all((*export.lines, *export.releases)):
+        return write_export(export, chain)
+    return _dump_partial(export, chain)[0]
+
+
+def verify_partial_export(data: bytes, chain: ChainId, known: EpochConfigs | None = None) -> PartialLog:
+    """Like `verify_export`, but accept a log with marked gaps too. The caller must look at `PartialLog.is_whole`."""
+    export = read_export(data)
+    if all((*export.lines, *export.releases)):
+        return PartialLog.of(verify_export(data, chain, known))
+    written, log = _dump_partial(export, chain)
+    if written != data:
+        raise ProofError("text: the readable part of the file does not match the proven data")
+    if known is not None:
+        check_history(export.passages, known)
+    return log
+
+
+def _dump_partial(export: Export, chain: ChainId) -> tuple[bytes, PartialLog]:
+    founding = verify_genesis_for_chain(export.genesis, chain)
+    charters = check_epoch_proofs(export.passages, export.anchor, founding)
+    proven = (export.head, export.proof, export.anchor)
+    log = check_partial_log(
+        LogReply(0, export.pid, export.height, export.lines, *proven, (), export.releases), charters
+    )
+    names = {card.organisation: card.name for card in founding.genesis.cards}
+    reads = {
+        line.sequence: {
+            **_readable(line, names, is_third=True),
+            "keys released": log.released.told(line),
+            "proven": log.is_proven(line),
+        }
+        for line in log.lines
+    }
+    document = {
+        "format": GAPS_FORMAT,
+        "says": (
+            f"INCOMPLETE: {len(log.lines)} of the {len(export.lines)} decisions about the records of this patient up "
+            f"to height {log.height}, as counted by a block of {_time(log.proven_ms)}. The others are marked as lost. "
+            "Only the lines after the last lost one are proven."
+        ),
+        "chain": founding.chain.hex(),
+        "pid": export.pid.hex(),
+        "height": export.height,
+        "lines": [
+            {"reads": reads.get(number, {"number": number, "lost": True}), "bytes": data.hex()}
+            for number, data in enumerate(export.lines, 1)
+        ],
+        "releases": [
+            {"reads": _reported(data) if data else {"number": number, "lost": True}, "bytes": data.hex()}
+            for number, data in enumerate(export.releases, 1)
+        ],
+        "proof": _dump_proof(export),
+    }
+    return json.dumps(document, indent=1, ensure_ascii=False).encode() + b"\n", log
+
+
 def read_export(data: bytes) -> Export:
     """Parse an export file without verifying it. Raises ProofError if it is malformed."""
     if len(data) > _FILE_BYTES_MAX:
         raise ProofError(f"text: the file has {len(data)} bytes, but the limit is {_FILE_BYTES_MAX}")
     try:
         parts = _parts_of(data)
-        _check_format(parts, FORMAT, LATER_FORMAT, POLICY_FORMAT)
+        _check_format(parts, FORMAT, LATER_FORMAT, POLICY_FORMAT, GAPS_FORMAT)
         proof = parts["proof"]
         head = proof["head"]
         return Export(
@@ -214,7 +278,7 @@ def commit_in(data: bytes, chain: ChainId) -> tuple[Certificate, ValidatorSet]:
         found = decode(_Line, bytes.fromhex(parts["proof"]), _PART_BYTES_MAX)
         genesis, anchor, passages = found.genesis, found.evidence.anchor, _read_passages(parts)
     else:
-        verify_export(data, chain)
+        verify_partial_export(data, chain)
         export = read_export(data)
         genesis, anchor, passages = export.genesis, export.anchor, export.passages
     charters = check_epoch_proofs(passages, anchor, verify_genesis_for_chain(genesis, chain))
@@ -284,15 +348,19 @@ def _dump(export: Export, founding: VerifiedGenesis, log: VerifiedLog, *, is_thi
             for line, data in zip(log.lines, export.lines, strict=True)
         ],
         "releases": [{"reads": _reported(data), "bytes": data.hex()} for data in export.releases],
-        "proof": {
-            "head": None if export.head is None else export.head.hex(),
-            "state": encode(export.proof).hex(),
-            "anchor": encode(export.anchor).hex(),
-            "genesis": export.genesis.hex(),
-            **_dump_passages(export.passages),
-        },
+        "proof": _dump_proof(export),
     }
     return json.dumps(document, indent=1, ensure_ascii=False).encode() + b"\n"
+
+
+def _dump_proof(export: Export) -> dict[str, str | None]:
+    return {
+        "head": None if export.head is None else export.head.hex(),
+        "state": encode(export.proof).hex(),
+        "anchor": encode(export.anchor).hex(),
+        "genesis": export.genesis.hex(),
+        **_dump_passages(export.passages),
+    }
 
 
 def _readable(line: LogLine, names: Mapping[bytes, str], *, is_third: bool) -> dict[str, object]:

@@ -22,8 +22,8 @@ from typing import Any
 
 import trio
 
-from p2pledger.client.export import read_export
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.partial_log import available_parts
 from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.health import state_keys
 from p2pledger.health.records.batches import RecordedBatch
@@ -111,10 +111,10 @@ async def write_export(ledger: LedgerClient, folder: Path, pid: bytes, batches: 
     """Write a patient's export to a new directory, and return the number of records. `ledger` acts as the patient.
 
     Raises Unavailable if a batch is newer than the last checkpoint, ProofError if a batch does not match the chain, and
-    InvalidInput if the directory is not empty.
+    InvalidInput if the directory is not empty. A lost line of the access log is left empty, and `verify.py` reports it.
     """
     proofs = [(batch, await _proof(ledger, batch)) for batch in batches]
-    log = read_export(await ledger.export_log(pid))
+    log = await available_parts(ledger, pid)
     anchors = [log.anchor, *(reply.anchor for _, reply in proofs)]
     passages = max(map(ledger.epochs.passages_to, anchors), key=len)
     form = LATER_FORMAT if passages else FORMAT

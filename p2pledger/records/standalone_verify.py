@@ -346,6 +346,8 @@ def check_log(founding: Founding, pid: bytes, log: Any) -> tuple[list[Any], list
     """Step 6: verify and return all entries of the access log and all key release reports."""
     head = None if log["head"] is None else bytes.fromhex(log["head"])
     founding.has(b"\x50" + pid, head, log["height"], bytes.fromhex(log["state"]), bytes.fromhex(log["anchor"]))
+    lost = [*log["lines"], *log["releases"]].count("")
+    demand(not lost, f"the records are verified, but the access log is incomplete: {lost} of its lines are lost")
     previous, found = bytes(32), []
     for number, text in enumerate(log["lines"], start=1):
         line = unpack(bytes.fromhex(text))

@@ -19,7 +19,7 @@ from tests.browser.world import World
 
 pytestmark = pytest.mark.pages
 
-CHALLENGE, LOG, ACCOUNT, VALUES = 1, 36, 37, 83
+CHALLENGE, LOG, ACCOUNT, VALUES, HELD_LINES = 1, 36, 37, 83, 179
 UNPROVEN = "did not pass the check"
 Lie = Callable[[list[Any]], None]
 
@@ -135,3 +135,29 @@ def test_a_forged_name_an_old_proof_and_another_ledger_are_not_believed(world: W
     page.route("**/ledger.json", lambda route: route.fulfill(json={**route.fetch().json(), "chain": "00" * 32}))
     page.reload()
     patient.sees(UNPROVEN)
+
+
+def loses(number: int) -> Lie:
+    """The node lacks one line of the log: it refuses the whole log, and leaves the line out of what it holds."""
+
+    def lie(reply: list[Any]) -> None:
+        if reply[0] == LOG:
+            reply[:] = [30, reply[1], 10, "this node lacks a line"]
+        elif reply[0] == HELD_LINES:
+            reply[2] = [one for one in reply[2] if one[0] != number or len(msgpack.unpackb(one[1])) < 10]
+
+    return lie
+
+
+def test_a_lost_line_leaves_a_marked_gap_but_one_node_cannot_make_one(world: World, patient: Visitor) -> None:
+    world.doctor_asks(world.stage.patient[A].did)
+    patient.renews_until("You had not allowed it.")
+    postman = Postman(patient)
+    postman.lie = loses(2)
+    patient.renews_until("Missing entries")
+    patient.sees("Incomplete, checked up to")
+    patient.sees("cannot check this entry")
+    patient.misses("nothing is missing")
+    postman.only = world.stage.cluster.address(A).key.hex()
+    patient.renews_until("nothing is missing")
+    patient.misses("Missing entries")

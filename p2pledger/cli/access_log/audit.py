@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from p2pledger.cli.access_log.gaps import LOST, gap_time_ms, require_whole
 from p2pledger.cli.access_log.gateway_details import details, fetch_details, vault_option
 from p2pledger.cli.access_log.watch import watch
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
@@ -20,9 +21,9 @@ from p2pledger.primitives.errors import InvalidInput, ProofError
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
+    from p2pledger.client.log_gaps import PartialLog
     from p2pledger.client.patients import PatientHistory
     from p2pledger.client.threshold_keys import AuditedRelease
-    from p2pledger.client.verify import VerifiedLog
     from p2pledger.execution.evidence import RecordedEvidence
     from p2pledger.health.access.log import LogLine
     from p2pledger.health.records.integrity import Alert
@@ -48,6 +49,8 @@ def log(connection: Connection, pid: bytes | None) -> None:
     It says 'not needed' if a gateway handed out the records; 'audit details' then shows which. A gateway's
     lease covers several reads, and a second line, CLOSED, counts their records.
 
+    If lines are lost at every node, a row marks each gap as LOST, and the exit status is 75.
+
     The logs of merged records are included, and the paper forms, claim codes and merges are listed after the table.
 
     Integrity alerts about the records follow, without proof. To get them with proof, run 'audit watch --kinds
@@ -59,63 +62,80 @@ def log(connection: Connection, pid: bytes | None) -> None:
       p2pledger audit log --pid $PID
     """
     from p2pledger.audit import words
-    from p2pledger.client.releases import NOT_YET
+    from p2pledger.client.partial_log import available_log
     from p2pledger.records.integrity import alerts_about
 
     asking, patient = connection.about(pid)
 
-    async def work(ledger: "LedgerClient") -> "tuple[VerifiedLog, list[Alert]]":
-        return await ledger.log(patient), await alerts_about(ledger, patient)
+    async def work(ledger: "LedgerClient") -> "tuple[PartialLog, list[Alert]]":
+        return await available_log(ledger, patient), await alerts_about(ledger, patient)
 
     found, alerts = connection.ask(asking, work)
-    rows = [_row(connection, line, found.released.told(line), proven=True) for line in found.lines]
-    rows += [_row(connection, line, NOT_YET, proven=False) for line in found.newer]
+    rows = _rows(connection, found)
     histories, merged = connection.ask(asking, lambda ledger: _enrolment(ledger, patient))
     if merged:
         rows = _with_merged(connection, [{"record": patient, **row} for row in rows], merged)
     connection.session.show_all(rows, ["record", *_COLUMNS] if merged else _COLUMNS)
     _say_enrolment(histories, merged)
     whole = "this is the only decision" if len(found.lines) == 1 else f"these are all {len(found.lines)} decisions"
-    say(f"verified: {whole} up to height {found.height}, proven by a block of {moment(found.proven_ms)}")
-    for recovery, release in found.released.recoveries((*found.lines, *found.newer)):
+    if found.is_whole:
+        say(f"verified: {whole} up to height {found.height}, proven by a block of {moment(found.proven_ms)}")
+    for recovery, release in found.recoveries():
         say(f"keys of the patient's old wallet, for recovery {recovery.hex()}: released {release.text}")
     if found.newer:
         say(f"{counted(len(found.newer), 'newer line is', 'newer lines are')} not proven until the next checkpoint")
     for alert in alerts:
         say(words.alert(alert, connection.members()))
+    require_whole([found, *merged.values()])
 
 
-async def _enrolment(ledger: "LedgerClient", pid: bytes) -> "tuple[list[PatientHistory], dict[bytes, VerifiedLog]]":
+def _rows(connection: Connection, found: "PartialLog") -> list[dict[str, Any]]:
+    """Return a row for each line and for each gap, in the order of the log."""
+    from p2pledger.client.releases import NOT_YET
+
+    rows = [_row(connection, line, found.released.told(line), proven=found.is_proven(line)) for line in found.lines]
+    rows += [_row(connection, line, NOT_YET, proven=False) for line in found.newer]
+    for gap in found.gaps:
+        known = {
+            "line": gap.first,
+            "when": moment(gap_time_ms(gap)),
+            "decision": LOST,
+            "basis": str(gap),
+            "proven": False,
+        }
+        rows.append({**dict.fromkeys(_COLUMNS), **known, "lost": gap.count})
+    return sorted(rows, key=lambda row: row["line"])
+
+
+async def _enrolment(ledger: "LedgerClient", pid: bytes) -> "tuple[list[PatientHistory], dict[bytes, PartialLog]]":
     """Fetch the proven histories of a patient and of the merged identities, and the logs of the latter."""
+    from p2pledger.client.partial_log import available_log
     from p2pledger.client.patients import merged_statuses, patient_history
 
     others = [other for other, _ in await merged_statuses(ledger, pid)]
     histories = [await patient_history(ledger, one) for one in (pid, *others)]
-    return histories, {other: await ledger.log(other) for other in others}
+    return histories, {other: await available_log(ledger, other) for other in others}
 
 
 def _with_merged(
-    connection: Connection, own: list[dict[str, Any]], merged: "dict[bytes, VerifiedLog]"
+    connection: Connection, own: list[dict[str, Any]], merged: "dict[bytes, PartialLog]"
 ) -> list[dict[str, Any]]:
     """Return the patient's rows together with those of the merged identities, in order of time."""
-    from p2pledger.client.releases import NOT_YET
-
     rows = list(own)
     for pid, found in merged.items():
-        theirs = [_row(connection, line, found.released.told(line), proven=True) for line in found.lines]
-        theirs += [_row(connection, line, NOT_YET, proven=False) for line in found.newer]
-        rows += [{"record": pid, **row} for row in theirs]
+        rows += [{"record": pid, **row} for row in _rows(connection, found)]
     return sorted(rows, key=lambda row: row["when"])
 
 
-def _say_enrolment(histories: "list[PatientHistory]", merged: "dict[bytes, VerifiedLog]") -> None:
+def _say_enrolment(histories: "list[PatientHistory]", merged: "dict[bytes, PartialLog]") -> None:
     from p2pledger.audit.enrolment_history import describe_history
 
     for history in histories:
         for entry in describe_history(history, "The custodian", ENGLISH):
             say(f"{moment(entry.time_ms)}, record {history.pid.hex()}: {entry.who}: {entry.what}")
     for pid, found in merged.items():
-        say(f"verified: merged record {pid.hex()} has {counted(len(found.lines), 'decision')} up to {found.height}")
+        if found.is_whole:
+            say(f"verified: merged record {pid.hex()} has {counted(len(found.lines), 'decision')} up to {found.height}")
 
 
 @audit.command("export")
@@ -227,6 +247,7 @@ def export(
     connection.session.show({"file": file, "lines": len(found.lines), "height": found.height, "bytes": len(data)})
     if kind == "json":
         say(f"anyone can verify it with: p2pledger verify {file} --genesis {chain.hex()}")
+    require_whole([found])
 
 
 @audit.command("prove")

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from p2pledger.cli.common.connection import Connection, vault_of
 from p2pledger.i18n import ENGLISH, Language
-from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
 from p2pledger.primitives.json_text import read_json
 
 if TYPE_CHECKING:
@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from p2pledger.audit.accounting import Suspension
     from p2pledger.audit.disclosures import DescribedLine
     from p2pledger.client.ledger import LedgerClient
+    from p2pledger.client.log_gaps import PartialLog
     from p2pledger.client.verify import VerifiedLog
     from p2pledger.records.manifest import Manifest
     from p2pledger.vault.details_wire import AccessDetail
@@ -33,17 +34,18 @@ class PatientLogExport:
     details: "tuple[AccessDetail, ...]" = ()
     """What the custodian's gateways have recorded."""
 
-    async def proofs(self, ledger: "LedgerClient") -> "tuple[bytes, VerifiedLog]":
+    async def proofs(self, ledger: "LedgerClient") -> "tuple[bytes, PartialLog]":
         """Return the access log as a self-contained file with proofs, together with the verified log.
 
         Raise ProofError if the log does not verify.
         """
-        from p2pledger.client.export import verify_export
+        from p2pledger.client.export import verify_partial_export
+        from p2pledger.client.partial_log import export_available_log
 
-        data = await ledger.export_log(self.pid)
-        return data, verify_export(data, ledger.founding.chain)
+        data = await export_available_log(ledger, self.pid)
+        return data, verify_partial_export(data, ledger.founding.chain)
 
-    async def rows(self, ledger: "LedgerClient") -> "tuple[VerifiedLog, list[DescribedLine]]":
+    async def rows(self, ledger: "LedgerClient") -> "tuple[PartialLog, list[DescribedLine]]":
         """Return the verified access log, and its entries with all known names and details added.
 
         Raise InvalidInput if an input file is unusable.
@@ -52,6 +54,7 @@ class PatientLogExport:
         from p2pledger.audit.disclosures import SLIP_CHARACTERS_MAX, AccessStatement, LogContext, named
         from p2pledger.audit.readers import roles_of
         from p2pledger.cli.consents.consent import read_card
+        from p2pledger.client.partial_log import available_log
         from p2pledger.node.home.home import read_text
 
         openings = LogContext.of(
@@ -59,7 +62,9 @@ class PatientLogExport:
             self._manifests(),
             [AccessStatement.load(read_text(path, SLIP_CHARACTERS_MAX)) for path in self.slips],
         )
-        log = await ledger.log(self.pid)
+        log = await available_log(ledger, self.pid)
+        if not log.is_whole:
+            raise Unavailable(f"{log.warning}. This format cannot mark a gap; use --format json, or 'audit log'")
         people = {**await roles_of(ledger, log.lines), **openings.people}
         openings = replace(openings, people=people, details=by_access(self.details))
         consents = await ledger.consents(self.pid)

@@ -9,7 +9,7 @@ import click
 from p2pledger.cli.common.connection import FILE
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.client.time_display import moment
-from p2pledger.primitives.errors import ConfigError
+from p2pledger.primitives.errors import ConfigError, ProofError
 
 if TYPE_CHECKING:
     from p2pledger.chain.epoch_config import EpochConfigs
@@ -32,14 +32,14 @@ def verify(session: CommandContext, file: Path, genesis: str | None) -> None:
     """Verify an exported proof offline, and show what it proves.
 
     FILE comes from 'audit export' or 'audit prove'. If the proof is invalid, the command names the check that failed
-    and exits with status 5.
+    and exits with status 5. So it does for a log with gaps, after checking the rest.
 
     \b
     Example:
       p2pledger verify log.json --genesis genesis.signed
     """
     from p2pledger.audit.extracts import COLUMNS, is_extract, verify_extract
-    from p2pledger.client.export import chain_in, is_line, verify_export, verify_line
+    from p2pledger.client.export import chain_in, is_line, verify_line, verify_partial_export
     from p2pledger.node.home.home import read_text
 
     chain, known = _trusted(session, genesis)
@@ -56,11 +56,11 @@ def verify(session: CommandContext, file: Path, genesis: str | None) -> None:
     if is_line(data):
         _say_line(session, verify_line(data, chain, known), chain)
         return
-    log = verify_export(data, chain, known)
+    log = verify_partial_export(data, chain, known)
     denied = sum(line.decision != 0 for line in log.lines)
     session.show(
         {
-            "verified": True,
+            "verified": log.is_whole,
             "chain": chain,
             "pid": log.pid,
             "height": log.height,
@@ -70,6 +70,9 @@ def verify(session: CommandContext, file: Path, genesis: str | None) -> None:
             "denied": denied,
         }
     )
+    if not log.is_whole:
+        proven = sum(map(log.is_proven, log.lines))
+        raise ProofError(f"{log.warning}. The file marks what is lost, and {proven} of its lines are proven")
     say(
         f"these are all the decisions about this patient's records up to height {log.height}. None is missing or "
         "altered"

@@ -6,6 +6,7 @@ import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.values import DurationValue, Hex
+from p2pledger.cli.node.lines import GIVE_UP_LINES, require_other_copies
 
 
 @click.command()
@@ -32,6 +33,7 @@ from p2pledger.cli.common.values import DurationValue, Hex
     help="How long the draft stays valid; less than 24h.",
 )
 @click.option("--to", "target", type=FILE, help="Write the draft to this file. [default: stdout]")
+@GIVE_UP_LINES
 @with_connection
 def prune(
     connection: Connection,
@@ -41,17 +43,21 @@ def prune(
     members: tuple[str, ...],
     valid_ms: int,
     target: Path | None,
+    give_up_lines: bool,
 ) -> None:
     """Draft the removal of operations and events from old blocks.
 
     A majority of the members must sign the draft with 'tx sign'. Without --kind and --subject, everything up to the
     chosen height (the horizon) is removed. Pruned blocks cannot be executed, so a node that is still below the horizon
-    will download the state from its peers instead.
+    will download the state from its peers instead. Nor can they bring back lost log lines, so the command refuses
+    while a validator lacks any.
     """
     from p2pledger.cli.governance.tx import make_draft
     from p2pledger.health.pruning import Prune
     from p2pledger.primitives.ids import Height
 
+    if not give_up_lines:
+        require_other_copies(connection, [])
     operation = Prune(Height(horizon), tuple(sorted(set(kinds))), subject)
     cosigners = [connection.member(name) for name in members]
     make_draft(connection, connection.organisation().account, operation, cosigners, target, valid_ms)

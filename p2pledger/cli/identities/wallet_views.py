@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from p2pledger.cli.access_log.gaps import LOST, gap_sentence, gap_time_ms, require_whole
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.languages import explainer_for, language_option, show_translated
 from p2pledger.cli.common.output import say
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from p2pledger.audit.sentences import Explainer
     from p2pledger.client.guardian_status import GuardianStatus
     from p2pledger.client.ledger import LedgerClient
+    from p2pledger.client.log_gaps import PartialLog
     from p2pledger.client.patients import PatientHistory
     from p2pledger.client.policies import ChosenTemplate
     from p2pledger.health.consent.contracts import Consent
@@ -114,6 +116,8 @@ def log(connection: Connection, cards: tuple[Path, ...], language: str | None) -
     gave the reader the keys, and for how many records. It says 'not needed' if a gateway handed out the records;
     'audit details' then shows which.
 
+    If entries are lost at every node, a row marks each gap, and the exit status is 75.
+
     If a hospital enrolled you, the log starts at the enrolment. It includes the paper forms that the hospital recorded
     for you, every claim code and merge, and the logs of merged records, which are marked with the start of their id.
 
@@ -124,18 +128,20 @@ def log(connection: Connection, cards: tuple[Path, ...], language: str | None) -
     Example:
       p2pledger wallet log --wallet alice.wallet --language en
     """
-    names = _known_readers(connection, cards)
+    names, logs = _known_readers(connection, cards), list["PartialLog"]()
     if explainer := explainer_for(connection, language):
-        told = [*_translated_accesses(connection, explainer, names), *_translated_erasures(connection, explainer)]
+        told = [*_translated_accesses(connection, explainer, names, logs), *_translated_erasures(connection, explainer)]
         told += _history(connection, explainer.language)
         told.sort(key=lambda row: row["time"])
         show_translated(connection, explainer.language, told, ["when", "at", "who", "what", "why"])
+        require_whole(logs)
         return
-    rows = [*_history_rows(connection), *_decisions(connection, names), *_erasure_rows(connection)]
+    rows = [*_history_rows(connection), *_decisions(connection, names, logs), *_erasure_rows(connection)]
     rows.sort(key=lambda row: row["time"])
     connection.session.show_all(
         rows, ["when", "at", "who", "why", "answer", "because", "records", "released", "proven"]
     )
+    require_whole(logs)
 
 
 def _history(connection: Connection, language: Language) -> Iterator[dict[str, Any]]:
@@ -167,20 +173,34 @@ def _known_readers(connection: Connection, cards: tuple[Path, ...]) -> Mapping[b
     return readers_in(_read_checked_cards(connection, cards))
 
 
-def _decisions(connection: Connection, names: Mapping[bytes, str]) -> Iterator[dict[str, Any]]:
-    """Yield the log lines at each custodian, and print any warnings and alerts for the owner."""
+def _decisions(
+    connection: Connection, names: Mapping[bytes, str], logs: "list[PartialLog]"
+) -> Iterator[dict[str, Any]]:
+    """Yield the log lines at each custodian, add its log to `logs`, and print any warnings and alerts for the owner."""
     from p2pledger.audit import words
     from p2pledger.client.releases import NOT_YET
 
     members = connection.members()
     for one, (found, roles, guarding, alerts) in _at_each_organisation(connection, _log_and_warnings, "patient"):
         at = _name(connection, one)
-        shown = [(line, found.released.told(line), True) for line in found.lines]
+        logs.append(found)
+        shown = [(line, found.released.told(line), found.is_proven(line)) for line in found.lines]
         for line, released, proven in shown + [(line, NOT_YET, False) for line in found.newer]:
             says = {**words.log_line(line, members, {**roles, **names}), "released": released, "proven": proven}
             yield {"time": line.time_ms, "when": moment(line.time_ms), "at": at, **says}
-        say(f"{at}: all decisions up to height {found.height}, proven: {len(found.lines)}")
-        for recovery, release in found.released.recoveries((*found.lines, *found.newer)):
+        for gap in found.gaps:
+            unknown, time_ms = dict.fromkeys(("who", "why", "records", "released"), "-"), gap_time_ms(gap)
+            says = {
+                **unknown,
+                "answer": LOST,
+                "because": gap_sentence(gap, ENGLISH),
+                "proven": False,
+                "lost": gap.count,
+            }
+            yield {"time": time_ms, "when": moment(time_ms), "at": at, **says}
+        if found.is_whole:
+            say(f"{at}: all decisions up to height {found.height}, proven: {len(found.lines)}")
+        for recovery, release in found.recoveries():
             say(f"{at}: keys of the old wallet, for recovery {recovery.hex()}: released {release.text}")
         for warning in _warnings(guarding):
             say(f"{at}: {warning}")
@@ -189,21 +209,28 @@ def _decisions(connection: Connection, names: Mapping[bytes, str]) -> Iterator[d
 
 
 def _translated_accesses(
-    connection: Connection, explainer: "Explainer", names: Mapping[bytes, str]
+    connection: Connection, explainer: "Explainer", names: Mapping[bytes, str], logs: "list[PartialLog]"
 ) -> Iterator[dict[str, Any]]:
     """Like `_decisions`, but in plain sentences of the chosen language."""
     language = explainer.language
     for one, (found, roles, guarding, alerts) in _at_each_organisation(connection, _log_and_warnings, "patient"):
         at = _name(connection, one)
+        logs.append(found)
         readers = {**{reader: explainer.roles(listed) for reader, listed in roles.items()}, **names}
         for place, line in enumerate((*found.lines, *found.newer)):
             says = explainer.visit(line, found.released.of_line(line), readers.get(line.actor))
             if place >= len(found.lines):
                 says["what"] += f" {language.say('wallet.unproven')}"
+            elif not found.is_proven(line):
+                says["what"] += f" {language.say('looked.gap.unproven')}"
             yield {"time": line.time_ms, "when": moment(line.time_ms), "at": at, **says}
+        for gap in found.gaps:
+            says = {"who": language.say("looked.gap.title"), "what": gap_sentence(gap, language), "why": "-"}
+            yield {"time": gap_time_ms(gap), "when": moment(gap_time_ms(gap)), "at": at, **says}
         notes = [
-            language.say("looked.complete", when=moment(found.proven_ms)),
-            *(explainer.earlier_keys(*pair) for pair in found.released.recoveries((*found.lines, *found.newer))),
+            language.say("looked.complete" if found.is_whole else "looked.incomplete", when=moment(found.proven_ms)),
+            *([language.say("looked.gap.reports")] if found.lost_reports else []),
+            *(explainer.earlier_keys(*pair) for pair in found.recoveries()),
             *(() if guarding is None else explainer.warnings(guarding)),
             *map(explainer.alert, alerts),
         ]
@@ -214,10 +241,11 @@ def _translated_accesses(
 async def _log_and_warnings(ledger: "LedgerClient", one: "RegisteredIdentity") -> Any:
     """Fetch the log, the roles of its readers, the guardian status and the integrity alerts."""
     from p2pledger.audit.readers import roles_of
+    from p2pledger.client.partial_log import available_log
     from p2pledger.records.integrity import alerts_about
 
     about = await _guarding(ledger, one), await alerts_about(ledger, one.persona.did)
-    log = await ledger.log(one.persona.did)
+    log = await available_log(ledger, one.persona.did)
     return log, await roles_of(ledger, (*log.lines, *log.newer)), *about
 
 

@@ -8,6 +8,7 @@ import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.output import say
+from p2pledger.cli.node.lines import GIVE_UP_LINES, require_other_copies
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 if TYPE_CHECKING:
@@ -20,8 +21,9 @@ if TYPE_CHECKING:
 @click.argument("successor")
 @click.option("--to", "target", required=True, type=FILE, help="The file to write, which only SUCCESSOR can decrypt.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@GIVE_UP_LINES
 @with_connection
-def hand_over(connection: Connection, successor: str, target: Path, yes: bool) -> None:
+def hand_over(connection: Connection, successor: str, target: Path, yes: bool, give_up_lines: bool) -> None:
     """Hand this organisation's records and keys over to the member SUCCESSOR, before closing down.
 
     Run 'member leave' first, and stop adding records and patients. The successor can then read all of your records and
@@ -43,6 +45,8 @@ def hand_over(connection: Connection, successor: str, target: Path, yes: bool) -
         return await _active_organisation(ledger, chosen)
 
     found = connection.ask(connection.organisation().account, work)
+    if not give_up_lines:
+        require_other_copies(connection, [home.node])
     if not yes:
         question = f"{found.name} will be able to read all records of {home.card.name} and act in its name. Continue?"
         click.confirm(question, abort=True, err=True)

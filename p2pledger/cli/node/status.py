@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from p2pledger.client.doctor import ConsortiumDiagnosis
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.engine.diagnosis import ValidatorHealth
+    from p2pledger.network.lines_api import LineStatusReply
     from p2pledger.network.status_api import (
         ConditionReply,
         Equivocation,
@@ -55,24 +56,31 @@ def _show_all(connection: Connection) -> None:
 def _show_one(connection: Connection) -> None:
     from msgspec.structs import asdict
 
-    async def work(ledger: "LedgerClient") -> "tuple[StatusReply, ConditionReply | None]":
+    from p2pledger.client.line_copies import line_columns, reported_lines, summary
+
+    async def work(ledger: "LedgerClient") -> "tuple[StatusReply, ConditionReply | None, LineStatusReply | None]":
         found = await ledger.status()
         asked = next((node for node in ledger.nodes if node.key == found.node), ledger.nodes[0])
-        return found, await ledger.condition(asked)
+        condition = await ledger.condition(asked)
+        return found, condition, await reported_lines(ledger, asked, found)
 
-    found, condition = connection.ask(connection.anybody(), work)
+    found, condition, lines = connection.ask(connection.anybody(), work)
     session = connection.session
     seen = {} if condition is None else {bytes(one.node): one for one in condition.validators}
     troubles = () if condition is None else condition.troubles
-    peers = [_peer(peer, seen.get(peer.node)) for peer in found.peers]
+    peers = [_peer(peer, seen.get(peer.node)) | line_columns(lines, peer.node) for peer in found.peers]
     record = _record(found)
+    if lines is not None:
+        record |= {"lines left": lines.own.missing, "logs": summary(lines)}
     caught = [_describe_equivocation(one) for one in found.equivocations]
     observing = None if condition is None else condition.observing
     linked = [] if observing is None else list(_observer_rows(observing))
     if session.form == "table":
         session.show({**record, "caught contradicting themselves": "; ".join(caught) or "nobody"})
         click.echo()
-        session.show_all(peers, ["peer", "connected", "height", "votes", "clock_offset_s", "node"])
+        session.show_all(
+            peers, ["peer", "connected", "height", "votes", "all_lines", "lines_left", "clock_offset_s", "node"]
+        )
         if linked:
             click.echo()
             session.show_all(linked, ["observing", "name", "height", "node"])

@@ -34,6 +34,8 @@ export interface Line {
   policies?: { name: string; reason: string | null }[]
   /** Set for a gateway's lease. Once that is closed, `head` fixes the list of shown records, and `records` counts them. */
   lease?: { head: Bytes | null }
+  /** Whether a later line is lost, so that no hash connects this one to the proven head. */
+  isUnproven?: boolean
 }
 
 export interface LogParts { lines: readonly Bytes[]; releases: readonly Bytes[] }
@@ -78,28 +80,34 @@ function policiesIn(labels: readonly Bytes[], decision: number): Line['policies'
   }
 }
 
-function chained(pid: Bytes, items: readonly Bytes[], purpose: string, [count, end]: Row): Row[] {
-  let previous: Bytes = START
-  const rows = items.map((item, at) => {
+function chained(pid: Bytes, items: readonly Bytes[], purpose: string, [count, end]: Row, mayHaveGaps: boolean): Row[] {
+  let previous = START as Bytes | null
+  const rows = items.flatMap((item, at) => {
+    if (mayHaveGaps && !item.length) {
+      previous = null
+      return []
+    }
     const line = row(unpack(item))
-    demand(equal(bytes(line[0]), pid) && line[1] === at + 1 && equal(bytes(line[2]), previous), `line ${at + 1} does not follow`)
+    demand(equal(bytes(line[0]), pid) && line[1] === at + 1 && (!previous || equal(bytes(line[2]), previous)), `line ${at + 1} does not follow`)
     previous = tagged(purpose, item)
-    return line
+    return [line]
   })
-  demand(rows.length === count && equal(previous, bytes(end)), 'the list ends elsewhere than the ledger says')
+  demand(items.length === count && (!previous || equal(previous, bytes(end))), 'the list ends elsewhere than the ledger says')
   return rows
 }
 
 /** All lines up to a proven head: none is missing, added or changed. A lease and its close give one Line. Throws ProofError. */
-export function checkLog(pid: Bytes, head: Row | null, log: LogParts): Line[] {
-  const reports = chained(pid, log.releases, 'p2pl/release-line/1', (head ?? EMPTY).slice(2))
+export function checkLog(pid: Bytes, head: Row | null, log: LogParts, mayHaveGaps = false): Line[] {
+  const lastLost = log.lines.findLastIndex((item) => !item.length) + 1
+  const reports = chained(pid, log.releases, 'p2pl/release-line/1', (head ?? EMPTY).slice(2), mayHaveGaps)
   const released = new Set(reports.map((report) => hex(bytes(report[5]))))
-  const rows = chained(pid, log.lines, 'p2pl/log-line/1', head ?? EMPTY)
+  const rows = chained(pid, log.lines, 'p2pl/log-line/1', head ?? EMPTY, mayHaveGaps)
   const lines = rows.map((line) => ({
     pid, number: number(line[1]), timeMs: number(line[4]), access: bytes(line[6]), person: maybe(bytes, line[8]),
     organisation: bytes(line[9]), purpose: text(line[10]), decision: number(line[11]), basis: text(line[12]),
     consent: maybe(bytes, line[13]), records: number(line[16]), scope: bytes(line[17]), reason: maybe(bytes, line[18]),
     policies: policiesIn(row(line[15]).map(bytes), number(line[11])),
+    ...(number(line[1]) < lastLost && { isUnproven: true }),
     isEmpty: row(line[14]).length === 1 && equal(bytes(row(line[14])[0]), NO_RECORD),
     isReleased: released.has(hex(bytes(line[6]))) || [GATEWAY, OUTAGE, LEASE].includes(markOf(bytes(line[6]))),
   }))

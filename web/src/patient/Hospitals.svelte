@@ -2,10 +2,11 @@
 <script lang="ts">
   import { shown, words } from '../words'
   import { type Person } from './person.svelte'
+  import { hasGaps } from './view'
 
   const { person }: { person: Person } = $props()
   const others = $derived([...new Set([...person.pending, ...person.unreached].map((one) => one.name))])
-  const isComplete = $derived(!others.length && person.patients.every((one) => !one.trouble))
+  const isComplete = $derived(!others.length && person.patients.every((one) => !one.trouble && !hasGaps(one.view)))
   const servers = $derived(new Set(person.patients.map(({ ledger, persona }) => ledger.serverFor(persona.organisation))))
 </script>
 
@@ -14,7 +15,7 @@
     {#each person.patients as patient (patient.id)}
       <li>
         {#if person.hasSeveral || others.length}{patient.house.name}:{/if}
-        <strong>{words.looked.complete(shown.moment(patient.view.provenMs))}</strong>
+        <strong>{(hasGaps(patient.view) ? words.looked.incomplete : words.looked.complete)(shown.moment(patient.view.provenMs))}</strong>
         {#if patient.trouble}<span class="badge warning">{words.hospitals.outdated}</span>{/if}
       </li>
     {/each}

@@ -38,6 +38,7 @@
   {#if line.basis === 'paper'}<p>{words.history.basis}</p>{/if}
   <p>{reviewOf(view, line)}</p>
   <p class="soft">{shown.moment(line.timeMs)} · {purposeOf(line.purpose)}{recordOf(view, line.pid)}</p>
+  {#if line.isUnproven}<p class="soft small">{words.looked.gap.unproven}</p>{/if}
   <ShownRecords {patient} {line} />
   {#if line.reason}<Reason commitment={line.reason} ask={fetchReason} />{/if}
   <Complaint {patient} {line} />

@@ -1,13 +1,16 @@
 <!-- One access log across all of the person's hospitals, newest first. -->
 <script lang="ts">
+  import { gapId } from '../core/gaps'
   import Title from '../parts/Title.svelte'
   import { shown, words } from '../words'
   import { lineId } from './explanations.svelte'
   import History from './History.svelte'
   import Hospitals from './Hospitals.svelte'
   import LogEntry from './LogEntry.svelte'
+  import LogGap from './LogGap.svelte'
   import { type Person } from './person.svelte'
   import Shown from './Shown.svelte'
+  import { hasGaps } from './view'
 
   const { person }: { person: Person } = $props()
   const told = words.looked
@@ -15,8 +18,11 @@
   let count = $state(PAGE)
   const all = $derived(person.lines)
   const visible = $derived(all.slice(0, count))
-  const months = $derived(Map.groupBy(visible, ({ line }) => shown.month(line.timeMs)))
-  const isWhole = $derived(!person.pending.length && !person.unreached.length)
+  const gaps = $derived(person.patients.flatMap((patient) => (patient.view.gaps ?? []).map((gap) => ({ patient, gap, timeMs: gap.afterMs ?? gap.beforeMs - 1 }))))
+  const oldestMs = $derived(all.length > count ? visible.at(-1)!.line.timeMs : -Infinity)
+  const items = $derived([...gaps.filter((one) => one.timeMs >= oldestMs).reverse(), ...visible.map((one) => ({ ...one, timeMs: one.line.timeMs }))].sort((a, b) => b.timeMs - a.timeMs))
+  const months = $derived(Map.groupBy(items, (one) => shown.month(one.timeMs)))
+  const isWhole = $derived(!person.pending.length && !person.unreached.length && !person.patients.some((one) => hasGaps(one.view)))
 
   $effect(() => {
     for (const [patient, entries] of Map.groupBy(visible, (one) => one.patient)) void patient.explanations.load(entries.map((one) => one.line))
@@ -27,14 +33,19 @@
 {#each person.patients.filter((one) => one.explanations.hasFailed) as patient (patient.id)}
   <p class="note warning" role="status">{words.entry.unexplained(patient.house.name)}</p>
 {/each}
+{#if person.patients.some((one) => one.view.lacksReports)}<p class="note warning" role="status">{told.gap.reports}</p>{/if}
 <div class="thread">
-  <div class="end">
+  <div class="end" class:open={!isWhole}>
     <svg viewBox="0 0 24 24" width="28" height="28" aria-hidden="true"><circle cx="12" cy="12" r="12" /><path d={isWhole ? 'M6.5 12.5l3.6 3.6 7.4-8' : 'M7 12h10'} /></svg>
     <Hospitals {person} />
   </div>
   {#each months as [month, entries] (month)}
     <h2>{month}</h2>
-    <ol>{#each entries as { patient, line } (lineId(line))}<LogEntry {person} {patient} {line} />{/each}</ol>
+    <ol>
+      {#each entries as one ('gap' in one ? gapId(one.gap) : lineId(one.line))}
+        {#if 'gap' in one}<LogGap {person} patient={one.patient} gap={one.gap} />{:else}<LogEntry {person} patient={one.patient} line={one.line} />{/if}
+      {/each}
+    </ol>
   {/each}
 </div>
 {#if all.length > count}<p class="actions"><button onclick={() => (count *= 2)}>{words.entry.older(all.length - count)}</button></p>{/if}
@@ -51,6 +62,7 @@
   .thread::before { content: ''; position: absolute; left: var(--at); top: 14px; bottom: 14px; border-left: 2px solid var(--proven); }
   .end { position: relative; display: flex; gap: 1rem; }
   .end svg { position: relative; flex: none; fill: var(--proven); box-shadow: 0 0 0 5px var(--paper); border-radius: 50%; background: var(--paper); }
+  .end.open svg { fill: var(--soft); }
   .end path { fill: none; stroke: var(--on-solid); stroke-width: 2.6; stroke-linecap: round; stroke-linejoin: round; }
   .thread h2 { margin: 0; padding: 2.25rem 0 0 44px; font-size: 1.1rem; color: var(--soft); font-weight: 500; }
   ol { list-style: none; }

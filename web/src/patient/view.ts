@@ -3,12 +3,13 @@
 import { type Affairs, readAffairs } from '../core/affairs'
 import { type Bytes, concat, demand, hex, u64 } from '../core/bytes'
 import { type HistoryEntry, readEntry } from '../core/enrolment'
-import { Code, unless } from '../core/errors'
+import { Code, Unavailable, unless } from '../core/errors'
 import { type Member } from '../core/founding'
+import { type Gap, gapsIn, heldLog, mergedLog } from '../core/gaps'
 import { type Persona } from '../core/keyring'
-import { type Line, checkLog, wholeLog } from '../core/log'
+import { type Line, type LogParts, checkLog, wholeLog } from '../core/log'
 import { type Verdict } from '../core/operations'
-import { bytes, capped, maybe, row } from '../core/rows'
+import { type Row, bytes, capped, maybe, row } from '../core/rows'
 import { type Session } from '../core/session'
 import { type Values } from '../core/values'
 import { type Ledger, measured } from '../ledger'
@@ -17,6 +18,9 @@ import { type Names, namesOf } from '../names'
 export interface View extends Affairs {
   /** Oldest first. Like `permissions` and `history`, it includes those of merged records. */
   lines: readonly Line[]
+  /** The lines that no node has, and whether reports of released keys are lost. Missing in a view that an earlier release has kept. */
+  gaps?: readonly Gap[]
+  lacksReports?: boolean
   /** Missing in a view that an earlier release has kept. */
   history?: readonly HistoryEntry[]
   /** The merged records that this wallet has claimed too. */
@@ -44,10 +48,10 @@ export function fetchView(ledger: Ledger, persona: Persona, seen: number, wanted
     }
     const values = await ledger.provenWhen(isThere, () => ledger.proven(session, 'affairs', pid))
     const affairs = readAffairs(values, pid, persona.account)
-    const records = [await fetchRecord(ledger, session, values, affairs)]
+    const records = [await fetchRecord(ledger, persona, session, values, affairs)]
     for (const other of affairs.status?.merged ?? []) {
       const theirs = await ledger.proven(session, 'affairs', other).catch(unless(Code.role)) // it has its own wallet
-      if (theirs) records.push(await fetchRecord(ledger, session, theirs, readAffairs(theirs, other)))
+      if (theirs) records.push(await fetchRecord(ledger, persona, session, theirs, readAffairs(theirs, other)))
     }
     const lines = records.flatMap((one) => one.lines).sort((a, b) => a.timeMs - b.timeMs)
     const history = records.flatMap((one) => one.history).sort((a, b) => a.timeMs - b.timeMs)
@@ -59,22 +63,45 @@ export function fetchView(ledger: Ledger, persona: Persona, seen: number, wanted
     for (const [access, , , , dueMs, found] of await ledger.rows(session, 'brokenGlass', lines.filter(isEmergency).map((line) => line.access)))
       reviews[hex(bytes(access))] = { dueMs: capped(dueMs), verdict: found === null ? null : (row(found)[1] as Verdict) }
     const names = await namesOf(ledger.chain, members, [...lines.filter(isStaff), ...clerks], ledger.serverFor(persona.organisation))
-    return { ...affairs, permissions, lines, history, claimed, members, reviews, names }
+    const lost = { gaps: records.flatMap((one) => one.gaps), lacksReports: records.some((one) => one.lacksReports) }
+    return { ...affairs, ...lost, permissions, lines, history, claimed, members, reviews, names }
   })
 }
 
 /** Fetches and verifies the whole access log and history of one identity. */
-async function fetchRecord(ledger: Ledger, session: Session, values: Values, affairs: Affairs) {
+async function fetchRecord(ledger: Ledger, persona: Persona, session: Session, values: Values, affairs: Affairs) {
   const { pid, status } = affairs
   const head = maybe(row, values.get('logHead', pid))
-  const log = await wholeLog(head, (line, report) => session.call('log', pid, line, report))
-  const lines = measured(() => checkLog(pid, head, log))
+  const whole = await wholeLog(head, (line, report) => session.call('log', pid, line, report)).catch(unlessUnavailable)
+  const log = whole ?? (await restOfLog(ledger, persona, pid, head!))
+  const lines = measured(() => checkLog(pid, head, log, !whole))
+  const lost = { gaps: gapsIn(pid, log, affairs.provenMs), lacksReports: log.releases.some((one) => !one.length) }
   const keys = Array.from({ length: status?.entries ?? 0 }, (_, at) => concat(pid, u64(at + 1)))
   const history = (await ledger.rows(session, 'patientHistory', keys)).map((entry) => readEntry(pid, entry))
   demand(history.length === keys.length, 'an entry of the history is left out')
   if (status?.enrolledMs) history.unshift({ pid, kind: 'enrolled', timeMs: status.enrolledMs })
-  return { ...affairs, lines, history }
+  return { ...affairs, ...lost, lines, history }
+}
+
+function unlessUnavailable(error: unknown): null {
+  if (error instanceof Unavailable) return null
+  throw error
+}
+
+/** Asks every node, so that a line counts as lost only if none of them has it. Throws Unavailable if too few answer. */
+async function restOfLog(ledger: Ledger, persona: Persona, pid: Bytes, head: Row): Promise<LogParts> {
+  const answers: LogParts[] = []
+  const failures = await ledger.askEach(persona, async (session) => {
+    const whole = await wholeLog(head, (line, report) => session.call('log', pid, line, report)).catch(unlessUnavailable)
+    answers.push(whole ?? (await heldLog(head, (first, ofReleases) => session.call('heldLines', pid, first, ofReleases))))
+  })
+  const faulty = Math.floor((ledger.founding.charters.at(-1)!.seats.length - 1) / 3)
+  const needed = Math.min(faulty + 1, answers.length + failures.length)
+  const log = mergedLog(head, answers, needed)
+  if (answers.length < needed && [...log.lines, ...log.releases].some((one) => !one.length)) throw new Unavailable('too few nodes answer')
+  return log
 }
 
 export const isEmergency = (line: Line): boolean => line.decision === 0 && line.basis === 'btg'
 export const isStaff = (line: Line): boolean => line.basis !== 'owner' && line.basis !== 'proxy'
+export const hasGaps = (view: View): boolean => Boolean(view.gaps?.length || view.lacksReports)

@@ -23,7 +23,7 @@
   const { examine }: { examine: () => Promise<Report> } = $props()
   const EVERY_MS = 5_000
   const COLUMNS = Object.entries({
-    answers: told.consortium.answers, votes: told.consortium.votes, height: told.consortium.height, pending: told.consortium.pending, clock_offset_s: told.consortium.clock, used_mib: told.consortium.used, free_mib: told.consortium.free, version: told.consortium.version,
+    answers: told.consortium.answers, votes: told.consortium.votes, all_lines: told.consortium.allLines, lines_left: told.consortium.linesLeft, height: told.consortium.height, pending: told.consortium.pending, clock_offset_s: told.consortium.clock, used_mib: told.consortium.used, free_mib: told.consortium.free, version: told.consortium.version,
   })
 
   let report = $state.raw<Report>()
