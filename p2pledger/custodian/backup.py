@@ -93,25 +93,26 @@ class Backups:
         sync_folder(self._root)
         return one
 
-    def make(self, store: ObjectStore, folder: Path, now_ms: int) -> BackupSet:
+    def make(self, store: ObjectStore, folder: Path, now_ms: int, names: set[bytes] | None = None) -> BackupSet:
         """Write a durable, encrypted backup of the whole object store, and verify it by reading it back.
 
-        The backup's key is saved last, so a crash leaves either a complete backup or an unreadable file. Raises
-        StoreError.
+        The backup's key is saved last, so a crash leaves either a complete backup or an unreadable file. The names of
+        the files that were read back are added to `names`. Raises StoreError.
         """
         one = BackupSet(secrets.token_bytes(16), secrets.token_bytes(32), Millis(now_ms), str(folder.absolute()), ())
         partial = one.path.with_suffix(".partial")
         try:
             make_folder(folder)
-            for left in folder.glob("*.partial"):
+            for left in folder.glob(f"{'[0-9a-f]' * 32}.partial"):
                 left.unlink()
             descriptor = os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
             with os.fdopen(descriptor, "wb") as file:
                 one = replace(one, manifests=_write(file, one, store))
                 file.flush()
                 os.fsync(file.fileno())
-            for _ in _members(partial, one):
-                pass
+            for name, _ in _members(partial, one):
+                if names is not None:
+                    names.add(name)
             partial.replace(one.path)
             sync_folder(folder)
         except OSError as error:

@@ -2,6 +2,7 @@
 
     <folder>/<time>/home/        a verified copy of the home (`node/home/backup.py`), one for each backup
     <folder>/<time>/gateways/    the gateways' folders
+    <folder>/<time>/verdict.json what the backup lacked when it was made, if anything. Release 0.3.0 wrote none
     <folder>/vault/              encrypted vault backups (`backup.py`)
     <folder>/archives/           archived blocks. They never change, so all backups share them
     <folder>/keys/               the vault backups' keys, unless the operator keeps them elsewhere
@@ -20,21 +21,46 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
+import msgspec
+
 from p2pledger.custodian.backup import Backups, BackupSet
+from p2pledger.custodian.backup_checks import home_problems, load_copy, outdated_keys, vault_problems
 from p2pledger.custodian.daemon import own_store
+from p2pledger.node.genesis.files import card_from_json
 from p2pledger.node.home.backup import copy_home
-from p2pledger.node.home.home import Home
+from p2pledger.node.home.home import Home, read_text
+from p2pledger.node.home.last_backup import LastBackup, key_hashes, note_backup
 from p2pledger.node.maintenance.resync import Progress
-from p2pledger.primitives.errors import InvalidInput, StoreError
+from p2pledger.primitives.errors import InvalidInput, ProofError, StoreError
+from p2pledger.records.vault import Vault
 from p2pledger.storage.environment import sync
-from p2pledger.storage.files import make_folder
+from p2pledger.storage.files import create_private, make_folder
 from p2pledger.storage.home_lock import exclusive_lock
 from p2pledger.vault.objects import DirectoryStore
 
 _TIME = "%Y-%m-%dT%H%M%SZ"
 _NAME = re.compile(r"\d{4}-\d\d-\d\dT\d{6}Z")
+_VERDICT = "verdict.json"
 _NOT_FROM_GATEWAYS = ("exports", "*.db-journal", "*.db-wal", "*.db-shm")
 """Bulk exports hold records, which an erasure could not reach in a backup. SQLite's side files are temporary."""
+
+
+class Verdict(msgspec.Struct, frozen=True):
+    """What was found when a backup was verified."""
+
+    problems: tuple[str, ...]
+    """Why it would not restore a working member. A backup without any is complete."""
+    vault_set: str
+    """The id of the vault backup that was made with it."""
+    lacks_records: bool
+
+
+def verdict_of(backup: Path) -> Verdict | None:
+    """Return a backup's verdict, or None if it has none that can be read."""
+    try:
+        return msgspec.json.decode((backup / _VERDICT).read_bytes(), type=Verdict)
+    except (OSError, msgspec.MsgspecError):
+        return None
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +72,7 @@ class BackupFolder:
     """Where the keys of the vault backups are."""
 
     def backups(self) -> list[Path]:
-        """Return the complete backups, oldest first."""
+        """Return the finished backups, oldest first."""
         return sorted(path for path in self.root.glob("*") if _NAME.fullmatch(path.name))
 
     def chosen(self, name: str | None) -> Path:
@@ -59,6 +85,12 @@ class BackupFolder:
                 f"there is no backup {name!r}; the newest are {', '.join(one.name for one in found[-5:])}"
             )
         return found[-1] if name is None else self.root / name
+
+    def fallbacks(self) -> list[Path]:
+        """Return the newest complete backup or, if none is known to be, all that may be."""
+        verdicts = {backup: verdict_of(backup) for backup in self.backups()}
+        complete = [backup for backup, verdict in verdicts.items() if verdict is not None and not verdict.problems]
+        return complete[-1:] or [backup for backup, verdict in verdicts.items() if verdict is None]
 
     def vault_sets(self) -> list[BackupSet]:
         """Return the vault backups that have both their file and their key here, oldest first."""
@@ -73,6 +105,9 @@ class MemberBackup:
     folder: Path
     height: int
     batches: int
+    missing_lines: int = 0
+    problems: tuple[str, ...] = ()
+    """Why the backup would not restore a working member."""
 
 
 def back_up(
@@ -83,8 +118,9 @@ def back_up(
     pace: Callable[[int], None],
     progress: Progress,
 ) -> MemberBackup:
-    """Add a backup to a folder while the member runs. It appears only when all of its parts are complete.
+    """Add a backup to a folder while the member runs. It appears only when all of its parts are written.
 
+    A backup with problems is kept too, because it is better than none.
     Raises InvalidInput, ConfigError or StoreError.
     """
     _check_target(home, target, gateways)
@@ -98,32 +134,50 @@ def back_up(
             _copy_new_archives(home.archives, target.root / "archives")
         progress("copying the vault", 0, 1)
         backups = Backups(home.layout.vault_backups)
-        vault_set = backups.make(own_store(home), target.root / "vault", now_ms)
+        store, names = own_store(home), set[bytes]()
+        vault_set = backups.make(store, target.root / "vault", now_ms, names)
         backups.copy_keys_to(target.keys)
-    return MemberBackup(folder, copy.proven.height, len(vault_set.manifests))
+        saved = load_copy(copy.folder, home.layout.organisation_keys)
+        vault = None if home.organisation_keys is None else Vault(store, home.organisation_keys.box)
+        records = list(vault_problems(saved, vault, names))
+        verdict = Verdict((*home_problems(saved, copy.proven), *records), vault_set.set_id.hex(), bool(records))
+        create_private(partial / _VERDICT, msgspec.json.encode(verdict))
+    note_backup(home.layout, LastBackup("member", str(folder), key_hashes(folder / "home"), verdict.problems))
+    return MemberBackup(
+        folder, copy.proven.height, len(vault_set.manifests), copy.proven.missing_lines, verdict.problems
+    )
 
 
 def keep_newest(home: Home, target: BackupFolder, count: int) -> None:
-    """Delete all but the newest `count` member backups and vault backups in a folder. Raises StoreError."""
-    for folder in target.backups()[:-count]:
-        shutil.rmtree(folder.rename(folder.with_suffix(".partial")))
-    backups = Backups(home.layout.vault_backups)
-    for one in [one for one in backups.sets() if one.path.parent == target.root / "vault"][:-count]:
-        backups.drop(one)
+    """Delete all but the newest `count` backups in a folder, and never the newest complete one. Raises StoreError."""
+    with exclusive_lock(target.root / "lock", "another backup is being written"):
+        fallbacks, spared = target.fallbacks(), _spared_sets(target)
+        for folder in target.backups()[:-count]:
+            if folder not in fallbacks:
+                shutil.rmtree(folder.rename(folder.with_suffix(".partial")))
+        backups = Backups(home.layout.vault_backups)
+        for one in [one for one in backups.sets() if one.path.parent == target.root / "vault"][:-count]:
+            if all(one.set_id != other.set_id for other in spared):
+                backups.drop(one)
+
+
+def _spared_sets(folder: BackupFolder) -> list[BackupSet]:
+    """Return the vault backups that may have records which the newest one lacks, oldest first."""
+    verdicts = [verdict for verdict in map(verdict_of, folder.backups()) if verdict is not None]
+    if not verdicts or not verdicts[-1].lacks_records:
+        return []
+    lacking = {verdict.vault_set for verdict in verdicts if verdict.lacks_records}
+    return [one for one in folder.vault_sets() if one.set_id.hex() not in lacking]
 
 
 def restore(source: BackupFolder, name: str | None, root: Path, progress: Progress) -> None:
     """Restore a backup into the new or empty folder `root`, with every part inside it whatever the settings say.
 
-    Nothing else is written to, so a drill cannot touch the member's real stores or bucket. Raises InvalidInput,
-    ProofError or StoreError, and then leaves `root` empty.
+    If none of the vault's backups has its key in `source.keys`, all but the vault is restored. Nothing else is written
+    to, so a drill cannot touch the member's real stores or bucket. Raises InvalidInput, ProofError or StoreError, and
+    then leaves `root` empty.
     """
     backup, sets = source.chosen(name), source.vault_sets()
-    if not sets:
-        raise InvalidInput(
-            f"{source.keys} has no key for any backup in {source.root / 'vault'}. If the keys were kept elsewhere, "
-            "name their folder with --keys"
-        )
     if root.exists() and any(root.iterdir()):
         raise InvalidInput(f"{root} is not empty; restore into a new folder, so that nothing is overwritten")
     with _emptied_on_failure(root):
@@ -131,26 +185,50 @@ def restore(source: BackupFolder, name: str | None, root: Path, progress: Progre
         _copy_folder(backup / "home", root)
         if (backup / "gateways").is_dir():
             _copy_folder(backup / "gateways", root / "gateways")
+        if not sets:
+            return
         progress("restoring the vault", 0, 1)
         _copy_folder(source.keys, root / "vault-backups")
         backups = Backups(root / "vault-backups")
         for one in sets:
             backups.moved(one, source.root / "vault")
-        backups.restore(backups.set_of(sets[-1].set_id), DirectoryStore(root / "vault"))
+        store = DirectoryStore(root / "vault")
+        for one in _spared_sets(source):
+            with suppress(ProofError):  # The newest one has the verdict, which says what it lacks.
+                backups.restore(backups.set_of(one.set_id), store)
+        backups.restore(backups.set_of(sets[-1].set_id), store)
 
 
-def put_into_service(source: BackupFolder, root: Path) -> list[str]:
-    """Add the archives to a restored home, and return what its operator must still move. Raises StoreError."""
-    home, steps = Home.load(root, {}), []
-    Backups(home.layout.vault_backups).copy_keys_to(source.keys)  # An erasure must go on reaching these backups.
+def no_vault_keys(source: BackupFolder) -> str:
+    """Say that the vault cannot be restored from a folder."""
+    return (
+        f"{source.keys} has no key for any backup in {source.root / 'vault'}. If the keys were kept elsewhere, name "
+        "their folder with --keys. If an erasure or --keep has destroyed them, use a newer copy of the backup"
+    )
+
+
+def put_into_service(source: BackupFolder, root: Path, name: str | None = None) -> list[str]:
+    """Add the archives to a restored home, and return what its operator must still do by hand. Raises StoreError."""
+    home, backup, sets, steps = Home.load(root, {}), source.chosen(name), source.vault_sets(), []
+    problems = () if (verdict := verdict_of(backup)) is None else verdict.problems
+    note_backup(home.layout, LastBackup("member", str(backup), key_hashes(root), problems))
+    if sets:
+        Backups(home.layout.vault_backups).copy_keys_to(source.keys)  # An erasure must go on reaching these backups.
     if home.archives is not None and (source.root / "archives").is_dir():
         _copy_new_archives(source.root / "archives", home.archives)
+    if problems:
+        steps.append(
+            f"This backup is incomplete: {'; '.join(problems)}. The node fetches log lines from the other members, and "
+            f"'p2pledger node lines import {source.root}' takes them from older backups."
+        )
+    if newer := list(outdated_keys(root, source.chosen(None) / "home")):
+        steps.append(f"A newer backup has other keys than this one: {newer[0]}. Restore the newest one if you can.")
     if home.data != root / "data":
         steps.append(f"Move {root / 'data'} to {home.data}, where the setting node.data expects it.")
-    if home.config.vault.store:
+    if home.config.vault.store and sets:
         steps.append(
             f"Your records are in {home.config.vault.store}, which was not touched. If it has lost them, run "
-            f"'p2pledger vault backup restore {source.vault_sets()[-1].set_id.hex()}'."
+            f"'p2pledger vault backup restore {sets[-1].set_id.hex()}'."
         )
         shutil.rmtree(root / "vault")  # An erasure would not look for records here.
     if (root / "gateways").is_dir():
@@ -168,7 +246,9 @@ def _check_target(home: Home, target: BackupFolder, gateways: Sequence[Path]) ->
         if any(place.resolve().is_relative_to(folder.resolve()) for place in (target.root, target.keys)):
             raise InvalidInput(f"a backup inside {folder} would be lost with it; choose a folder on another disk")
     for backup in target.backups()[-1:]:
-        if (backup / "home" / "card.json").read_bytes() != home.layout.card.read_bytes():
+        file = backup / "home" / "card.json"
+        card = card_from_json(read_text(file), str(file)).card
+        if (card.organisation, card.node) != (home.card.organisation, home.node):  # The consensus key may be newer.
             raise InvalidInput(f"{target.root} has the backups of another node; give each node its own folder")
 
 

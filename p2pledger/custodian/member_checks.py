@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.address_checks import check_addresses
 from p2pledger.custodian.checkup import Checkup
+from p2pledger.custodian.copy_checks import check_last_backup, check_log_copies
 from p2pledger.custodian.record_checks import check_records
 from p2pledger.node.home.home import Home
 
@@ -16,6 +17,8 @@ organisation's keys. A check limits its own waiting, and reports its failures in
 CHECKS: tuple[MemberCheck, ...] = (
     check_records,
     check_addresses,
+    check_log_copies,
+    check_last_backup,
 )
 
 

@@ -4,11 +4,10 @@ import random
 from dataclasses import dataclass
 from pathlib import Path
 
+from p2pledger.custodian.backup_checks import home_problems, load_copy, vault_problems
 from p2pledger.custodian.daemon import committed_roots
 from p2pledger.node.home.backup import prove_copy
-from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance.resync import Progress
-from p2pledger.primitives.errors import ProofError
 from p2pledger.records.vault import Vault
 
 SAMPLE = 100
@@ -22,19 +21,18 @@ class DrillResult:
     height: int
     batches: int
     opened: int
+    problems: tuple[str, ...] = ()
+    """Why the backup would not restore a working member."""
 
 
 def check_restored(root: Path, organisation_keys: Path | None, progress: Progress) -> DrillResult:
     """Check a home that `member_backup.restore` wrote. Raises ProofError, Rejected, ConfigError or StoreError."""
-    height = prove_copy(root, progress).height
-    home = Home.load(root, {}, {"node.data": "data"}, organisation_keys)
+    proven = prove_copy(root, progress)
+    home = load_copy(root, organisation_keys)
     vault, roots = Vault(home.layout.vault, home.office().box), committed_roots(home) or {}
-    missing = [batch for batch in roots if not vault.has_batch(batch)]
-    if missing:
-        raise ProofError(
-            f"the backup lacks {len(missing)} of the {len(roots)} record batches that the chain lists for this member, "
-            f"such as {missing[0].hex()}. Run 'p2pledger vault audit' in the home, repair the vault, and back up again"
-        )
+    problems = tuple(home_problems(home, proven))
+    if records := tuple(vault_problems(home, vault, set(vault.store.names()))):
+        return DrillResult(proven.height, len(roots), 0, (*problems, *records))
     opened, sample = 0, random.SystemRandom().sample(sorted(roots), min(SAMPLE, len(roots)))
     for done, batch in enumerate(sample):
         progress("opening records", done, len(sample))
@@ -42,4 +40,4 @@ def check_restored(root: Path, organisation_keys: Path | None, progress: Progres
         for entry in manifest.entries[:1]:  # A batch has no entries once all of its records are erased.
             vault.open_record(manifest.ref(entry.index), roots[batch])
             opened += 1
-    return DrillResult(height, len(roots), opened)
+    return DrillResult(proven.height, len(roots), opened, problems)

@@ -5,6 +5,9 @@ from pathlib import Path
 import click
 
 from p2pledger.cli.common.output import CommandContext, say, with_session
+from p2pledger.cli.node.lines import make_node_check_lines
+from p2pledger.client.plurals import counted
+from p2pledger.primitives.errors import StoreError
 
 
 @click.command()
@@ -21,7 +24,7 @@ def backup(session: CommandContext, folder: Path, mib_per_s: int) -> None:
     """Back up this home and its stores while the node runs, and verify the copy.
 
     The backup contains the home's keys, so protect it as you protect them. It does not contain the vault; 'member
-    backup' backs up both.
+    backup' backs up both. If the backup lacks log lines, it is kept, but the exit status is 1.
 
     \b
     Example:
@@ -31,17 +34,22 @@ def backup(session: CommandContext, folder: Path, mib_per_s: int) -> None:
 
     from p2pledger.cli.node.resync import step_progress_bar
     from p2pledger.node.home.backup import CopyRateLimiter, copy_home
+    from p2pledger.node.home.last_backup import LastBackup, key_hashes, note_backup
 
     os.nice(10)
+    home = session.load_home()
     with step_progress_bar() as progress:
-        made = copy_home(session.load_home(), folder.absolute(), CopyRateLimiter(mib_per_s << 20), progress)
+        made = copy_home(home, folder.absolute(), CopyRateLimiter(mib_per_s << 20), progress)
     proven = made.proven
     shown = {"folder": made.folder, "bytes": made.bytes, "height": proven.height, "keys of the state": proven.keys}
     session.show({**shown, "seconds": round(made.seconds, 1)})
-    if proven.missing_lines:
-        say(
-            f"warning: {proven.missing_lines} log lines are missing or damaged, in the node and so in this backup. If "
-            "'p2pledger doctor' does not show that the node is fetching them, run 'p2pledger node resync'"
+    problems = (f"it lacks {counted(proven.missing_lines, 'line')} of the patients' logs",) * bool(proven.missing_lines)
+    note_backup(home.layout, LastBackup("node", str(made.folder), key_hashes(made.folder), problems))
+    if problems:
+        make_node_check_lines(session)
+        raise StoreError(
+            f"the backup is incomplete: {problems[0]}. Keep the older backups, and back up again when 'p2pledger node "
+            "lines status' shows that the node has all lines"
         )
     say(
         "backup verified. It contains neither the threshold key shares, nor the vault, nor the keys of the vault's "

@@ -5,7 +5,10 @@ from typing import TYPE_CHECKING
 
 import click
 
+from p2pledger.cli.common.connection import NODE_FORM, Connection
 from p2pledger.cli.common.output import CommandContext, say, with_session
+from p2pledger.cli.node.lines import make_node_check_lines
+from p2pledger.primitives.errors import InvalidInput, ProofError, StoreError
 
 if TYPE_CHECKING:
     from p2pledger.custodian.member_backup import BackupFolder
@@ -24,7 +27,9 @@ _WHICH = click.option("--backup", "name", metavar="TIME", help="Which backup in 
 @_KEYS
 @click.option("--gateway", "gateways", multiple=True, type=_PATH, help="A gateway's folder. Can be repeated.")
 @click.option(
-    "--keep", type=click.IntRange(1), help="Afterwards, delete all but this many backups. [default: keep all]"
+    "--keep",
+    type=click.IntRange(1),
+    help="Afterwards, delete all but this many backups and the newest complete one. [default: keep all]",
 )
 @click.option(
     "--mib-per-s", type=click.IntRange(1), default=50, show_default=True, help="Maximum speed for the stores."
@@ -40,7 +45,8 @@ def backup(
 ) -> None:
     """Back up this member's node, vault, archives and gateways while they run.
 
-    Use the same folder every time. It contains the member's keys, so protect it as you protect them.
+    Use the same folder every time. It contains the member's keys, so protect it as you protect them. If the
+    backup lacks log lines or records, it is kept, but the exit status is 1.
 
     \b
     Example:
@@ -59,12 +65,22 @@ def backup(
         made = back_up(home, target, [one.resolve() for one in gateways], now_ms(), pace, progress)
     if keep is not None:
         keep_newest(home, target, keep)
-    session.show({"backup": made.folder.name, "height": made.height, "batches": made.batches, "keys": target.keys})
+    shown = {"backup": made.folder.name, "height": made.height, "batches": made.batches, "keys": target.keys}
+    session.show(shown | {"complete": not made.problems, "missing lines": made.missing_lines})
     if not (made.folder / "home" / "keys" / "box.key").exists():
         say("The organisation's keys are not in this home, so the backup lacks them. No record opens without them.")
+    if made.problems:
+        if made.missing_lines:
+            make_node_check_lines(session)
+        kept = [one.name for one in target.fallbacks()]
+        older = f"The older backup {kept[-1]} is kept" if kept else "This folder has no complete backup"
+        raise StoreError(
+            f"the backup is incomplete: {'; '.join(made.problems)}. {older}. Back up again after the repair"
+        )
+    say(f"Backup verified. To rehearse a restore, run 'p2pledger member drill {folder}'.")
     say(
-        f"Backup verified. If you copy it to tape, leave out {target.keys}: an erasure must be able to destroy "
-        f"every copy of those keys. To rehearse a restore, run 'p2pledger member drill {folder}'."
+        f"If you copy it to tape, leave out {target.keys}: an erasure must be able to destroy every copy of those "
+        "keys. The vault cannot be restored without them, so that folder must be at another site (--keys)."
     )
 
 
@@ -73,11 +89,23 @@ def backup(
 @_KEYS
 @_WHICH
 @click.option("--scratch", type=_PATH, help="Where to restore; it needs room for a whole backup. [default: TMPDIR]")
+@click.option(
+    "--node", "nodes", multiple=True, metavar=NODE_FORM, help="Ask this node whether the backup's keys are current."
+)
 @with_session
-def drill(session: CommandContext, folder: Path, keys: Path | None, name: str | None, scratch: Path | None) -> None:
+def drill(
+    session: CommandContext,
+    folder: Path,
+    keys: Path | None,
+    name: str | None,
+    scratch: Path | None,
+    nodes: tuple[str, ...],
+) -> None:
     """Rehearse a restore: restore a backup in FOLDER into a scratch folder, open records, and delete it again.
 
-    The drill needs only the backup. It starts no node, and does not touch the running member.
+    The drill starts no node, and does not touch the running member. It compares the backup's keys with those in the
+    member's home if that is here, and with the chain if you give --node. The exit status is 5 if the backup lacks log
+    lines, records or a current key.
 
     \b
     Example:
@@ -92,13 +120,35 @@ def drill(session: CommandContext, folder: Path, keys: Path | None, name: str | 
 
     source = _backup_folder(folder, keys)
     chosen = source.chosen(name).name
+    if not source.vault_sets():
+        raise InvalidInput(member_backup.no_vault_keys(source))
     if scratch is not None:
         make_folder(scratch)
     with tempfile.TemporaryDirectory(prefix="drill-", dir=scratch) as root, step_progress_bar() as progress:
         member_backup.restore(source, chosen, Path(root), progress)
         found = check_restored(Path(root), session.organisation_keys, progress)
+        problems = [*found.problems, *_key_problems(session, Path(root), nodes)]
     session.show({"backup": chosen, "height": found.height, "batches": found.batches, "records opened": found.opened})
+    if problems:
+        raise ProofError(f"this backup would not restore a working member: {'; '.join(problems)}. Back up again")
     say("The backup can be restored." if found.opened else "The backup can be restored. It has no records to open.")
+
+
+def _key_problems(session: CommandContext, root: Path, nodes: tuple[str, ...]) -> list[str]:
+    """Compare the keys of the home that was restored into `root` with today's."""
+    from p2pledger.custodian.backup_checks import load_copy, outdated_keys, retired_keys
+    from p2pledger.node.genesis.files import card_from_json
+    from p2pledger.node.home.home import Layout, read_text
+
+    copy, file = load_copy(root, session.organisation_keys), Layout(session.home).card
+    is_here = file.is_file() and card_from_json(read_text(file), str(file)).card.organisation == copy.card.organisation
+    problems = list(outdated_keys(root, session.home)) if is_here else []
+    if nodes:
+        connection = Connection(session, copy.layout.genesis, nodes, None, None)
+        problems += connection.ask(copy.keys.node, lambda ledger: retired_keys(copy, ledger))
+    elif not is_here:
+        say("The backup's keys were not compared with today's. To do so, give the member's --home, or --node.")
+    return problems
 
 
 @click.command()
@@ -109,6 +159,8 @@ def drill(session: CommandContext, folder: Path, keys: Path | None, name: str | 
 def restore(session: CommandContext, folder: Path, keys: Path | None, name: str | None) -> None:
     """Restore a backup in FOLDER into a new, empty home, after the old machine was lost.
 
+    If the keys of the vault's backups are lost too, everything but the vault is restored.
+
     \b
     Example:
       p2pledger member restore /mnt/backup --home /var/lib/p2pledger
@@ -117,18 +169,29 @@ def restore(session: CommandContext, folder: Path, keys: Path | None, name: str 
     from p2pledger.custodian import member_backup
 
     source, root = _backup_folder(folder, keys), session.home.absolute()
+    has_vault = bool(source.chosen(name) and source.vault_sets())
+    if keys is not None and not has_vault:
+        raise InvalidInput(f"{member_backup.no_vault_keys(source)}. To restore the rest, leave out --keys")
     with step_progress_bar() as progress:
         member_backup.restore(source, name, root, progress)
     steps = [
-        *member_backup.put_into_service(source, root),
+        *member_backup.put_into_service(source, root, name),
         "Make sure that the old machine is permanently off. Two nodes with one key count as a Byzantine validator.",
         "Run 'p2pledger start --accept-resign-risk' once. Never do this at more than f members at a time.",
-        "When the node has caught up, run 'p2pledger erase recheck', and only then 'p2pledger vault serve'.",
+        "When the node has caught up, run 'p2pledger vault serve'. It repeats the erasures since the backup.",
         "Run 'p2pledger vault repair --restore' to fetch newer records from your replicas, if you have any.",
-        "Run 'p2pledger chain threshold-key refresh', so that the node gets a new key share within minutes.",
+        "If this machine has another address, run 'p2pledger member publish'.",
+        "Run 'p2pledger node lines status --wait', and wait until 'p2pledger doctor' passes. Until then, no other "
+        "member may give up a disk.",
     ]
-    session.show({"backup": source.chosen(name).name, "home": root})
-    say("\n".join(["Restored. Next:", *(f"{number}. {step}" for number, step in enumerate(steps, start=1))]))
+    session.show({"backup": source.chosen(name).name, "home": root, "vault restored": has_vault})
+    if not has_vault:
+        say(
+            f"warning: the vault was NOT restored: {member_backup.no_vault_keys(source)}. In either case, delete "
+            f"{root} and restore again. Otherwise only your replicas or your bucket have the records."
+        )
+    done = "Restored." if has_vault else "Restored, except for the vault."
+    say("\n".join([f"{done} Next:", *(f"{number}. {step}" for number, step in enumerate(steps, start=1))]))
 
 
 def _backup_folder(folder: Path, keys: Path | None) -> "BackupFolder":

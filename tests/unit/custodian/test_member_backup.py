@@ -7,13 +7,17 @@ from contextlib import closing
 from itertools import count
 
 import pytest
+import trio
 
 from p2pledger.client.drafts import Draft
 from p2pledger.custodian.backup import Backups
+from p2pledger.custodian.copy_checks import check_last_backup
 from p2pledger.custodian.daemon import own_store
 from p2pledger.custodian.ingest.seal import prepare_bundle
+from p2pledger.health.identity.membership import OrganisationKeyRotate
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import check_stores
+from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, ConfigError, StoreError
 from p2pledger.records.vault import Vault
 from p2pledger.storage.sign_floor import SignFloor
@@ -22,8 +26,10 @@ from tests.unit.cli.town import run, said
 from tests.unit.custodian.test_ingest import PATIENT_BOX, IngestContext, Patient
 from tests.unit.fhir.samples import bundle
 from tests.unit.node.lone import home_of_one, lone_node
+from tests.unit.node.test_line_store import damage, lived
 
 pytestmark = pytest.mark.slow
+__all__ = ["lived"]
 
 
 @pytest.fixture(scope="module")
@@ -117,7 +123,7 @@ def test_the_drill_fails_for_a_backup_that_would_not_help(home, tmp_path):
     assert "changed or truncated" in member("restore", backups, "--keys", keys, "--home", tmp_path / "new", expect=5)
     assert not list((tmp_path / "new").iterdir())
     shutil.rmtree(home.layout.vault)
-    back_up(home, backups, "--keys", keys)
+    assert "lacks 1 of the 1 record batches" in back_up(home, backups, "--keys", keys, expect=1)
     assert "lacks 1 of the 1 record batches" in member("drill", backups, "--keys", keys, expect=5)
 
 
@@ -141,3 +147,94 @@ def test_a_restored_home_cannot_destroy_a_key_while_its_copy_is_out_of_reach(hom
     with pytest.raises(StoreError, match="out of reach"):
         backups.drop(one)
     assert backups.sets() == [one]
+
+
+def names_in(backups):
+    return sorted(path.name for path in backups.glob("*Z"))
+
+
+def doctor_says(home):
+    return " ".join(one.reason for one in trio.run(check_last_backup, home, None, 0).findings)
+
+
+def test_a_backup_without_all_lines_fails_and_spares_the_last_complete_one(lived, home, tmp_path):
+    home, backups = Home.load(shutil.copytree(lived.layout.root, tmp_path / "lived"), {}), tmp_path / "backups"
+    complete = back_up(home, backups, "--keep", 1)["backup"]
+    damage(home)
+    for _ in range(2):
+        assert f"The older backup {complete} is kept" in back_up(home, backups, "--keep", 1, expect=1)
+        (backups / complete / "verdict.json").unlink(missing_ok=True)  # as release 0.3.0 has left it
+    assert names_in(backups)[0] == complete and len(names_in(backups)) == 2
+    assert "lacks 3 lines" in member("drill", backups, expect=5) and "lacks 3 lines" in doctor_says(home)
+    assert "lacks 3 lines" in said(
+        run("node", "backup", "--to", tmp_path / "node", "--home", home.layout.root, expect=1)
+    )
+    assert "is incomplete" in run("member", "restore", backups, "--home", tmp_path / "new").stderr
+
+    run("node", "resync", "--yes", "--home", home.layout.root)
+    assert [back_up(home, backups, "--keep", 1)["backup"]] == names_in(backups) and not doctor_says(home)
+
+
+def test_a_record_that_the_vault_has_lost_stays_in_the_backups_and_is_restored(home, tmp_path):
+    backups = tmp_path / "backups"
+    back_up(home, backups, "--keep", 1)
+    next(home.layout.vault.glob("objects/*/*")).unlink()
+    for _ in range(2):
+        assert "or parts of them" in back_up(home, backups, "--keep", 1, expect=1)
+    assert len(list((backups / "vault").iterdir())) == 2 and member("drill", backups)["records opened"] == 1
+
+
+def test_backups_go_on_after_a_new_consensus_key_and_the_old_one_is_not_called_good(home, tmp_path):
+    backups, root = tmp_path / "backups", home.layout.root
+    back_up(home, backups)
+    run("node", "new-consensus-key", "--yes", "--home", root)
+    assert "lacks the current keys/consensus.key" in doctor_says(home)
+    home.layout.last_backup.unlink()  # Release 0.3.0 kept no record.
+    assert "lacks the current keys/consensus.key" in doctor_says(home)
+    assert "lacks the current keys/consensus.key" in member("drill", backups, "--home", root, expect=5)
+    assert "were not compared" in run("member", "drill", backups, "--home", tmp_path / "nowhere").stderr
+    back_up(home, backups)
+    assert not doctor_says(home) and member("drill", backups, "--home", root)
+    older = run("member", "restore", backups, "--backup", names_in(backups)[0], "--home", tmp_path / "new")
+    assert "A newer backup has other keys" in older.stderr
+
+
+def test_a_backup_needs_the_rotated_account_key(home, tmp_path):
+    backups, old, new = tmp_path / "backups", home.office().account, SigningKey(bytes(range(32)))
+    back_up(home, backups)
+    with lone_node(home, 1_000_000) as node:
+        node.perform(node.engine.start())
+        operation = OrganisationKeyRotate(new.public, home.office().box.public)
+        draft = Draft.new(home.founding.chain, old.public, 2, node.now.wall_ms + 60_000, [operation], [new.public])
+        node.submit(draft.signed(old).signed(new).transaction())
+    assert "account key has been replaced" in back_up(home, backups, expect=1)
+    home.layout.account_now.write_text(new.seed.hex())
+    home.layout.account_now.chmod(0o600)
+    reason = doctor_says(home)
+    assert "lacks the current keys/account.now" in reason and "keys restore" in reason and "member rekey" in reason
+    back_up(home, backups)
+    assert not doctor_says(home)
+
+
+def test_an_off_site_copy_restores_after_the_site_is_lost(home, tmp_path):
+    site, tape, keys = tmp_path / "site", tmp_path / "tape", tmp_path / "other site"
+    back_up(home, site, "--keys", keys)
+    shutil.copytree(site, tape)
+    for lost in (site, home.layout.root):
+        shutil.rmtree(lost)
+    assert member("restore", tape, "--keys", keys, "--home", tmp_path / "whole")["vault restored"]
+    assert len(list((tmp_path / "whole").glob("vault/manifests/*"))) == 1
+
+    shutil.rmtree(keys)
+    assert "leave out --keys" in member("restore", tape, "--keys", keys, "--home", tmp_path / "rest", expect=2)
+    assert "the vault was NOT restored" in run("member", "restore", tape, "--home", tmp_path / "rest").stderr
+    assert Home.load(tmp_path / "rest", {}).office().box.public == home.card.box and not (tape / "keys").exists()
+
+
+def test_a_backup_deletes_nothing_of_others(home, tmp_path):
+    (tmp_path / "node.partial").mkdir()
+    for name in ("download.partial", "node.partial/notes"):
+        (tmp_path / name).write_text("mine")
+    Backups(home.layout.vault_backups).make(own_store(home), tmp_path, 0)
+    run("node", "backup", "--to", tmp_path / "node", "--home", home.layout.root, expect=2)
+    assert (tmp_path / "download.partial").exists() and (tmp_path / "node.partial/notes").exists()
