@@ -57,6 +57,10 @@ class Overlay(CachingView):
         self.recall(StateCache(self.read))
         return memory
 
+    def changes(self) -> Writes:
+        """Return a copy of the active layer of changes."""
+        return dict(self._active.values)
+
     def freeze(self) -> Writes:
         """Freeze the active layer of changes, start an empty one, and return the frozen changes for writing to disk."""
         assert self._frozen is None, "the layer frozen before is not flushed yet"
