@@ -71,7 +71,7 @@ def create_local(
       p2pledger genesis create-local /tmp/net --members 4
     """
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.node.genesis.ceremony import create_consortium, default_members
+    from p2pledger.node.genesis.ceremony import assign_vault_ports, create_consortium, default_members
 
     chosen = BY_NAME[profile]
     if rules < chosen.rules_min:
@@ -89,10 +89,17 @@ def create_local(
         application=application,
     )
     rows = [
-        {"name": one.name, "home": one.home, "p2p": str(one.p2p), "client": str(one.client), "ops": str(one.ops)}
-        for one in made
+        {
+            "name": one.name,
+            "home": one.home,
+            "p2p": str(one.p2p),
+            "client": str(one.client),
+            "ops": str(one.ops),
+            "vault": str(vault),
+        }
+        for one, vault in zip(made, assign_vault_ports(made, base_port), strict=True)
     ]
-    session.show_all(rows, ["name", "home", "p2p", "client", "ops"])
+    session.show_all(rows, ["name", "home", "p2p", "client", "ops", "vault"])
     say("DEMO ONLY: this machine has seen every member's keys")
     say(f"next: p2pledger start --home {made[0].home}   (and the others, each in its own terminal)")
 

@@ -358,6 +358,22 @@ def create_consortium(
     return created
 
 
+def assign_vault_ports(members: Sequence[CreatedMember], base_port: int) -> list[Address]:
+    """Give each new home's vault service the two ports after its node's, or free ones. Return where they listen.
+
+    The ports get a section of their own, so that a `[vault]` section can still be appended to the file.
+    """
+    if base_port == 0:
+        taken = {address.port for one in members for address in (one.p2p, one.client, one.ops)}
+        ports = [port for port in free_ports(5 * len(members)) if port not in taken]
+    else:
+        ports = [one.ops.port + step for one in members for step in (1, 2)]
+    for member, vault, ops in zip(members, ports[::2], ports[1::2], strict=False):
+        with (member.home / "config.toml").open("a", encoding="utf-8") as file:
+            file.write(f"\n[ports]\n# Where 'p2pledger vault serve' listens.\nvault = {vault}\nvault_ops = {ops}\n")
+    return [Address("127.0.0.1", port) for port in ports[: 2 * len(members) : 2]]
+
+
 def default_members(count: int) -> list[tuple[str, str]]:
     """Return (name, kind) for `count` members: two hospitals, an insurer, an agency, then numbered hospitals."""
     return [DEFAULT_MEMBERS[i] if i < 4 else (f"Hospital {i + 1}", "hospital") for i in range(count)]
@@ -400,7 +416,7 @@ def _addresses(count: int, base: int) -> list[tuple[Address, Address, Address]]:
     if base == 0:
         ports = free_ports(3 * count)
     else:
-        last = base + PORTS_PER_MEMBER * (count - 1) + 2
+        last = base + PORTS_PER_MEMBER * (count - 1) + 4
         if not (base >= 1024 and last <= 65_535):
             raise InvalidInput(
                 f"ports {base} to {last} are outside the range 1024 to 65535; use base port 0 for any free ports"

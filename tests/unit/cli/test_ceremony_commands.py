@@ -213,6 +213,20 @@ def test_a_consortium_with_names_and_kinds(run, tmp_path):
     run("consortium", "create", tmp_path / "other", "--members", "51", expect=2)
 
 
+@pytest.mark.parametrize("base", [0, 9100])
+def test_each_local_member_has_its_own_vault_ports(run, tmp_path, base):
+    shown = run("genesis", "create-local", tmp_path, "--members", "2", "--base-port", base, "--output", "json")
+    rows = json.loads(shown)
+    with (tmp_path / rows[0]["home"] / "config.toml").open("a") as file:
+        file.write("[vault]\ncopies = 1\n")
+    configs = [Home.load(tmp_path / row["home"], {}).config for row in rows]
+    assert [one.vault.listen for one in configs] == [row["vault"] for row in rows]
+    ports = [at.port for one in configs for at in (one.p2p_listen, one.vault_listen, one.vault_ops_listen)]
+    assert len(set(ports)) == 6 and (base == 0 or ports == [9100, 9103, 9104, 9110, 9113, 9114])
+    moved = Home.load(tmp_path / rows[0]["home"], {"P2PLEDGER_VAULT__LISTEN": "0.0.0.0:7000"})
+    assert moved.config.vault.listen == "0.0.0.0:7000"
+
+
 def test_the_home_comes_from_the_environment(run, tmp_path, founded, monkeypatch):
     """--home > P2PLEDGER_HOME."""
     monkeypatch.setenv("P2PLEDGER_HOME", str(tmp_path / "beta"))
