@@ -231,6 +231,37 @@ async def read_records(
     return ReadResult(tuple(opened), tuple(blamed))
 
 
+async def read_unerased(
+    ledger: LedgerClient, source: Source, ticket: Ticket, progress: Progress = silent
+) -> tuple[ReadResult, list[RecordRef]]:
+    """Read an access's whole scope except for erased records, which an old chart index still lists. Return those too.
+
+    Raises like `read_records`, with E_ERASED only if every record is erased.
+    """
+    opened, erased, blamed = list[OpenedRecord](), list[RecordRef](), dict[ValidatorFailure, None]()
+    parts = [ticket.scope]
+    while parts:
+        part = parts.pop()
+        report = partial(_report_part, progress, len(opened) + len(erased), len(ticket.scope))
+        try:
+            result = await read_records(ledger, source, ticket, part, report)
+        except Rejected as error:
+            if error.code is not Code.E_ERASED or len(erased) + 1 == len(ticket.scope):
+                raise
+            if len(part) == 1:
+                erased += part
+            else:  # A refusal does not say which records it is about.
+                parts += part[len(part) // 2 :], part[: len(part) // 2]
+        else:
+            opened += result.records
+            blamed |= dict.fromkeys(result.blamed)
+    return ReadResult(tuple(opened), tuple(blamed)), erased
+
+
+def _report_part(progress: Progress, before: int, total: int, done: int, _: int) -> None:
+    progress(before + done, total)
+
+
 def _report_progress(progress: Progress, before: int, total: int, done: int) -> None:
     progress(before + done, total)
 

@@ -74,7 +74,7 @@ class CommandContext:
         if self.form == "table":
             width = max((len(key) for key in record), default=0)
             for key, value in record.items():
-                click.echo(f"{key:<{width}}  {_cell(value)}".rstrip())
+                click.echo(f"{key:<{width}}  {'none' if value in ([], ()) else _cell(value)}".rstrip())
         else:
             click.echo(_json(record, indent=2 if self.form == "json" else None))
 

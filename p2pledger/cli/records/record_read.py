@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
     from p2pledger.client.ledger import LedgerClient, Receipt
     from p2pledger.health.consent.contracts import AccessRequest
+    from p2pledger.health.records.commitments import RecordRef
     from p2pledger.records.chart_index import ChartIndex
     from p2pledger.records.reader import ReadResult, Source
     from p2pledger.records.tickets import Ticket, Tickets
@@ -177,7 +178,8 @@ def get(
     """Request access to records, then fetch, decrypt and verify them.
 
     Select the records with --class, --record or --all. On stdout, a single record is printed as it is, and several are
-    printed one per line.
+    printed one per line. With --class or --all, records that were erased after the index was made are left out, with
+    a warning.
 
     Exits with status 4 if access is denied or refused. Exits with status 75 if too few validators supplied valid key
     shares; the message names those that did not.
@@ -190,7 +192,7 @@ def get(
     """
     from p2pledger.node.home.home import write_new
     from p2pledger.records.lost_labels import dump
-    from p2pledger.records.reader import RecordMismatch, read_records, tell
+    from p2pledger.records.reader import RecordMismatch, read_records, read_unerased, tell
 
     reader, tickets = connection.persona(), _tickets(connection)
     if access_id is None:
@@ -200,17 +202,19 @@ def get(
         wanted = [ref_of(text) for text in refs] or None
     source = source_of(connection, ticket, vault)
 
-    async def work(ledger: "LedgerClient") -> "ReadResult":
+    async def work(ledger: "LedgerClient") -> "tuple[ReadResult, list[RecordRef]]":
         try:
             with progress_bar("opening") as report:
-                return await read_records(ledger, source, ticket, wanted, report)
+                if refs:
+                    return await read_records(ledger, source, ticket, wanted, report), []
+                return await read_unerased(ledger, source, ticket, report)
         # Put an alert on the chain, so that the patient hears of it whatever the custodian says.
         except RecordMismatch as error:
             await tell(ledger, ticket, error)
             say(f"an integrity alert about record {error.ref} is on the chain")
             raise
 
-    reading = connection.ask(reader.signing, work)
+    reading, erased = connection.ask(reader.signing, work)
     _write_records(reading, folder)
     if proofs_file is not None:
         held = [(one.ref, one.proof) for one in reading.records if one.proof is not None]
@@ -219,6 +223,11 @@ def get(
         tickets.forget(ticket.access_id)
     for blame in reading.blamed:
         say(f"warning: {blame}")
+    if erased:
+        say(
+            f"warning: {counted(len(erased), 'record in the index has', 'records in the index have')} been erased: "
+            f"{', '.join(map(str, erased))}. Ask the custodian for a new index ('record index')"
+        )
     say(f"{counted(len(reading.records), 'record,', 'records, each')} as committed on the chain")
 
 
