@@ -4,9 +4,8 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-import trio
-
 from p2pledger.client.feed import Notice
+from p2pledger.client.fresh import fresh_state, has_operation
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.contracts.arguments import encode_arguments, encode_key, with_field_names
 from p2pledger.contracts.checker import check
@@ -20,7 +19,6 @@ from p2pledger.health.identity.organisation_proposals import decode_numbers
 from p2pledger.primitives.errors import Declined, InvalidInput, ProofError, Rejected
 from p2pledger.primitives.ids import Height
 
-CHECKPOINT_WAIT_S = 10.0
 """How long to wait for a checkpoint that proves a recent change, before returning the value at the last one."""
 
 
@@ -110,15 +108,9 @@ async def follow_events(
 
 
 async def _recent_state(ledger: LedgerClient, key: bytes) -> tuple[Height, bytes | None]:
-    """Return a proven value like `LedgerClient.state`, but wait for the next checkpoint if the node has a newer one."""
-    height, value = await ledger.state(key)
-    latest = await ledger.current(key)
-    if value != latest:
-        tip, deadline = (await ledger.status()).height, trio.current_time() + CHECKPOINT_WAIT_S
-        while value != latest and height < tip and trio.current_time() < deadline:
-            await trio.sleep(0.1)
-            height, value = await ledger.state(key)
-    return height, value
+    """Return the newest proven value. One that the node still has will do while the chain is stalled."""
+    found = await ledger.state(key)
+    return found if found[1] is not None and found[1] == await ledger.current(key) else await fresh_state(ledger, key)
 
 
 async def fetch_encoded_program(ledger: LedgerClient, digest: bytes) -> bytes:
@@ -158,7 +150,7 @@ async def open_contract(ledger: LedgerClient, name: str) -> Contract:
 async def propose(ledger: LedgerClient, name: str, change: changes.Change) -> Receipt:
     """Propose a change. Raise InvalidInput with the reason, before sending anything, if it is impossible."""
     catalogue.check_name(name)
-    if not await ledger.can(ContractPropose):
+    if not await has_operation(ledger, ContractPropose):
         raise InvalidInput("contracts need protocol version 3; see 'p2pledger chain upgrade status'")
     known = {keys.deployment(name): (await _recent_state(ledger, keys.deployment(name)))[1]}
     if (before := catalogue.deployment_of(name, known)) is not None:

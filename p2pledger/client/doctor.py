@@ -22,6 +22,7 @@ LAG_HEIGHTS = 64
 CAUGHT_HEIGHTS = 10_000
 """`doctor` reports a validator's equivocation for this many blocks after the chain has recorded it."""
 _SETTINGS_REMEDY = "if this is not intended, correct that node's config.toml and run 'p2pledger node reload' there"
+_CUT_OFF_REMEDY = "the chain is advancing without this node; check its network and its peer-to-peer port"
 _COMMON = frozenset({ProblemKind.QUORUM_MISSING, ProblemKind.CHAIN_STANDS, ProblemKind.CHAIN_TIME_AHEAD})
 """Problems that are attributed to the whole consortium, unless some node reports that the chain is making progress."""
 _ABOUT: Mapping[str, str] = {
@@ -203,6 +204,8 @@ class ConsortiumDiagnosis:
                     "open its peer-to-peer port; if it has moved, run 'p2pledger member publish' in its home",
                     reporters,
                 )
+            elif member is not None and best.problem.kind == ProblemKind.QUORUM_MISSING:
+                yield DoctorFinding(member, best.reason, _CUT_OFF_REMEDY, reporters)
             else:
                 yield DoctorFinding(member, best.reason, best.problem.remedy, reporters)
 

@@ -6,6 +6,7 @@ from functools import cached_property
 from typing import Protocol, overload
 
 from p2pledger.chain.member_names import NamedMember
+from p2pledger.client.fresh import lasting_state
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Organisation
@@ -43,7 +44,7 @@ async def later_members(ledger: LedgerClient) -> list[LaterMember]:
     founders = {card.organisation for card in ledger.founding.genesis.cards}
     found = []
     for identifier in (await ledger.organisations()).keys() - founders:
-        _, data = await ledger.state(state_keys.organisation(identifier))
+        _, data = await lasting_state(ledger, state_keys.organisation(identifier))
         if data is not None:
             one = decode(Organisation, data, STATE_VALUE_BYTES_MAX)
             found.append(LaterMember(one.id, one.name, one.account, one.box))

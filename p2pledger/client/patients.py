@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from p2pledger import rules
+from p2pledger.client.fresh import has_operation
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import decode_consent
@@ -101,7 +102,7 @@ async def supports_enrolment(ledger: LedgerClient) -> bool:
 
 async def require_enrolment(ledger: LedgerClient, action: str) -> None:
     """Raise InvalidInput, saying that `action` needs an upgrade, unless the chain has protocol version 3."""
-    if not await supports_enrolment(ledger):
+    if not await has_operation(ledger, PatientEnrol):
         raise InvalidInput(
             f"{action} needs protocol version 3, and this chain has an earlier one. Its members can upgrade it with "
             "'p2pledger chain upgrade propose'"

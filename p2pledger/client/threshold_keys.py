@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from p2pledger.client.fresh import fresh_checkpoint, fresh_state, lasting_state
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health import state_keys
 from p2pledger.health.access.contracts import decode_access
@@ -49,7 +50,7 @@ async def of_epoch(ledger: LedgerClient, key_epoch: int) -> ActiveKey | None:
 async def standing(ledger: LedgerClient) -> ThresholdKeyStatus:
     """Fetch the status of the threshold keys. Only members may ask. Raises the errors of `LedgerClient.state`."""
     height, epoch, active = await newest(ledger)
-    table = await newest_table(ledger)
+    table = await _table_named(ledger, (await ledger.state(state_keys.NEWEST_TABLE))[1])
     candidates = [CeremonyId(epoch + 1, 0, 0)]
     if active is not None:
         candidates.append(CeremonyId(epoch, active.key.share_epoch + 1, 0))
@@ -89,6 +90,7 @@ async def audit_releases(
     if the access has expired from the state. Raises the errors of `LedgerClient.state` and `LedgerClient.log`.
     """
     audited = []
+    await fresh_checkpoint(ledger)  # An access or a report that an old proof lacks would look like misconduct.
     for access_id, count in sorted(entries.items()):
         _, decided = await ledger.state(state_keys.access(access_id))
         _, said = await ledger.state(state_keys.released(access_id, validator))
@@ -108,14 +110,17 @@ async def audit_releases(
 
 async def deposit_table(ledger: LedgerClient, number: int) -> DepositTable:
     """Return a proven table of deposit keys. Raises Unavailable if the last checkpoint does not have it."""
-    height, data = await ledger.state(state_keys.deposit_table(number))
+    height, data = await lasting_state(ledger, state_keys.deposit_table(number))
     if data is None:
         raise Unavailable(f"checkpoint {height} has no deposit table {number} yet; ask again after the next one")
     return decode_table(data)
 
 
 async def newest_table(ledger: LedgerClient) -> DepositTable | None:
-    """Return the newest table of deposit keys at the last checkpoint, or None. Any registered identity may ask."""
-    _, value = await ledger.state(state_keys.NEWEST_TABLE)
+    """Return the newest table of deposit keys, or None. Any registered identity may ask. Raises Stale."""
+    return await _table_named(ledger, (await fresh_state(ledger, state_keys.NEWEST_TABLE))[1])
+
+
+async def _table_named(ledger: LedgerClient, value: bytes | None) -> DepositTable | None:
     number = deposits.decode_number(value)
     return await deposit_table(ledger, number) if number else None

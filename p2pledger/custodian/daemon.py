@@ -10,7 +10,7 @@ import os
 import re
 import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import AbstractAsyncContextManager, closing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
@@ -26,6 +26,9 @@ from p2pledger import __version__
 from p2pledger.chain.address_book import AddressBook, Contact
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.client.epochs import Epochs
+from p2pledger.client.fresh import Stale, fresh_checkpoint
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.erasure_recheck import ErasureRepeater
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.service.access_scopes import AccessScopes
 from p2pledger.custodian.service.database import Tables
@@ -74,6 +77,8 @@ _OTHER_FILES = 128
 RETRY_S = 5.0
 MEMBERS_EVERY_S = 60.0
 """How often to refresh the member list. Members can join, leave or replace their nodes at any time."""
+RECHECK_S_MAX = 30.0
+"""How long the service reports that it is not ready while it repeats erasures. No reader gets an erased record."""
 FETCHES_MAX = 4
 """How many readers' records are loaded concurrently. Other readers wait."""
 
@@ -213,6 +218,7 @@ class VaultProcess:
         self._node = node
         self.replicas = replicas = replicas_of(home, vault)
         self.reload_members()
+        self._erasures = ErasureRepeater(node, vault, replicas)
         self._records = RecordService(vault, replicas, node.judge, self._note)
         self._own = OwnRecords(vault, self._current, node.now_ms)
         self._tell, self._alarms = trio.open_memory_channel[IntegrityAlert](ALARMS_MAX)
@@ -271,6 +277,7 @@ class VaultProcess:
                     raise ConfigError(
                         f"vault.listen = {str(listen)!r} cannot be listened on: {error.strerror or error}"
                     ) from error
+                nursery.start_soon(self._erasures.run)
                 nursery.start_soon(self._raise_alarms)
                 nursery.start_soon(self._follow_members)
                 nursery.start_soon(self._follow_address_book)
@@ -289,10 +296,11 @@ class VaultProcess:
                 log.info("vault_started", version=__version__, **ports)
                 nursery.start_soon(run_watchdog)
                 task_status.started(ports)
+                ready_s = trio.current_time() + RECHECK_S_MAX
                 while True:
-                    self.board.post(
-                        HealthFacts({"listening": True, "room": self._has_room()}, {"version": __version__})
-                    )
+                    is_checked = self._erasures.has_tried or trio.current_time() > ready_s
+                    checks = {"listening": True, "room": self._has_room(), "erasures": is_checked}
+                    self.board.post(HealthFacts(checks, {"version": __version__}))
                     await trio.sleep(POST_EVERY_S)
 
     async def _update_failover_replicas(self) -> None:
@@ -474,6 +482,18 @@ def committed_roots(home: Home, most: int | None = None, custodian: bytes | None
             return dict(islice(own, most))
     finally:
         state.close()
+
+
+async def require_fresh_state(ledger: LedgerClient, home: Home) -> None:
+    """Raise Stale unless the home's state store, which `committed_roots` reads, has every transaction so far."""
+    checkpoint = await fresh_checkpoint(ledger)
+    if home.state.is_dir():
+        with closing(LmdbStateStore(home.state, home.founding.chain, home.map_size)) as state:
+            if (height := state.height()) < checkpoint:
+                raise Stale(
+                    f"this home's state is of height {height}, and the chain has changed up to height {checkpoint}; "
+                    "try again when its node has caught up"
+                )
 
 
 def note_audit(home: Home, findings: Sequence[Finding], now_ms: int) -> None:

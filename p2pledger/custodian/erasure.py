@@ -15,7 +15,6 @@ rewriting a manifest cannot restore what another order erased. All calls block, 
 import secrets
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain as chain_of
 from pathlib import Path
@@ -24,9 +23,10 @@ from typing import Annotated, TypeVar
 from msgspec import Meta
 
 from p2pledger.client.encryption import seal_to
+from p2pledger.client.fresh import fresh_checkpoint, fresh_state
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.plurals import counted
-from p2pledger.custodian.backup import Backups
+from p2pledger.custodian.backup import Backups, BackupSet
 from p2pledger.fhir.identity import may_be_same_source
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Organisation
@@ -48,7 +48,7 @@ from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused,
 from p2pledger.primitives.ids import U64, Bytes16, Bytes32, ChainId, Millis, Signature
 from p2pledger.records.manifest import Manifest, copies_of, open_record, seal_manifest
 from p2pledger.records.vault import Vault, names_of
-from p2pledger.storage.files import create_private, make_private_folder, read_private, sync_folder
+from p2pledger.storage.files import create_private, make_private_folder, put_private, read_private, sync_folder
 from p2pledger.threshold.capsule import CAPSULE_BYTES_MAX, check_capsule
 from p2pledger.vault.objects import ObjectStore, is_content
 from p2pledger.wallet.keyring import Custodian, Patient
@@ -156,14 +156,13 @@ def parts_of(refs: Collection[RecordRef], sizes: Callable[[bytes], int]) -> tupl
 async def proven_erasure(ledger: LedgerClient, erase_id: bytes) -> Erasure:
     """Fetch a decided erasure request with its proof, so that nothing is destroyed on an unverified reply.
 
-    Only members may call this. Raises Unavailable if the last checkpoint does not include the decision yet.
+    Only members may call this. Raises Unavailable if the request is not decided yet, or Stale.
     """
-    height, data = await ledger.state(state_keys.erasure(erase_id))
+    height, data = await fresh_state(ledger, state_keys.erasure(erase_id))
     found = None if data is None else decode_erasure(data)
     if found is None or found.decided is None:
         raise Unavailable(
-            f"erasure {erase_id.hex()} is not decided at checkpoint {height}: if it has been decided since, try "
-            "again after the next checkpoint"
+            f"erasure {erase_id.hex()} is not decided at checkpoint {height}: run 'erase decide' first, and try again"
         )
     return found
 
@@ -224,7 +223,7 @@ def sign_order(order: EraseOrder, store: ObjectStore, chain: ChainId, custodian:
 
 async def account_of(ledger: LedgerClient, organisation: bytes) -> bytes:
     """Return an organisation's proven account key. Only members may call this. Raises Rejected(E_NOT_FOUND)."""
-    height, data = await ledger.state(state_keys.organisation(organisation))
+    height, data = await fresh_state(ledger, state_keys.organisation(organisation))
     if data is None:
         raise Rejected(Code.E_NOT_FOUND, f"no organisation {organisation.hex()} at checkpoint {height}")
     return decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX).account
@@ -348,7 +347,11 @@ def erase_in_backups(order: EraseOrder, store: ObjectStore, backups: Backups, no
 
     Yields the name of each step. Raises StoreError.
     """
-    affected = backups.affected(store, order.batches)
+    return replace_backups(backups.affected(store, order.batches), store, backups, now_ms)
+
+
+def replace_backups(affected: Sequence[BackupSet], store: ObjectStore, backups: Backups, now_ms: int) -> Iterator[str]:
+    """Make a new backup of the store, then destroy the `affected` ones. Yields and raises like `erase_in_backups`."""
     if affected and not _is_newest_clean(affected, backups):
         fresh = backups.make(store, Path(affected[-1].folder), now_ms)
         yield f"new backup {fresh.set_id.hex()}"
@@ -373,29 +376,43 @@ def remains(order: EraseOrder, stores: Sequence[ObjectStore]) -> list[bytes]:
 
 
 async def erased_parts(ledger: LedgerClient, batches: Collection[bytes]) -> list[ErasedPart]:
-    """Return which records of these batches are erased, verified by proof. Only members may call this."""
-    found = []
+    """Return which records of these batches are erased by now, verified by proof. Only members may call this.
+
+    Raises Stale.
+    """
+    found, checkpoint = [], await fresh_checkpoint(ledger)
     for batch_id in batches:
-        _, data = await ledger.state(state_keys.erased(batch_id))
+        height, data = await ledger.state(state_keys.erased(batch_id))
+        if height < checkpoint:  # Another node has answered.
+            _, data = await fresh_state(ledger, state_keys.erased(batch_id))
         if data is not None:
-            gone = decode(ErasedOf, data, limits.STATE_VALUE_BYTES_MAX)
-            indices = () if gone.is_whole else tuple(gone.indices())
-            found.append(ErasedPart(Bytes16(batch_id), indices))
+            found.append(erased_part(batch_id, data))
     return found
 
 
+def erased_part(batch_id: bytes, data: bytes) -> ErasedPart:
+    """Decode the state value under `state_keys.erased`."""
+    gone = decode(ErasedOf, data, limits.STATE_VALUE_BYTES_MAX)
+    return ErasedPart(Bytes16(batch_id), () if gone.is_whole else tuple(gone.indices()))
+
+
 def recheck(house: "ErasureContext", parts: Mapping[ErasedPart, Patient]) -> int:
-    """Delete erased records that a replica or an old backup brought back, and return the number of objects deleted.
+    """Call `erase_again`, and return the number of objects deleted."""
+    return len(erase_again(house, parts))
+
+
+def erase_again(context: "ErasureContext", parts: Mapping[ErasedPart, Patient]) -> list[bytes]:
+    """Delete erased records that a replica or an old backup brought back, and return the names of their objects.
 
     Raises like `carry_out`.
     """
-    vault, custodian = house.vault, house.custodian
-    names = [name for name in _names_in(vault, custodian.box, house.chain, parts) if vault.store.has(name)]
+    vault, custodian = context.vault, context.custodian
+    names: list[bytes] = [one for one in _names_in(vault, custodian.box, context.chain, parts) if vault.store.has(one)]
     for name in names:
         vault.store.delete(name)
     for part, patient in parts.items():
         _seal_without(part, vault, custodian, patient)
-    return len(names)
+    return names
 
 
 # Orders and reports in the home
@@ -435,6 +452,24 @@ class ErasureFiles:
             raise InvalidInput(f"erasure {others[0]} is not finished here: run and certify it first")
         create_private(self._path(order.erase_id, "order"), encode(order))
 
+    def set_aside(self, erase_id: bytes, make: Callable[[], EraseOrder]) -> None:
+        """Store the order of an erasure whose records are about to be deleted before the erasure has begun here."""
+        if self.order(erase_id) is None and self.order_set_aside(erase_id) is None:
+            create_private(self._path(erase_id, "aside"), encode(make()))
+
+    def order_set_aside(self, erase_id: bytes) -> EraseOrder | None:
+        """Return the order that `set_aside` has stored, if any. Raises StoreError."""
+        return self._read(EraseOrder, self._path(erase_id, "aside"))
+
+    def note_returned(self, manifest_hash: bytes) -> None:
+        """Remember a manifest that has come back with erased records, to recognise the backups that contain it."""
+        put_private(self._path(manifest_hash, "returned"), b"")
+        sync_folder(self._root)
+
+    def returned(self) -> set[bytes]:
+        """Return the hashes that `note_returned` has stored."""
+        return {bytes.fromhex(path.stem) for path in self._root.glob("*.returned")}
+
     def report(self, erase_id: bytes) -> EraseReport | None:
         """Return an erasure's report if it has been carried out. Raises StoreError."""
         return self._read(EraseReport, self._path(erase_id, "report"))
@@ -445,8 +480,8 @@ class ErasureFiles:
 
     def finish(self, erase_id: bytes) -> None:
         """Delete an erasure order, which is no longer needed once the chain has the deletion certificate."""
-        with suppress(FileNotFoundError):
-            self._path(erase_id, "order").unlink()
+        for kind in ("aside", "order"):
+            self._path(erase_id, kind).unlink(missing_ok=True)
         sync_folder(self._root)
 
     def _path(self, erase_id: bytes, kind: str) -> Path:
@@ -486,7 +521,8 @@ def carry_out(asked: Erasure, house: ErasureContext, patient: Patient, now_ms: i
         return
     order = house.papers.order(erase_id)
     if order is None:
-        order = make_order(house.vault, house.custodian.box, house.chain, asked)
+        order = house.papers.order_set_aside(erase_id)
+        order = order or make_order(house.vault, house.custodian.box, house.chain, asked)
         house.papers.begin(order)
         yield "order"
     steps = []

@@ -52,6 +52,7 @@ async def unreachable_validators(ledger: LedgerClient) -> list[DoctorFinding]:
             await ledger.status(node)
             reached.add(node.key)
 
+    await ledger.update_epochs()
     await ledger.find_validators()
     async with trio.open_nursery() as nursery:
         for node in ledger.share_nodes:

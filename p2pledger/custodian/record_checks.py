@@ -1,7 +1,7 @@
 """Find out whether a doctor could open one of this member's records now (`p2pledger doctor`).
 
 `client/doctor.py` diagnoses the chain. These checks cover what a read needs besides: a member that is not suspended,
-its key share, its vault service, the stored records and their replicas. They also report missing or old backups.
+its vault service, the stored records and their replicas. They also report missing or old backups.
 """
 
 from collections.abc import Iterator, Mapping
@@ -11,11 +11,12 @@ from functools import partial
 import trio
 
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.client.threshold_keys import newest
+from p2pledger.client.plurals import counted
 from p2pledger.custodian import reader_checks
 from p2pledger.custodian.backup import Backups
 from p2pledger.custodian.checkup import Checkup
 from p2pledger.custodian.daemon import committed_roots, own_store, replicas_of
+from p2pledger.custodian.erasure_recheck import returned_parts
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Organisation
 from p2pledger.node.home.home import Home, load_seed
@@ -25,7 +26,6 @@ from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
 from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
 from p2pledger.records.vault import Vault
 from p2pledger.storage.home_lock import holder_of
-from p2pledger.storage.share_files import ShareFiles
 
 SAMPLE = 8
 """The number of record batches that are tried. `vault audit` is the thorough check."""
@@ -55,11 +55,12 @@ async def check_records(home: Home, ledger: LedgerClient | None, now_ms: int) ->
     else:
         if roots and ledger is not None:
             await _check_readers(health, home, ledger)
+            await _check_erasures(health, home, ledger)
     return health
 
 
 async def _check_readers(health: Checkup, home: Home, ledger: LedgerClient) -> None:
-    """Follow a reader's path. Firewalls may treat this machine differently, so what is out of reach is only a note."""
+    """Follow a reader's path. What is out of reach from here is a note; `release_checks` fails if too much is."""
     try:
         published = await reader_checks.own_publication(home, ledger)
         if published is not None and published.node == home.node:
@@ -69,12 +70,20 @@ async def _check_readers(health: Checkup, home: Home, ledger: LedgerClient) -> N
         health.note(f"the addresses that readers use were not checked: {error}", "run 'p2pledger doctor' again later")
 
 
+async def _check_erasures(health: Checkup, home: Home, ledger: LedgerClient) -> None:
+    try:
+        if back := await returned_parts(ledger, home, Vault(own_store(home), home.office().box)):
+            reason = f"erased records have come back into {counted(len(back), 'batch', 'batches')} of its vault"
+            health.fail(reason, "run 'p2pledger erase recheck'")
+    except P2PLedgerError as error:
+        health.note(f"its vault was not compared with the erasures: {error}", "run 'p2pledger doctor' again later")
+
+
 async def _check_on_chain(health: Checkup, home: Home, ledger: LedgerClient) -> None:
     reason = "the nodes did not answer in time"
     with trio.move_on_after(_ANSWER_S):
         try:
-            if await _is_in_good_standing(health, home, ledger):
-                await _check_share(health, home, ledger)
+            await _check_standing(health, home, ledger)
             return
         except Rejected as error:
             if error.code is Code.E_ROLE:
@@ -83,7 +92,7 @@ async def _check_on_chain(health: Checkup, home: Home, ledger: LedgerClient) -> 
             reason = str(error)
         except P2PLedgerError as error:
             reason = str(error)
-    health.note(f"its account and key share were not checked: {reason}", "run 'p2pledger doctor' again later")
+    health.note(f"its account was not checked: {reason}", "run 'p2pledger doctor' again later")
 
 
 _NOT_ACCEPTED = (
@@ -92,33 +101,16 @@ _NOT_ACCEPTED = (
 )
 
 
-async def _is_in_good_standing(health: Checkup, home: Home, ledger: LedgerClient) -> bool:
+async def _check_standing(health: Checkup, home: Home, ledger: LedgerClient) -> None:
     data = await ledger.current(state_keys.organisation(home.card.organisation))
     if data is None:
-        return False
+        return
     found = decode(Organisation, data, STATE_VALUE_BYTES_MAX)
     if not found.is_active:
         remedy = "once the cause is cleared, the other members can run 'p2pledger member resume'"
         health.fail("it is suspended, so neither it nor its staff can request or record anything", remedy)
     elif found.account != SigningKey(load_seed(home.layout.account_present)).public:
         health.fail("this home has an outdated account key", f"copy the current key to {home.layout.account_now}")
-    return not health.findings
-
-
-async def _check_share(health: Checkup, home: Home, ledger: LedgerClient) -> None:
-    _, _, active = await newest(ledger)
-    if active is None or all(one.node != home.node for one in ledger.epochs.charters.newest.validators.members):
-        return
-    key = active.key
-    names = map(str, ShareFiles(home.layout.shares, home.founding.chain, home.node).names())
-    shares = [tuple(map(int, name.split("-")[1:3])) for name in names if name.startswith("share-")]
-    # A newer share replaces the proven one before the next checkpoint shows it.
-    if not any(epoch == key.key_epoch and sharing >= key.share_epoch for epoch, sharing in shares):
-        health.fail(
-            f"its node has no share of the threshold key; readers need {key.threshold} of the {key.holders} shares",
-            "run 'p2pledger chain threshold-key refresh' while all validators are running. If too few shares are left "
-            "for that, create a new key with 'chain threshold-key create --new-key', and run 'record reseal --all'",
-        )
 
 
 async def _check_service(health: Checkup, home: Home) -> None:

@@ -14,7 +14,10 @@ from p2pledger.threshold.one_time import ONE_TIME_BYTES_MAX
 
 
 class CountShares(Record, frozen=True, tag=240):
-    """Have the node ask the validators which key shares they hold. Members only. Reply: ShareCountsReply."""
+    """Have the node ask the validators which key shares they hold. Reply: ShareCountsReply.
+
+    Only members and validators' nodes may ask.
+    """
 
     id: U64
 
@@ -24,6 +27,8 @@ class ShareCountsReply(Record, frozen=True, tag=241):
 
     id: U64
     counts: tuple[ShareCount, ...]
+    new_key_failures: U64
+    """How many attempts to generate the next threshold key have failed, if the last one was recent."""
 
 
 class ProbeShare(Record, frozen=True, tag=242):

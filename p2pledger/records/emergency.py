@@ -20,6 +20,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from p2pledger.client.encryption import decrypt, encrypt, new_key, seal_to
+from p2pledger.client.fresh import fresh_state
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.plurals import counted
 from p2pledger.health import state_keys
@@ -172,7 +173,7 @@ class EmergencyStore:
         path = self._folder / "capsules" / capsule.pid.hex()
         if path.exists() and read_capsule(read_private(path, _FILE_BYTES_MAX)).made_ms > capsule.made_ms:
             raise InvalidInput(f"a newer capsule (emergency summary) of patient {capsule.pid.hex()} is already stored")
-        height, value = await ledger.state(state_keys.identity(capsule.pid))
+        height, value = await fresh_state(ledger, state_keys.identity(capsule.pid))
         identity = None if value is None else decode(Identity, value, limits.STATE_VALUE_BYTES_MAX)
         if identity is None or identity.kind != "patient" or identity.key != capsule.patient:
             raise ProofError(

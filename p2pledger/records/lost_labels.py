@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
+from p2pledger.client.fresh import fresh_checkpoint
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.plurals import counted
 from p2pledger.health import state_keys
@@ -85,6 +86,7 @@ async def compare(ledger: LedgerClient, held: Sequence[Held]) -> list[VersionCom
     Only the patient and members may query the chain for this. Raises ProofError if a record is not in its batch, and
     Rejected(E_NOT_FOUND) if the chain does not have the batch.
     """
+    await fresh_checkpoint(ledger)  # A version or a log line that an old proof lacks would change the verdict.
     chain = _Chain(ledger)
     histories: dict[tuple[bytes, int], dict[int, Held]] = {}
     for ref, proof in held:

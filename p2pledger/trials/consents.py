@@ -7,6 +7,7 @@ consent card in a file named after the participant, such as `P-017.json`.
 from collections.abc import Mapping
 from pathlib import Path
 
+from p2pledger.client.fresh import fresh_state
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.policies import chosen_templates
 from p2pledger.health import state_keys
@@ -41,7 +42,7 @@ async def withdrawn(ledger: LedgerClient, cards: Mapping[str, ConsentCard], time
     """
     found = set()
     for participant, card in cards.items():
-        _, data = await ledger.state(state_keys.consent(card.pid, card.consent_id))
+        _, data = await fresh_state(ledger, state_keys.consent(card.pid, card.consent_id))
         if data is None:
             raise ProofError(f"the consent of {participant} is not on the chain; if it is new, try again in a minute")
         consent = decode_consent(data)

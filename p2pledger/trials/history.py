@@ -10,6 +10,7 @@ from typing import TypeVar
 
 from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.genesis import GENESIS_BYTES_MAX, VerifiedGenesis, parse_genesis
+from p2pledger.client.fresh import fresh_proof
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.verify import check_final, check_history, check_value, state_root_at
 from p2pledger.consensus.epoch_change import EpochChangeProof
@@ -60,7 +61,7 @@ class StudyHistory:
 
 async def fetch_study_history(ledger: LedgerClient, study: bytes) -> StudyEvidence:
     """Fetch a study's whole history with proofs. Raise Rejected(E_NOT_FOUND) if the study is unknown."""
-    first = await ledger.proven(state_keys.study(study))
+    first = await fresh_proof(ledger, state_keys.study(study))
     if first.value is None:
         raise Rejected(
             Code.E_NOT_FOUND, f"the last checkpoint has no study {study.hex()}; if it is new, try again in a minute"

@@ -2,8 +2,7 @@
 
 from dataclasses import dataclass
 
-import trio
-
+from p2pledger.client.fresh import fresh_state
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.patients import merged_statuses, require_enrolment
 from p2pledger.client.time_display import moment
@@ -14,9 +13,6 @@ from p2pledger.wallet.claim_codes import ClaimCode, wrap
 from p2pledger.wallet.identities import OpenAs, known, with_first_boxes
 from p2pledger.wallet.keyring import Wallet, WalletFile
 
-_CHECKPOINT_WAIT_S = 5.0
-"""How long to wait for a checkpoint that proves a code which the desk has only just issued."""
-_POLL_S = 0.25
 _REFUSALS = {
     Code.E_DUP: (
         "this wallet already has a record at this hospital. If both records are yours, ask the hospital to merge them "
@@ -66,11 +62,9 @@ async def claim_record(open_as: OpenAs, file: WalletFile, code: ClaimCode) -> Cl
 async def _look_up(ledger: LedgerClient, code: ClaimCode) -> IssuedCode:
     """Return what the code was issued for, verified. Raises InvalidInput if the chain does not know it."""
     await require_enrolment(ledger, "claiming a record")
-    for _ in range(int(_CHECKPOINT_WAIT_S / _POLL_S)):
-        _, data = await ledger.state(state_keys.claim_code(code.signing.public))
-        if data is not None:
-            return decode_code(data)
-        await trio.sleep(_POLL_S)
+    _, data = await fresh_state(ledger, state_keys.claim_code(code.signing.public))
+    if data is not None:
+        return decode_code(data)
     raise InvalidInput(
         "the chain does not know this code. If you have just been given it, try again in a minute. Otherwise check "
         "that you are using the hospital's consortium, or ask for a new code"

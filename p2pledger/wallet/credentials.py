@@ -19,6 +19,7 @@ from joserfc import jws, jwt
 from joserfc.errors import JoseError
 from joserfc.jwk import OKPKey
 
+from p2pledger.client.fresh import fresh_state
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health import state_keys
 from p2pledger.health.identity.credentials import Credential
@@ -152,7 +153,7 @@ async def verify_credential(ledger: LedgerClient, token: str, now_ms: int) -> St
         raise Rejected(Code.E_CREDENTIAL, f"{said.subject} does not work for {issuer}")
     if person.is_deactivated:
         raise Rejected(Code.E_SUSPENDED, f"{said.subject} is suspended, or its key is revoked")
-    height, data = await ledger.state(state_keys.credential(said.subject.id, said.role))
+    height, data = await fresh_state(ledger, state_keys.credential(said.subject.id, said.role))
     held = None if data is None else decode(Credential, data, limits.STATE_VALUE_BYTES_MAX)
     if held is None or held.licence_commit != commitment(token):
         raise Rejected(Code.E_COMMIT_MISMATCH, f"checkpoint {height} does not have this credential of {said.subject}")

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
+from p2pledger.client.fresh import fresh_state, lasting_state
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health import state_keys
 from p2pledger.health.identity.did import Did
@@ -109,7 +110,7 @@ async def _resolve_once(ledger: LedgerClient, did: Did) -> ResolvedDid | None:
 
 
 async def _read(ledger: LedgerClient, key: bytes, kind: type[R]) -> tuple[Height, R | None]:
-    height, data = await ledger.state(key)
+    height, data = await (lasting_state if kind is KeyPeriod else fresh_state)(ledger, key)
     return height, None if data is None else decode(kind, data, limits.STATE_VALUE_BYTES_MAX)
 
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import TypeAlias, get_args
 
+from p2pledger.client.fresh import require_tip
 from p2pledger.client.ledger import AccountRole, LedgerClient, Receipt
 from p2pledger.client.patients import merged_statuses, visible_status
 from p2pledger.health import state_keys
@@ -151,6 +152,9 @@ async def rotate(open_as: OpenAs, file: WalletFile, organisations: Sequence[byte
 async def _standing(open_as: OpenAs, persona: Persona) -> AccountRole:
     async with open_as(persona.signing) as ledger:
         standing = await ledger.whoami()
+        if standing.role == STRANGER:  # A rotation that skips an identity would leave it with a discarded key.
+            await require_tip(ledger)
+            standing = await ledger.whoami()
     return standing if standing.role != STRANGER else AccountRole(STRANGER, None)
 
 

@@ -76,6 +76,7 @@ class PatientLogExport:
 
         Raise Rejected(E_NOT_FOUND) if the last checkpoint does not contain the patient.
         """
+        from p2pledger.client.fresh import lasting_state
         from p2pledger.health import state_keys
         from p2pledger.health.identity.directory import Identity
         from p2pledger.primitives import limits
@@ -83,7 +84,7 @@ class PatientLogExport:
 
         if self.connection.wallet_file is not None:
             return self.connection.persona().organisation
-        height, value = await ledger.state(state_keys.identity(self.pid))
+        height, value = await lasting_state(ledger, state_keys.identity(self.pid))
         if value is None:
             raise Rejected(
                 Code.E_NOT_FOUND, f"patient {self.pid.hex()} is not registered as of the checkpoint at height {height}"

@@ -108,13 +108,14 @@ def show(connection: Connection, pid: bytes, did: bytes) -> None:
 
     Only members can run this command.
     """
+    from p2pledger.client.fresh import fresh_state
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.health import state_keys
     from p2pledger.health.consent.proxies import decode_proxy
     from p2pledger.primitives.ids import Height
 
     async def work(ledger: LedgerClient) -> tuple[Height, bytes | None]:
-        return await ledger.state(state_keys.proxy(pid, did))
+        return await fresh_state(ledger, state_keys.proxy(pid, did))
 
     height, data = connection.ask(connection.signer(), work)
     if data is None:

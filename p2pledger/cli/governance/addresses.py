@@ -40,6 +40,7 @@ def publish(connection: Connection, host: str | None, withdraw: bool, **given: s
           --gateway fhir.city.example:443
     """
     from p2pledger.chain.addresses import Addresses, Endpoint
+    from p2pledger.client.fresh import has_operation
     from p2pledger.execution.addresses import AddressesPublish
 
     home = connection.home()
@@ -55,7 +56,7 @@ def publish(connection: Connection, host: str | None, withdraw: bool, **given: s
     addresses = Addresses(**{service: Endpoint.parse(text) for service, text in texts.items()})
 
     async def work(ledger: "LedgerClient") -> None:
-        if not await ledger.can(AddressesPublish):
+        if not await has_operation(ledger, AddressesPublish):
             raise InvalidInput(
                 "publishing addresses needs protocol version 3 (see 'p2pledger chain upgrade status'). Until then, "
                 "give your addresses to the other members, who list them in their settings"

@@ -4,6 +4,7 @@ from typing import Any
 
 from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.output import say
+from p2pledger.client.fresh import has_operation
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.members import Membership
 from p2pledger.client.time_display import moment
@@ -38,7 +39,7 @@ def propose_action(connection: Connection, action: Action) -> None:
     """Propose an action, or vote for it if another member has proposed it, and say what happens next."""
 
     async def work(ledger: LedgerClient) -> Receipt:
-        if not await ledger.can(OrganisationPropose):
+        if not await has_operation(ledger, OrganisationPropose):
             raise InvalidInput(
                 "proposing this needs protocol version 3. On this chain, write a draft instead: add --to FILE, and "
                 "--with NAME for each member that will sign it"

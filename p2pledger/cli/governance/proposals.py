@@ -1,5 +1,6 @@
 """`p2pledger proposal`: make and list proposals, show what each is waiting for, and vote on them."""
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -14,7 +15,7 @@ from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Mapping
 
     from p2pledger.client.ledger import LedgerClient, Receipt
     from p2pledger.client.members import Membership, ProposalProgress
@@ -53,9 +54,15 @@ def list_proposals(connection: Connection) -> None:
       p2pledger proposal list
     """
     from p2pledger.cli.common.clock import now_ms
+    from p2pledger.cli.governance.share_guard import shortages
 
-    found = fetch_membership(connection)
-    connection.session.show_all(open_proposals(found, now_ms()), ["number", "change", "by", "waits for", "open until"])
+    async def work(ledger: "LedgerClient") -> "tuple[Membership, dict[int, str]]":
+        found = await _membership(ledger)
+        return found, await shortages(ledger, found)
+
+    found, short = connection.ask(connection.organisation().account, work)
+    rows = open_proposals(found, now_ms(), short)
+    connection.session.show_all(rows, ["number", "change", "by", "waits for", "open until"])
     if found.following is not None:
         say(f"the next epoch begins at height {found.following.first}; no other proposal can be adopted until then")
 
@@ -139,8 +146,20 @@ async def _membership(ledger: "LedgerClient") -> "Membership":
         raise
 
 
+async def _fresh_membership(ledger: "LedgerClient") -> "Membership":
+    """Like `_membership`, for commands that act on it. Raise Stale if it may lack a change or a proposal."""
+    from p2pledger.client.fresh import fresh_state
+    from p2pledger.execution import keys
+
+    with suppress(Rejected):  # `_membership` explains the refusal.
+        await fresh_state(ledger, keys.ADOPTED)
+        await fresh_state(ledger, keys.BOARD)
+    return await _membership(ledger)
+
+
 def propose(connection: Connection, change: "Callable[[Membership], Change]") -> None:
     """Propose a change on behalf of this home's organisation, and tell the user what happens next."""
+    from p2pledger.cli.governance.share_guard import guard_shares
     from p2pledger.client.members import lost_by
     from p2pledger.execution.governance import ProposalMade, Propose, ProposeParameters
     from p2pledger.execution.proposals import ExtendedParametersChange, following, is_own
@@ -149,12 +168,13 @@ def propose(connection: Connection, change: "Callable[[Membership], Change]") ->
     own = connection.home().card.organisation
 
     async def work(ledger: "LedgerClient") -> "tuple[Membership, int, bool, LostShares]":
-        found = await _membership(ledger)
+        found = await _fresh_membership(ledger)
         wanted = change(found)
         # Check locally first, to get a full error message instead of the chain's refusal code.
         following(wanted, found.present, found.present.first)
         warn_of_change(ledger.founding, found.present, wanted)
         lost = await lost_by(ledger, found, wanted)
+        await guard_shares(ledger, found, wanted, lost)
         try:
             receipt = await ledger.submit(
                 ProposeParameters(wanted.parameters)
@@ -212,7 +232,9 @@ def _why_duplicate(found: "Membership", wanted: "Change") -> str:
 
 def _warn_about_lost_shares(found: "Membership", lost: "LostShares") -> None:
     """Tell the user which keys and records must be shared again before the change can take effect."""
-    if lost.joint_keys:
+    from p2pledger.health.threshold_key.share_reports import FROM_VERSION
+
+    if lost.joint_keys and found.present.rules < FROM_VERSION:
         say(
             "the change waits until the validators have reshared the threshold key, which they do automatically "
             "after each change"
@@ -226,15 +248,17 @@ def _warn_about_lost_shares(found: "Membership", lost: "LostShares") -> None:
 
 
 def _vote(connection: Connection, number: int, agrees: bool) -> None:
+    from p2pledger.cli.governance.share_guard import guard_shares
     from p2pledger.cli.governance.tx import show_receipt
     from p2pledger.execution.governance import CastVote
 
     async def work(ledger: "LedgerClient") -> "Receipt":
-        found = await _membership(ledger)  # This raises a clear error if the chain does not support proposals.
+        found = await _fresh_membership(ledger)  # This raises a clear error if the chain does not support proposals.
         for change in (one.change for one in found.open if agrees and one.number == number):
             warn_of_change(ledger.founding, found.present, change)
             if deepens_tree(found.present, change):
                 say(f"{DEEPER_TREE_WARNING}. Until then, you can take your vote back with 'proposal reject {number}'")
+            await guard_shares(ledger, found, change, found.lost[number])
         try:
             return await ledger.submit(CastVote(number, agrees))
         except Refused as refusal:
@@ -245,18 +269,18 @@ def _vote(connection: Connection, number: int, agrees: bool) -> None:
     show_receipt(connection, connection.ask(connection.organisation().account, work).executed)
 
 
-def open_proposals(found: "Membership", time_ms: int) -> list[dict[str, Any]]:
-    """Return a row for each open proposal."""
+def open_proposals(found: "Membership", time_ms: int, short: "Mapping[int, str] | None" = None) -> list[dict[str, Any]]:
+    """Return a row for each open proposal. `short` says, by number, which key shares a proposal lacks."""
     from p2pledger.cli.contracts import display
     from p2pledger.cli.governance.organisation_proposals import proposal_row
 
-    rows = [_row(found, proposal, time_ms) for proposal in found.open]
+    rows = [_row(found, proposal, time_ms, (short or {}).get(proposal.number)) for proposal in found.open]
     rows += [proposal_row(found, proposal, time_ms) for proposal in found.about_organisations]
     rows += [display.proposal_row(found, proposal, time_ms) for proposal in found.about_contracts]
     return sorted(rows, key=lambda row: row["number"])
 
 
-def _row(found: "Membership", proposal: "Proposal", time_ms: int) -> dict[str, Any]:
+def _row(found: "Membership", proposal: "Proposal", time_ms: int, shortage: str | None) -> dict[str, Any]:
     from p2pledger.client.members import waiting
     from p2pledger.rules import two
 
@@ -265,13 +289,17 @@ def _row(found: "Membership", proposal: "Proposal", time_ms: int) -> dict[str, A
         "number": proposal.number,
         "change": describe_change(found, proposal.change),
         "by": found.name(proposal.organisation),
-        "waits for": _waits_for(found, wait, time_ms, found.lost.get(proposal.number)),
+        "waits for": _waits_for(found, wait, time_ms, found.lost.get(proposal.number), shortage),
         "open until": "its time is over" if time_ms > wait.until_ms else moment(wait.until_ms),
     }
 
 
-def _waits_for(found: "Membership", wait: "ProposalProgress", time_ms: int, lost: "LostShares | None") -> str:
+def _waits_for(
+    found: "Membership", wait: "ProposalProgress", time_ms: int, lost: "LostShares | None", shortage: str | None
+) -> str:
     """Describe the next thing that a proposal is waiting for, and who can provide it."""
+    from p2pledger.health.threshold_key.share_reports import FROM_VERSION
+
     if not wait.nodes:
         return "nothing: another change has made it impossible"
     if wait.due_ms is None:
@@ -279,7 +307,9 @@ def _waits_for(found: "Membership", wait: "ProposalProgress", time_ms: int, lost
         return f"{votes}; not heard from {_names(found, wait.undecided) or 'nobody'}"
     if time_ms < wait.due_ms:
         return f"the notice period to end, {moment(wait.due_ms)}"
-    if lost is not None and lost.joint_keys:
+    if shortage is not None:
+        return f"key shares: {shortage}"
+    if lost is not None and lost.joint_keys and found.present.rules < FROM_VERSION:
         return "new shares of the threshold key, which the nodes create automatically"
     if lost is not None and lost.records:
         return f"'record reseal' by {_names(found, lost.records)}: {counted(sum(lost.records.values()), 'record')}"

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from p2pledger.chain.receipt import Executed
     from p2pledger.client.drafts import Draft
     from p2pledger.client.ledger import LedgerClient, Receipt
+    from p2pledger.client.organisations import KeyedMember
     from p2pledger.primitives.codec import Record
     from p2pledger.primitives.crypto import SigningKey
     from p2pledger.primitives.ids import AccountKey
@@ -70,6 +71,12 @@ def sign(connection: Connection, draft: Path, target: Path | None) -> None:
 
     signed = read
     for key in keys_for(connection, read):
+        if key.public not in read.signers and connection.wallet_file is None:
+            raise InvalidInput(
+                "this organisation's account key is neither the sender nor a cosigner of the draft. If the draft is "
+                "meant for you, it names a key that you have replaced: have its author create it again with --node, or "
+                f"add '--sponsor-key {key.public.hex()}' to 'identity register'"
+            )
         signed = signed.signed(key)
     write_draft(signed, target)
     say(f"signed by {len(signed.signers) - len(signed.missing)} of {len(signed.signers)}")
@@ -240,22 +247,31 @@ def draft_nonce_offsets(drafts: int) -> list[int]:
 
 
 async def account_of(ledger: "LedgerClient", member: "NamedMember") -> "AccountKey":
-    """Return a member's account key as of the last checkpoint, or from its member card if there is no checkpoint."""
+    """Return a member's current account key. Raise Stale."""
     from p2pledger.chain.genesis import Card
+    from p2pledger.client.fresh import fresh_state
     from p2pledger.health import state_keys
     from p2pledger.health.identity.directory import Organisation
     from p2pledger.primitives import limits
     from p2pledger.primitives.codec import decode
 
-    try:
-        _, data = await ledger.state(state_keys.organisation(member.organisation))
-    except Unavailable:
-        data = None
+    _, data = await fresh_state(ledger, state_keys.organisation(member.organisation))
     if data is not None:
         return decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX).account
     if isinstance(member, Card):
         return member.account
     raise Unavailable(f"no checkpoint proves the account of {member.name!r} yet: try again soon")
+
+
+def current_account(connection: Connection, member: "KeyedMember") -> "AccountKey":
+    """Return a member's account key from the chain or, with a warning if no node answers, from its card."""
+    if not connection.node_texts and (connection.genesis_file is not None or not connection.session.home.is_dir()):
+        return member.account
+    try:
+        return connection.ask(connection.anybody(), lambda ledger: account_of(ledger, member))
+    except Unavailable as error:
+        say(f"warning: the draft names the first key of {member.name}, which may have been replaced since: {error}")
+        return member.account
 
 
 def write_draft(draft: "Draft", target: Path | None) -> None:

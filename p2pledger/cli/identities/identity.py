@@ -41,7 +41,7 @@ def identity() -> None:
 )
 @click.option("--kind", type=click.Choice(KINDS), default="patient", show_default=True, help="What to register as.")
 @click.option(
-    "--sponsor-key", type=Hex(32), help="The organisation's account key. [default: from the genesis or the nodes]"
+    "--sponsor-key", type=Hex(32), help="The organisation's account key. [default: from the nodes, or else the genesis]"
 )
 @click.option("--attestation", type=Hex(32), help="A commitment to the record of the identity check. [default: random]")
 @click.option(
@@ -73,18 +73,19 @@ def register(
           --organisation "City Hospital" --to register.draft
     """
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.cli.governance.tx import write_draft
+    from p2pledger.cli.governance.tx import current_account, write_draft
     from p2pledger.client.drafts import Draft
     from p2pledger.primitives.ids import AccountKey, Millis, Nonce
     from p2pledger.wallet.consents import register_identity
 
     founding = connection.founding()
-    persona = replace(connection, at=organisation or connection.at).persona()
+    at = replace(connection, at=organisation or connection.at)
+    persona = at.persona()
     sponsor = _with_keys(founding.genesis.cards, persona)
     if sponsor is None and sponsor_key is None:
         sponsor = _with_keys(connection.members().later, persona)
     name = persona.organisation.hex() if sponsor is None else sponsor.name
-    account = sponsor.account if sponsor_key is None and sponsor is not None else sponsor_key
+    account = current_account(at, sponsor) if sponsor_key is None and sponsor is not None else sponsor_key
     if account is None:
         raise InvalidInput(f"no node knows organisation {name}. Pass its account key with --sponsor-key")
     operation = register_identity(persona, kind, attestation)
@@ -340,7 +341,7 @@ def rekey(
     Your employer and the witness sign the draft with 'tx sign'. The new wallet remembers your existing id.
     """
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.cli.governance.tx import write_draft
+    from p2pledger.cli.governance.tx import current_account, write_draft
     from p2pledger.client.drafts import Draft
     from p2pledger.health.identity.stolen_keys import IdentityRekey
     from p2pledger.primitives.ids import Millis, Nonce
@@ -353,7 +354,8 @@ def rekey(
     file = at.wallet_to_change()
     persona = file.keep(file.wallet.known_as(sponsor.organisation, subject)).wallet.at(sponsor.organisation)
     operation = IdentityRekey(subject, persona.account, persona.box.public)
-    expires, cosigners = Millis(now_ms() + valid_ms), [sponsor.account, connection.card(witness).account]
+    cosigners = [current_account(at, member) for member in (sponsor, connection.card(witness))]
+    expires = Millis(now_ms() + valid_ms)
     draft = Draft.new(founding.chain, persona.account, Nonce(_FIRST), expires, [operation], cosigners)
     write_draft(draft.signed(persona.signing), target)
     say(

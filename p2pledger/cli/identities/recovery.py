@@ -1,5 +1,6 @@
 """`p2pledger wallet recovery`: replace a lost wallet, with the approval of the guardians and after a delay."""
 
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -241,7 +242,7 @@ def _draft_beyond_veto(
     connection: Connection, asked: "RecoveryRequest", operations: "list[RecoveryStart]", target: Path | None
 ) -> None:
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.cli.governance.tx import write_draft
+    from p2pledger.cli.governance.tx import current_account, write_draft
     from p2pledger.client.drafts import Draft
     from p2pledger.primitives.ids import Millis, Nonce
 
@@ -252,9 +253,8 @@ def _draft_beyond_veto(
     persona = connection.wallet().at(custodian.organisation)
     _require_own_key(persona.account, operation.key)
     expires = Millis(now_ms() + 12 * 3_600_000)
-    draft = Draft.new(
-        connection.founding().chain, persona.account, Nonce(_FIRST), expires, [operation], [custodian.account]
-    )
+    cosigners = [current_account(replace(connection, at=custodian.organisation.hex()), custodian)]
+    draft = Draft.new(connection.founding().chain, persona.account, Nonce(_FIRST), expires, [operation], cosigners)
     write_draft(draft.signed(persona.signing), target)
     say(
         f"next: {custodian.name} checks the person's identity and runs 'tx sign' and then 'tx submit', before "

@@ -34,6 +34,7 @@ def hand_over(connection: Connection, successor: str, target: Path, yes: bool, g
       p2pledger member hand-over "Lakeside Hospital" --to city.handover
     """
     from p2pledger.cli.node.resync import step_progress_bar
+    from p2pledger.custodian.daemon import require_fresh_state
     from p2pledger.custodian.handover import write_handover
 
     home, chosen = connection.home(), connection.organisation_id(successor)
@@ -42,6 +43,7 @@ def hand_over(connection: Connection, successor: str, target: Path, yes: bool, g
 
     async def work(ledger: "LedgerClient") -> "Organisation":
         await _require_transferable(ledger, home)
+        await require_fresh_state(ledger, home)
         return await _active_organisation(ledger, chosen)
 
     found = connection.ask(connection.organisation().account, work)
@@ -76,7 +78,7 @@ def take_over(connection: Connection, file: Path, root: Path, listen: str) -> No
           --listen 0.0.0.0:7433
     """
     from p2pledger.cli.node.resync import step_progress_bar
-    from p2pledger.custodian.daemon import committed_roots
+    from p2pledger.custodian.daemon import committed_roots, require_fresh_state
     from p2pledger.custodian.handover import open_all, taking_over
 
     if not file.exists():
@@ -84,6 +86,7 @@ def take_over(connection: Connection, file: Path, root: Path, listen: str) -> No
     own = connection.home()
     with step_progress_bar() as progress, taking_over(file, own, root, _settings(own, listen), progress) as new:
         connection.ask(connection.organisation().account, lambda ledger: _require_transferable(ledger, new))
+        connection.ask(connection.organisation().account, lambda ledger: require_fresh_state(ledger, own))
         roots = committed_roots(own, custodian=new.card.organisation)
         if roots is None:
             raise ConfigError("this home has no chain to check the records against; run this beside your node")
@@ -103,11 +106,12 @@ def take_over(connection: Connection, file: Path, root: Path, listen: str) -> No
 
 async def _require_transferable(ledger: "LedgerClient", home: "Home") -> None:
     """Raise InvalidInput unless this home has the current keys of an active organisation without a validator."""
+    from p2pledger.client.fresh import has_operation
     from p2pledger.execution.addresses import AddressesPublish
     from p2pledger.node.home.home import load_seed
     from p2pledger.primitives.crypto import SigningKey
 
-    if not await ledger.can(AddressesPublish):
+    if not await has_operation(ledger, AddressesPublish):
         raise InvalidInput("a handover needs protocol version 3, in which readers find a vault that has moved")
     found = await _active_organisation(ledger, home.card.organisation)
     if (found.name, found.account) != (home.card.name, SigningKey(load_seed(home.layout.account_present)).public):
@@ -118,12 +122,13 @@ async def _require_transferable(ledger: "LedgerClient", home: "Home") -> None:
 
 
 async def _active_organisation(ledger: "LedgerClient", identifier: bytes) -> "Organisation":
+    from p2pledger.client.fresh import fresh_state
     from p2pledger.health import state_keys
     from p2pledger.health.identity.directory import Organisation
     from p2pledger.primitives.codec import decode
     from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
 
-    _, data = await ledger.state(state_keys.organisation(identifier))
+    _, data = await fresh_state(ledger, state_keys.organisation(identifier))
     if data is None:
         raise InvalidInput(f"the chain has no organisation {identifier.hex()}")
     found = decode(Organisation, data, STATE_VALUE_BYTES_MAX)

@@ -54,7 +54,8 @@ def init(session: CommandContext, name: str, kind: str, organisation: str | None
     say(f"the home of {name} is in {session.home}. Back up {layout.keys} now, and keep the backup offline")
     if layout.office != layout.keys:
         say(f"the organisation's own keys are in {layout.office}. Back them up, too")
-    say("next: send the card above to the member that assembles the genesis")
+    say("next, to found a consortium: send the card above to the member that assembles the genesis")
+    say("or, to join one that is running: run 'node join' with its genesis, and send the card to any member")
 
 
 @click.command("init-replacement")
@@ -96,19 +97,27 @@ def init_replacement(session: CommandContext, member_card: Path, card_path: Path
     help="Also write the member card to this file.",
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--anyway", is_flag=True, help="Erase the key even if the consortium could not adopt a new one now.")
 @with_session
-def new_consensus_key(session: CommandContext, card_path: Path | None, yes: bool) -> None:
+def new_consensus_key(session: CommandContext, card_path: Path | None, yes: bool, anyway: bool) -> None:
     """Replace this home's consensus key, and print the new member card.
 
     Stop the node first. The old key is erased, so the node cannot vote until the new card is on the chain. If the
     member is still a validator, submit the card with 'member replace', which needs no vote. Otherwise, use 'member
     admit'.
+
+    The command first checks that the other validators can adopt the new key without this node's vote.
     """
     from p2pledger.node.genesis.ceremony import card_to_json
     from p2pledger.node.home.home import write_new
     from p2pledger.node.keys.key_erasure import renew_consensus_key
+    from p2pledger.node.keys.key_renewal import check_renewal
+    from p2pledger.storage.home_lock import exclusive_lock
 
     home = session.load_home()
+    if not anyway:
+        with exclusive_lock(home.layout.lock):
+            check_renewal(home)
     if not yes and not click.confirm(
         "This node will not vote until the members have its new card. Continue?", err=True
     ):

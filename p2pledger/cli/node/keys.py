@@ -129,7 +129,7 @@ def _is_current_account(connection: Connection, card: "Card", account: "SigningK
     say("these words do not belong to the key on the member card; checking on the chain whether their key replaced it")
 
     async def work(ledger: "LedgerClient") -> bool:
-        return (await ledger.whoami()).role == "organisation" and await account_of(ledger, card) == account.public
+        return await account_of(ledger, card) == account.public
 
     return connection.ask(account, work)
 
@@ -190,6 +190,7 @@ def rotate(connection: Connection) -> None:
     If the command is interrupted, run it again; it notices when the chain already has the new key. The original key
     stays in the home, because the genesis refers to it.
     """
+    from p2pledger.client.fresh import require_tip
     from p2pledger.health.identity.membership import OrganisationKeyRotate
     from p2pledger.node.home.home import load_seed
     from p2pledger.primitives.crypto import SigningKey
@@ -204,6 +205,7 @@ def rotate(connection: Connection) -> None:
     operation = OrganisationKeyRotate(AccountKey(coming.public), organisation.custodian.box.public)
 
     async def is_current(ledger: "LedgerClient") -> bool:
+        await require_tip(ledger)
         return (await ledger.whoami()).role == "organisation"
 
     async def work(ledger: "LedgerClient") -> int:

@@ -9,7 +9,9 @@ from p2pledger.cli.common.connection import Connection, vault_of, with_connectio
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
+from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
+from p2pledger.primitives.errors import Rejected, Unavailable
 
 if TYPE_CHECKING:
     from p2pledger.custodian.backup import Backups, BackupSet
@@ -85,12 +87,22 @@ def check(connection: Connection, set_id: bytes, folder: Path | None) -> None:
 def restore(connection: Connection, set_id: bytes, folder: Path | None) -> None:
     """Restore the backup SET into the home's vault.
 
-    Manifests in the set replace those in the vault. Run 'erase recheck' afterwards.
+    Manifests in the set replace those in the vault. Records that were erased after the backup are then deleted
+    again. If no node can tell which those are, run 'erase recheck' later.
     """
+    from p2pledger.cli.records.erase import recheck_now
+
     backups = _backups(connection)
     files = backups.restore(_found(backups, set_id, folder), _store(connection))
     connection.session.show({"set": set_id, "files": files})
-    say("restored. Next: run 'p2pledger erase recheck' to delete any records that were erased after this backup")
+    try:
+        done = recheck_now(connection)
+    except (Unavailable, Rejected) as error:
+        say(f"restored, but erased records may have come back: {error}. Next: run 'p2pledger erase recheck'")
+        return
+    say(f"restored, without erased records: {counted(done.deleted, 'object')} deleted again")
+    for failure in done.failures:
+        say(f"warning: {failure}")
 
 
 def _found(backups: "Backups", set_id: bytes, folder: Path | None) -> "BackupSet":

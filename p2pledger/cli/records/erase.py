@@ -1,5 +1,6 @@
 """`p2pledger erase`: carry out and certify erasures, and show their progress. See also `erase_request`."""
 
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,7 +19,8 @@ if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
     from p2pledger.custodian.backup import Backups
     from p2pledger.custodian.erasure import EraseOrder, EraseReport, ErasureContext, ErasureFiles
-    from p2pledger.health.records.erasure import ErasedPart, Erasure
+    from p2pledger.custodian.erasure_recheck import Rechecked
+    from p2pledger.health.records.erasure import Erasure
     from p2pledger.wallet.keyring import Patient
 
 
@@ -51,10 +53,14 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
     If the command is interrupted, run it again. Deleted data stays in the free pages of the node's stores until they
     are compacted, so either use --compact or run 'p2pledger node compact' later.
     """
+    import trio
+
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.cli.identities.guardian import cards_in
     from p2pledger.custodian.erasure import carry_out, proven_erasure, sign_order
+    from p2pledger.custodian.erasure_recheck import LOCK
     from p2pledger.custodian.ingest.commit import patient_of
+    from p2pledger.custodian.service.locks import ServiceLocks
     from p2pledger.node.home.home import write_new
     from p2pledger.primitives.codec import encode
 
@@ -72,8 +78,13 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
     if asked.status == "refused":
         raise InvalidInput(f"erasure {erase_id.hex()} was refused: there is nothing to delete")
     context = _erasure_context(connection)
-    for step in carry_out(asked, context, patient, now_ms()):
-        say(f"done: {step}")
+
+    async def delete() -> None:
+        async with ServiceLocks(connection.home().layout.office_tables).hold(LOCK):
+            for step in carry_out(asked, context, patient, now_ms()):
+                say(f"done: {step}")
+
+    trio.run(delete)
     order = context.papers.order(erase_id)
     if order is not None:
         _erase_copies(connection, context, order)
@@ -179,21 +190,28 @@ def certify(connection: Connection, erase_id: bytes) -> None:
 @erase.command("recheck")
 @with_connection
 def recheck(connection: Connection) -> None:
-    """After restoring a backup, delete any erased records that came back with it."""
-    from p2pledger.custodian.erasure import erased_parts
-    from p2pledger.custodian.erasure import recheck as delete_again
-    from p2pledger.custodian.ingest.commit import patient_of
+    """Delete any erased records that a restore has brought back, from the vault, its backups and its replicas.
 
-    context = _erasure_context(connection)
-    batches = list(context.vault.batches())
+    The vault service does this by itself when it starts. Exits with status 75 if no node can prove which records are
+    erased by now, or if a backup or a replica is out of reach.
+    """
+    done = recheck_now(connection)
+    connection.session.show(
+        {"batches": done.batches, "with erased records": done.affected, "deleted again": done.deleted}
+    )
+    if done.failures:
+        raise Unavailable(f"the vault itself is clean, but {'; '.join(done.failures)}")
 
-    async def work(ledger: "LedgerClient") -> "dict[ErasedPart, Patient]":
-        parts = await erased_parts(ledger, batches)
-        return {part: await patient_of(ledger, context.vault.manifest(part.batch_id).pid) for part in parts}
 
-    parts = connection.ask(connection.organisation().account, work)
-    deleted = delete_again(context, parts)
-    connection.session.show({"batches": len(batches), "with erased records": len(parts), "deleted again": deleted})
+def recheck_now(connection: Connection) -> "Rechecked":
+    """Repeat the chain's erasures in this home."""
+    from p2pledger.custodian.daemon import replicas_of
+    from p2pledger.custodian.erasure_recheck import recheck_vault
+
+    home, organisation = connection.home(), connection.organisation()
+    vault = vault_of(connection, organisation)
+    work = partial(recheck_vault, home=home, vault=vault, replicas=replicas_of(home, vault), is_thorough=True)
+    return connection.ask(organisation.account, work)
 
 
 @erase.command("status")
@@ -264,11 +282,9 @@ def holder(connection: Connection, name: str, leave: bool) -> None:
 
 
 def _erasure_context(connection: Connection) -> "ErasureContext":
-    from p2pledger.custodian.erasure import ErasureContext
+    from p2pledger.custodian.erasure_recheck import erasure_context
 
-    organisation = connection.organisation()
-    vault, chain = vault_of(connection, organisation), connection.founding().chain
-    return ErasureContext(vault, chain, organisation.custodian, backups_of(connection), _erasure_files(connection))
+    return erasure_context(connection.home(), vault_of(connection, connection.organisation()))
 
 
 def backups_of(connection: Connection) -> "Backups":

@@ -89,6 +89,7 @@ def box_of(connection: Connection, asking: "Persona", custodian: bytes) -> bytes
     """Return a custodian's encryption key: from its member card in the genesis, or from the chain if it
     joined later.
     """
+    from p2pledger.client.fresh import fresh_state
     from p2pledger.health import state_keys
     from p2pledger.health.identity.directory import Organisation
     from p2pledger.primitives import limits
@@ -99,7 +100,7 @@ def box_of(connection: Connection, asking: "Persona", custodian: bytes) -> bytes
             return card.box
 
     async def work(ledger: "LedgerClient") -> bytes:
-        _, data = await ledger.state(state_keys.organisation(custodian))
+        _, data = await fresh_state(ledger, state_keys.organisation(custodian))
         if data is None:
             raise Unavailable(f"organisation {custodian.hex()} is not in a checkpoint yet. Try again soon")
         return decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX).box
@@ -176,7 +177,7 @@ def _decider(connection: Connection) -> "ErasureDecider":
     from p2pledger.custodian.erasure_versions import ErasurePlans
 
     vault, plans = vault_of(connection, connection.organisation()), ErasurePlans(connection.session.home / "erasures")
-    return ErasureDecider(vault, plans, lambda sent: submit(connection, *sent), partial(erasures_of, connection))
+    return ErasureDecider(vault, plans, lambda sent: submit(connection, *sent), partial(_all_erasures, connection))
 
 
 def _say_next_steps(erase_id: bytes, further: "Sequence[EraseLetter]") -> None:
@@ -217,8 +218,19 @@ def erasures_of(connection: Connection, pid: bytes | None) -> "list[Erasure]":
     return connection.ask(connection.signer(), work)
 
 
+def _all_erasures(connection: Connection, pid: bytes | None) -> "list[Erasure]":
+    """Fetch erasure requests like `erasures_of`, from a node that cannot have missed one."""
+    from p2pledger.client.fresh import require_tip
+
+    async def work(ledger: "LedgerClient") -> "list[Erasure]":
+        await require_tip(ledger)
+        return await ledger.erasures(pid)
+
+    return connection.ask(connection.signer(), work)
+
+
 def _pending_request(connection: Connection, erase_id: bytes) -> "Erasure":
-    for one in erasures_of(connection, None):
+    for one in _all_erasures(connection, None):
         if one.request.erase_id == erase_id:
             return one
     raise Rejected(Code.E_NOT_FOUND, f"no request {erase_id.hex()} is waiting for a decision; see 'erase status'")

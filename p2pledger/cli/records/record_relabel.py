@@ -85,10 +85,11 @@ def relabel(connection: Connection, pid: bytes | None, withhold: bool, renew: bo
 
 def _supports_versions(connection: Connection) -> bool:
     """Ask the nodes whether the chain's protocol version supports record versions."""
+    from p2pledger.client.fresh import has_operation
     from p2pledger.health.records.versions import RecordSupersede
 
     async def work(ledger: "LedgerClient") -> bool:
-        return await ledger.can(RecordSupersede)
+        return await has_operation(ledger, RecordSupersede)
 
     return connection.ask(connection.organisation().account, work)
 
@@ -97,7 +98,7 @@ def _renew(
     connection: Connection, vault: "Vault", people: "Sequence[bytes]", found: "Sequence[Relabelled]", also_less: bool
 ) -> None:
     is_released = any(one.entry.capsule is not None for one in found)
-    renewed = _commit_interrupted(connection, vault, people)
+    renewed = _commit_interrupted(connection, vault, people, found)
     renewed |= _new_versions(connection, vault, found, also_less, one_time=False, without_release=not is_released)
     say(
         f"{counted(sum(renewed.values()), 'record has a new version', 'records have new versions')} with the current "
@@ -105,8 +106,13 @@ def _renew(
     )
 
 
-def _commit_interrupted(connection: Connection, vault: "Vault", people: "Sequence[bytes]") -> dict[bytes, int]:
-    """Commit new versions that an interrupted run left in the vault. Return the number of records in each batch."""
+def _commit_interrupted(
+    connection: Connection, vault: "Vault", people: "Sequence[bytes]", found: "Sequence[Relabelled]"
+) -> dict[bytes, int]:
+    """Commit new versions that an interrupted run left in the vault. Return the number of records in each batch.
+
+    Also finish any interrupted ingest of the `found` records, because only a committed record can get a new version.
+    """
     from p2pledger.custodian.daemon import replicas_of
     from p2pledger.custodian.ingest.commit import commit_missing
 
@@ -114,10 +120,13 @@ def _commit_interrupted(connection: Connection, vault: "Vault", people: "Sequenc
     sizes = {one.batch_id: len(one.entries) for pid in people for one in vault.chart(pid) if one.change == "relabelled"}
 
     async def work(ledger: "LedgerClient") -> dict[bytes, int]:
-        committed = await commit_missing(ledger, vault, sizes, replicas_of(connection.home(), vault))
-        return {batch_id: sizes[batch_id] for batch_id in committed}
+        committed = await commit_missing(ledger, vault, batches, replicas_of(connection.home(), vault))
+        for batch_id in sorted(committed.keys() - sizes.keys()):
+            say(f"committed batch {batch_id.hex()}, whose ingest had been interrupted")
+        return {batch_id: sizes[batch_id] for batch_id in committed if batch_id in sizes}
 
-    return connection.ask(custodian.account, work) if sizes else {}
+    batches = {*sizes, *(one.batch.batch_id for one in found)}
+    return connection.ask(custodian.account, work) if batches else {}
 
 
 def _undeposited(
@@ -231,7 +240,7 @@ def reseal(
         found = [one for each in people for one in with_shares(vault, each)]
     else:
         found = [one for each in people for one in with_one_time_secrets(vault, each, table)]
-    renewed = _commit_interrupted(connection, vault, people)
+    renewed = _commit_interrupted(connection, vault, people, found)
     first = None if months is None else months[0]
     renewed |= _new_versions(connection, vault, found, True, one_time=one_time, without_release=False, excluding=first)
     if one_time:

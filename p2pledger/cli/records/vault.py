@@ -166,10 +166,14 @@ def audit(connection: Connection, sample: int) -> None:
       p2pledger vault audit --sample 200
     """
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.daemon import committed_batches, note_audit
+    from p2pledger.custodian.daemon import committed_batches, note_audit, require_fresh_state
 
     home = connection.home()
     ours = home_vault(connection, home)
+    try:
+        connection.ask(connection.anybody(), partial(require_fresh_state, home=home))
+    except Unavailable as error:
+        say(f"warning: the audit cannot detect the loss of the newest batches: {error}")
     committed = committed_batches(home)
     if committed is None:
         say("this home has no state store, so the audit cannot detect missing batches")

@@ -5,6 +5,7 @@ from functools import partial
 
 import trio
 
+from p2pledger.client.fresh import fresh_state, lasting_state
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.plurals import counted
 from p2pledger.client.threshold_keys import newest_table
@@ -29,13 +30,15 @@ async def patient_of(ledger: LedgerClient, pid: bytes, box: bytes | None = None)
     """Return the patient with the box key that the chain proves. Only members may ask.
 
     A new patient can be proven only from the next checkpoint on. Until then `box`, from the patient card, is used.
-    Raises InvalidInput if the card has a different key than the chain or the pid is not a patient's, and
-    Rejected(E_NOT_FOUND) if the chain does not know the patient and no `box` is given.
+    Raises InvalidInput if the card has a different key than the chain or the pid is not a patient's,
+    Rejected(E_NOT_FOUND) if the chain does not know the patient and no `box` is given, and Stale.
     """
-    _, data = await ledger.state(state_keys.identity(pid))
+    key = state_keys.identity(pid)
+    is_new = box is not None and (await ledger.state(key))[1] is None
+    data = await ledger.current(key) if is_new else (await fresh_state(ledger, key))[1]
     if data is None:
         if box is None:
-            raise Rejected(Code.E_NOT_FOUND, f"no patient {pid.hex()} at the last checkpoint")
+            raise Rejected(Code.E_NOT_FOUND, f"the chain has no patient {pid.hex()}")
         return Patient(pid, box)
     identity = decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
     if identity.kind != "patient":
@@ -53,7 +56,7 @@ async def register_holders(ledger: LedgerClient, custodian: bytes, keepers: Coll
     """
     entered = []
     for keeper in sorted(keepers):
-        _, data = await ledger.state(state_keys.holder(custodian, keeper))
+        _, data = await fresh_state(ledger, state_keys.holder(custodian, keeper))
         if data is not None:
             continue
         try:
@@ -116,29 +119,33 @@ async def commit_missing(
 ) -> dict[bytes, Receipt]:
     """Commit those batches that an interruption left in the vault but not on the chain, and return their receipts.
 
-    Raises as `commit_kept` does, except for E_DUP.
+    A batch with earlier versions of their records goes first, if the chain lacks that too. Raises as `commit_kept`
+    does, except for E_DUP.
     """
-    committed = {}
+    committed: dict[bytes, Receipt] = {}
     for batch_id in sorted(batches):
-        _, data = await ledger.state(state_keys.batch(batch_id))
-        if data is None:
-            try:
-                committed[batch_id] = await commit_kept(ledger, vault, batch_id, replicas)
-            except (Refused, Rejected) as error:
-                if error.code is not Code.E_DUP:  # E_DUP: it was committed after the last checkpoint.
-                    raise
+        if batch_id in committed or (await lasting_state(ledger, state_keys.batch(batch_id)))[1] is not None:
+            continue
+        manifest = await trio.to_thread.run_sync(vault.manifest, batch_id)
+        earlier = {ref.batch_id for ref in manifest.revisions.values()}
+        committed |= await commit_missing(ledger, vault, earlier - committed.keys(), replicas)
+        try:
+            committed[batch_id] = await commit_kept(ledger, vault, batch_id, replicas)
+        except (Refused, Rejected) as error:
+            if error.code is not Code.E_DUP:  # E_DUP: another command has just committed it.
+                raise
     return committed
 
 
 async def capsules_of(ledger: LedgerClient) -> Capsules | None:
     """Return an object that encrypts record keys to the newest threshold key.
 
-    Return None if the last checkpoint has no threshold key. Only members may call this.
+    Return None if there is no threshold key. Only members may call this. Raises Stale.
     """
-    _, newest = await ledger.state(state_keys.NEWEST_KEY)
+    _, newest = await fresh_state(ledger, state_keys.NEWEST_KEY)
     if newest is None:
         return None
-    _, data = await ledger.state(state_keys.joint_key(decode(int, newest, 9)))
+    _, data = await lasting_state(ledger, state_keys.joint_key(decode(int, newest, 9)))
     if data is None:
         raise ProofError(f"key epoch {decode(int, newest, 9)} is the newest, but the chain has no key for it")
     return Capsules.to_key(decode(ActiveKey, data, limits.STATE_VALUE_BYTES_MAX).key, ledger.founding.chain)
@@ -173,7 +180,7 @@ async def one_time_of(ledger: LedgerClient) -> Capsules:
 
 async def committed_root(ledger: LedgerClient, ref: RecordRef) -> bytes:
     """Return the proven Merkle root of a record's batch. Only members may ask. Raises Rejected(E_NOT_FOUND)."""
-    height, data = await ledger.state(state_keys.batch(ref.batch_id))
+    height, data = await lasting_state(ledger, state_keys.batch(ref.batch_id))
     if data is None:
         raise Rejected(Code.E_NOT_FOUND, f"no batch {ref.batch_id.hex()} on the chain at checkpoint {height}")
     return decode(RecordedBatch, data, limits.STATE_VALUE_BYTES_MAX).terms.root

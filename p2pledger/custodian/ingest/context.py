@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from p2pledger.client.fresh import has_operation, require_tip
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
 from p2pledger.custodian.ingest.existing import earlier_identifiers, earlier_records, earlier_stays
@@ -25,6 +26,7 @@ async def ingest_context(
 
     Pass None as `capsules` if nobody but the custodian and the patient may ever read the records.
     """
+    await require_tip(ledger)  # Records are marked for the exclusions in these consents, so none may be missing.
     consents = {patient.pid: await ledger.consents(patient.pid) for patient in patients}
     return IngestContext(
         custodian,
@@ -33,7 +35,7 @@ async def ingest_context(
         earlier=earlier_records(vault),
         identified=earlier_identifiers(vault),
         stays=earlier_stays(vault),
-        tells_reasons=await ledger.can(RecordSupersede),
+        tells_reasons=await has_operation(ledger, RecordSupersede),
         source=source,
         excluded={pid: excluded(held) for pid, held in consents.items()},
         excluded_months={pid: excluded_months(held) for pid, held in consents.items()},

@@ -7,6 +7,7 @@ from functools import partial
 
 import trio
 
+from p2pledger.client.fresh import has_operation
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.custodian.ingest.commit import commit_kept, commit_missing, keep_and_commit
 from p2pledger.custodian.ingest.labelling import LabellingResult
@@ -52,7 +53,7 @@ class IngestRun:
         """
         charts = self._charts
         total, done = sum(map(charts.records, people)), 0
-        knows_versions = await ledger.can(RecordSupersede)
+        knows_versions = await has_operation(ledger, RecordSupersede)
         for name, patient in people.items():
             standing = await trio.to_thread.run_sync(self._standing, patient, knows_versions)
             parts, was_empty, restricted = charts.parts(name), standing.is_empty, self.restricted

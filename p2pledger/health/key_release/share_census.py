@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Annotated, TypeAlias
 
 from msgspec import Meta
+from msgspec.structs import replace
 
 from p2pledger.chain.validators import Validator
 from p2pledger.health.key_release import deposit_usage, deposits
@@ -20,11 +21,13 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Bytes32, NodeId
 from p2pledger.state.view import StateView
-from p2pledger.threshold.dkg import CeremonyId, KeyList
+from p2pledger.threshold.dkg import CeremonyId, KeyList, Phase
 from p2pledger.threshold.one_time import ONE_TIME_EPOCH
 
 SECRETS_MAX = 1_024
 """The most key shares, and the most deposit keys, that a node lists."""
+ABANDONED_MS = 2 * 3_600_000
+"""Nodes that still need a ceremony try it again within an hour."""
 NodeIds: TypeAlias = Annotated[tuple[NodeId, ...], Meta(max_length=limits.VALIDATORS_MAX)]
 
 
@@ -53,6 +56,9 @@ class ShareCount(Record, frozen=True):
     """Running nodes that received a share, but cannot be asked: they have an older release, or no direct link."""
     away: NodeIds
     """Nodes that received a share, and do not answer."""
+    is_resharing: bool = False
+    failures: U64 = 0
+    """How many attempts at the next resharing have failed, if the last one was recent."""
 
     @property
     def is_table(self) -> bool:
@@ -67,6 +73,16 @@ class ShareCount(Record, frozen=True):
     def is_lost(self) -> bool:
         """Whether too few shares are left, even if every node that is away comes back."""
         return self.available + len(self.away) < self.threshold
+
+    def corrected(self, node: NodeId, own: Iterable["ShareCount"]) -> "ShareCount":
+        """Return this count with a presumed node moved to the group in which that node's `own` counts put it."""
+        same = next((one for one in own if (one.key_epoch, one.number) == (self.key_epoch, self.number)), None)
+        if same is None or node not in self.presumed:
+            return self
+        rest = replace(self, presumed=tuple(one for one in self.presumed if one != node))
+        if node in same.holding:
+            return replace(rest, holding=(*self.holding, node))
+        return replace(rest, lacking=(*self.lacking, node))
 
     def staying(self, after: Iterable[Validator], rules: int) -> int:
         """Count the available shares that could still be used once the validator set is `after`.
@@ -84,7 +100,7 @@ def endangered(counts: Iterable[ShareCount], after: Collection[Validator], rules
 
 
 def count_shares(
-    validators: Collection[Validator], said: Mapping[NodeId, Holdings | None], state: StateView
+    validators: Collection[Validator], said: Mapping[NodeId, Holdings | None], state: StateView, time_ms: int
 ) -> Iterator[ShareCount]:
     """Count the shares of every threshold key, and of every deposit table that records depend on.
 
@@ -98,13 +114,23 @@ def count_shares(
             if held and any(epoch == key.key_epoch and sharing >= key.share_epoch for epoch, sharing in held.sharings)
         }
         head = (key.key_epoch, key.share_epoch, key.threshold, active.holders)
-        yield ShareCount(*head, *_sorted_out(validators, said, holding, _key_receivers(active, state)))
+        progress = ceremony_progress(CeremonyId(key.key_epoch, key.share_epoch + 1, 0), state, time_ms)
+        yield ShareCount(*head, *_sorted_out(validators, said, holding, _key_receivers(active, state)), *progress)
     for number in sorted({number for used in deposit_usage.uses(state).values() for number in used}):
         table = deposits.table_of(number, state)
         assert table is not None, f"deposit table {number} is used"
         holding = {node for node, held in said.items() if held and not set(held.boxes).isdisjoint(table.boxes)}
         head = (ONE_TIME_EPOCH, number, table.threshold, table.holders)
         yield ShareCount(*head, *_sorted_out(validators, said, holding, _table_receivers(table, state)))
+
+
+def ceremony_progress(identifier: CeremonyId, state: StateView, time_ms: int) -> tuple[bool, int]:
+    """Return whether a ceremony is in progress, and how many attempts have failed unless it was abandoned long ago."""
+    ceremony = threshold_key_contracts.ceremony_of(identifier, state)
+    if ceremony is None or ceremony.since_ms + ABANDONED_MS < time_ms:
+        return False, 0
+    has_failed = ceremony.at(time_ms).phase == Phase.FAILED
+    return not has_failed, ceremony.id.attempt + has_failed
 
 
 def _sorted_out(

@@ -20,6 +20,7 @@ import trio
 
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import Now
+from p2pledger.execution import validator_set
 from p2pledger.health import queries
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.key_release import deposits, policy, recovery_release
@@ -27,7 +28,6 @@ from p2pledger.health.key_release.deposits import DepositTable
 from p2pledger.health.key_release.policy import ReleaseClock, ReleaseEntry
 from p2pledger.health.key_release.probe import probe_access, probe_label
 from p2pledger.health.key_release.recovery_release import ShareRequest
-from p2pledger.health.key_release.share_census import ShareCount
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import ActiveKey
 from p2pledger.network import api, dry_run_api, share_api
@@ -87,7 +87,7 @@ class ShareReleaseHandler:
     """The tip of the ledger when the node started."""
     threads: int = 1
     """The number of worker threads that compute shares. With 0, shares are computed on the node's own thread."""
-    count_shares: Callable[[], Awaitable[tuple[ShareCount, ...]]] | None = None
+    count_shares: Callable[[int], Awaitable[share_api.ShareCountsReply]] | None = None
     """Asks the validators which shares they hold. None if the node has no peer links."""
     _under_way: Counter[Session] = field(default_factory=Counter)
     _limiter: trio.CapacityLimiter = field(default_factory=lambda: trio.CapacityLimiter(1))
@@ -127,10 +127,11 @@ class ShareReleaseHandler:
 
     async def count(self, session: Session, question: share_api.CountShares) -> share_api.ShareCountsReply:
         """Return which validators hold key shares. Raises Rejected or Unavailable."""
-        self._demand_member(session)
+        if validator_set.validator_of(session.account, self.engine.executor.state) is None:
+            self._demand_member(session)
         if self.count_shares is None:
             raise Unavailable("this node has no links to validators")
-        return share_api.ShareCountsReply(question.id, await self.count_shares())
+        return await self.count_shares(question.id)
 
     def _demand_member(self, session: Session) -> None:
         if not queries.may_see_all(session.account, self.engine.executor.state):

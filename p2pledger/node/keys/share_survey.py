@@ -19,6 +19,7 @@ from p2pledger.health.key_release.share_census import Holdings, ShareCount
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key import holder_rules, share_reports
 from p2pledger.messages import SHARES_WANTED, HeaderRequest, SharesHeld
+from p2pledger.network.share_api import ShareCountsReply
 from p2pledger.network.status_api import GetMember
 from p2pledger.node.monitoring.peer_reports import ANSWER_S_MAX, PeerReports
 from p2pledger.primitives import limits
@@ -59,15 +60,18 @@ class ShareSurvey:
                 answer.holdings = decode(Holdings, message.data, limits.FRAME_BYTES_MAX)
             answer.arrived.set()
 
-    async def count(self) -> tuple[ShareCount, ...]:
-        """Ask the validators, and count their shares. Raises Unavailable if this node cannot tell."""
+    async def count(self, number: int = 0) -> ShareCountsReply:
+        """Ask the validators, and count their shares. `number` is the id of the request. Raises Unavailable."""
         engine, said = self.engine, dict[NodeId, Holdings | None]()
         if engine.syncer.follows or not engine.is_at_tip:
             raise Unavailable("this node is an observer or is catching up, so it cannot count key shares")
         async with trio.open_nursery() as nursery:
             for seat in engine.replica.validators.members:
                 nursery.start_soon(self._ask, seat.node, said)
-        return tuple(share_census.count_shares(engine.replica.validators.members, said, engine.executor.state))
+        state, time_ms = engine.executor.state, max(engine.executor.last.time_ms, self.reports.own.watch.now().wall_ms)
+        counts = tuple(share_census.count_shares(engine.replica.validators.members, said, state, time_ms))
+        _, failures = share_census.ceremony_progress(threshold_key_contracts.next_key(state, time_ms), state, time_ms)
+        return ShareCountsReply(number, counts, failures)
 
     async def _ask(self, node: NodeId, said: dict[NodeId, Holdings | None]) -> None:
         """Add a node's entry to `said`, as `count_shares` expects it."""
@@ -94,7 +98,7 @@ class ShareSurvey:
         if self._validators_after(number) is None:
             return True
         try:
-            counts = await self.count()
+            counts = (await self.count()).counts
         except Unavailable:
             return False
         after = self._validators_after(number)  # Blocks were executed in the meantime.

@@ -60,6 +60,17 @@ def test_versions_that_an_interruption_has_left_are_committed(town: Town) -> Non
     assert len(rows) == 2
 
 
+def test_an_interrupted_ingest_is_finished_before_its_records_get_new_versions(town: Town) -> None:
+    patient, home = town.enrol("patient.wallet", "patient"), town.as_organisation()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(commit, "commit_kept", interrupted)
+        run(*INGEST, BUNDLE, "--patient", patient, *home, expect=75)
+    (town.home() / "labels").mkdir()
+    (town.home() / "labels" / "own.csv").write_text("http://snomed.info/sct,300916003,HIV\n")
+    done = run("record", "relabel", "--renew", *home)
+    assert "whose ingest had been interrupted" in done.stderr and "1 record has a new version" in done.stderr
+
+
 def test_two_versions_of_a_record_are_compared(town: Town, monkeypatch: pytest.MonkeyPatch) -> None:
     """F-28: status 5 where its custodian has said nothing of a label that it took away."""
     patient, home = town.enrol("patient.wallet", "patient"), town.as_organisation()

@@ -42,6 +42,7 @@ def test_a_wish_is_written_for_the_node_and_shown(town: Town) -> None:
     assert {str(wish) for wish in files_of(town).wishes()} == {"wish-1-0"}
     shown = json.loads(run("sharing", "status", "--home", town.home(), "--output", "json").stdout)
     assert shown["wished"] == ["wish-1-0"]
+    assert "a new key 1" in run("sharing", "status", "--home", town.home()).stdout
 
 
 def test_new_shares_of_no_key_cannot_be_wished(town: Town) -> None:

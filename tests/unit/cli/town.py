@@ -30,19 +30,18 @@ from p2pledger.network.api import (
     MemberReply,
     Reply,
     Request,
-    StatusReply,
     Submit,
 )
 from p2pledger.network.clients import ClientServer, Session
-from p2pledger.network.status_api import MachineFacts, Report, ValidatorStatus
+from p2pledger.network.status_api import MachineFacts, Report
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Height
-from p2pledger.rules import KNOWN, one, three, two
+from p2pledger.rules import KNOWN, one
 from tests.unit.client.chain import Chain
 from tests.unit.client.moving import MovingChain
-from tests.unit.client.nodes import HonestNode
+from tests.unit.client.nodes import HonestNode, status_of
 from tests.unit.execution.ledger import GENESIS_MS, Ledger
 
 NAMES = ("City Hospital", "Lakeside Hospital", "Mutual Health Fund", "Public Health Agency")
@@ -85,33 +84,6 @@ class TownNode(HonestNode):
             done = [one for one in self.chain.receipts.values() if one.receipt.height == reply.header.height]
             return replace(reply, receipts=tuple(done), transactions=len(done))
         return await super()._answer(session, request)
-
-
-def status_of(chain: Chain, number: int) -> StatusReply:
-    cards = chain.founding.genesis.cards
-    validators = chain.founding.validators
-    peers = tuple(ValidatorStatus(card.name, card.node, True, Height(chain.height)) for card in cards[1:])
-    return StatusReply(
-        id=number,
-        chain=chain.chain,
-        version="0",
-        node=cards[0].node,
-        is_ready=True,
-        epoch=0,
-        view=0,
-        is_active=True,
-        height=Height(chain.height),
-        executed=Height(chain.height),
-        block_time_ms=chain.now_ms,
-        primary=cards[0].name,
-        n=validators.n,
-        f=chain.founding.tolerated_faults,
-        q=validators.q,
-        pending_transactions=0,
-        view_changes=0,
-        equivocations=(),
-        peers=peers,
-    )
 
 
 def condition_of(chain: Chain, number: int) -> ConditionReply:
@@ -196,7 +168,7 @@ def said(result: Result) -> str:
 def town_in(folder: Path, monkeypatch: Any, rules: Application = one.RULES) -> Iterator[Town]:
     """The town, served from a thread while the block lasts; everybody's clock is the chain's."""
     members = [(NAMES[0], "hospital"), (NAMES[1], "hospital"), (NAMES[2], "insurer"), (NAMES[3], "agency")]
-    number = 3 if isinstance(rules, three.ThirdApplication) else 2 if isinstance(rules, two.GovernedApplication) else 1
+    number = max(number for number, known in KNOWN.items() if isinstance(rules, type(known)))
     made = create_consortium(folder / "homes", members, name="Town", created_ms=GENESIS_MS, base_port=0, rules=number)
     homes = [Home.load(one.home, {}) for one in made]
     chain = HomesChain(homes, rules)

@@ -39,6 +39,7 @@ from p2pledger.network.api import (
     GetOrganisations,
     GetReviews,
     GetState,
+    GetStatus,
     GuardiansReply,
     OrganisationsReply,
     Outcomes,
@@ -47,6 +48,7 @@ from p2pledger.network.api import (
     Reply,
     Request,
     ReviewsReply,
+    StatusReply,
     Submit,
     SubmitMany,
 )
@@ -56,12 +58,13 @@ from p2pledger.network.dry_run_api import CheckPolicies
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.network.patient_api import GetMergedConsents
+from p2pledger.network.status_api import ValidatorStatus
 from p2pledger.node.client_port.feed import Feed
 from p2pledger.node.client_port.merged_consents import merged_consents
 from p2pledger.node.client_port.policy_checks import check_policies, require_no_policies
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.primitives.ids import AccountKey, Nonce
+from p2pledger.primitives.ids import AccountKey, Height, Nonce
 from tests.unit.client.chain import Chain
 from tests.unit.execution.ledger import key
 
@@ -167,7 +170,11 @@ class HonestNode:
                 return CurrentReply(request.id, chain.state.get(request.key))
             case GetBlock():
                 header = chain.headers[(request.height or chain.height) - 1]
-                return BlockReply(request.id, header, chain.certificate(header), (), 0)
+                return BlockReply(
+                    request.id, header, chain.certificate(header), (), len(chain.receipts_at(header.height))
+                )
+            case GetStatus():
+                return status_of(chain, request.id)
             case GetPassages():
                 self.passages_asked += 1
                 return PassagesReply(request.id, tuple(chain.passages[request.first :][: self.page_passages]))
@@ -214,6 +221,33 @@ class HonestNode:
     def nonces(self, account: AccountKey) -> UsedNumbers:
         number = ledger_keys.account_number(account, self.chain.state)
         return EMPTY if number is None else ledger_keys.window_at(ledger_keys.nonces(number), self.chain.state)
+
+
+def status_of(chain: Chain, number: int) -> StatusReply:
+    cards = chain.founding.genesis.cards
+    validators = chain.founding.validators
+    peers = tuple(ValidatorStatus(card.name, card.node, True, Height(chain.height)) for card in cards[1:])
+    return StatusReply(
+        id=number,
+        chain=chain.chain,
+        version="0",
+        node=cards[0].node,
+        is_ready=True,
+        epoch=len(chain.passages),
+        view=0,
+        is_active=True,
+        height=Height(chain.height),
+        executed=Height(chain.height),
+        block_time_ms=chain.now_ms,
+        primary=cards[0].name,
+        n=validators.n,
+        f=chain.founding.tolerated_faults,
+        q=validators.q,
+        pending_transactions=0,
+        view_changes=0,
+        equivocations=(),
+        peers=peers,
+    )
 
 
 class MisbehavingNode(HonestNode):

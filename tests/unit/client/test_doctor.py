@@ -74,6 +74,7 @@ def test_a_node_that_is_cut_off_does_not_speak_for_the_chain() -> None:
     """It moves as long as one node finds nothing in its way; where all say the same, it concerns everybody."""
     found = ConsortiumDiagnosis([visit("Agency"), visit("City", CUT_OFF)])
     assert found.moves and [one.member for one in found.findings] == ["City"]
+    assert "advancing without this node" in found.findings[0].remedy
     found = ConsortiumDiagnosis([visit("Agency", CUT_OFF), visit("City", CUT_OFF)])
     assert not found.moves and [(one.member, one.told_by) for one in found.findings] == [(None, ("Agency", "City"))]
 

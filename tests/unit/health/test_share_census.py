@@ -28,7 +28,8 @@ def node(name):
 
 
 def counted(members, **said):
-    return list(count_shares(members.present.validators, {node(name): said[name] for name in said}, members.state))
+    by_node = {node(name): said[name] for name in said}
+    return list(count_shares(members.present.validators, by_node, members.state, members.now_ms))
 
 
 def without(members, name):
@@ -56,6 +57,13 @@ def test_a_new_consensus_key_keeps_its_share_from_version_4_on(members):
     counts = counted(members, Berg=HOLDS, Tal=NOTHING, See=HOLDS, Wald=HOLDS)
     after = [*without(members, "See"), newcomer("See", 2, node=1).seat]
     assert (endangered(counts, after, 3), endangered(counts, after, 4)) == (counts, [])
+
+
+def test_a_presumed_share_gives_way_to_that_nodes_own_count(members):
+    (count,) = counted(members, Berg=HOLDS, Tal=OLD_RELEASE, See=OLD_RELEASE, Wald=HOLDS)
+    count = count.corrected(node("Tal"), counted(members, Tal=NOTHING, Berg=NOTHING))
+    count = count.corrected(node("See"), counted(members, See=HOLDS))
+    assert (count.lacking, count.presumed, count.available) == ((node("Tal"),), (), 3)
 
 
 def test_a_lost_key_is_not_endangered(members):
