@@ -16,7 +16,6 @@ from functools import partial
 
 import trio
 
-from p2pledger import rules
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS, reason
@@ -91,11 +90,10 @@ async def require_tip(ledger: LedgerClient) -> StatusReply:
 
 async def has_operation(ledger: LedgerClient, operation: type[Record]) -> bool:
     """Return whether the chain's protocol version has an operation. Anybody may ask. Raises like `fresh_state`."""
-    header = (await ledger.proven(_public_key(ledger))).anchor.headers[-1]
-    epoch = header.epoch if rules.have(header.version, operation) else (await require_tip(ledger)).epoch
-    if epoch > header.epoch or header.version > ledger.epochs.charters.newest.rules:
-        await ledger.update_epochs()
-    return rules.have(header.version, operation) or ledger.epochs.can(operation)
+    if await ledger.can(operation):
+        return True
+    await require_tip(ledger)
+    return await ledger.can(operation)
 
 
 def _public_key(ledger: LedgerClient) -> bytes:

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from p2pledger import rules
 from p2pledger.client.fresh import has_operation
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health import state_keys
@@ -95,9 +94,8 @@ class PatientHistory:
 
 
 async def supports_enrolment(ledger: LedgerClient) -> bool:
-    """Return whether the chain's protocol version at the last checkpoint has enrolment. Anybody may ask."""
-    public_key = state_keys.organisation(ledger.founding.genesis.cards[0].organisation)
-    return rules.have((await ledger.proven(public_key)).anchor.headers[-1].version, PatientEnrol)
+    """Return whether the chain's protocol version has enrolment. Anybody may ask."""
+    return await ledger.can(PatientEnrol)
 
 
 async def require_enrolment(ledger: LedgerClient, action: str) -> None:

@@ -347,7 +347,7 @@ def erase_in_backups(order: EraseOrder, store: ObjectStore, backups: Backups, no
 
     Yields the name of each step. Raises StoreError.
     """
-    return replace_backups(backups.affected(store, order.batches), store, backups, now_ms)
+    yield from replace_backups(backups.affected(store, order.batches), store, backups, now_ms)
 
 
 def replace_backups(affected: Sequence[BackupSet], store: ObjectStore, backups: Backups, now_ms: int) -> Iterator[str]:

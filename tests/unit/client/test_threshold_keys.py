@@ -2,6 +2,9 @@
 
 from typing import Any
 
+import trio
+
+from p2pledger.client import threshold_keys
 from p2pledger.client.threshold_keys import audit_releases, standing
 from p2pledger.health.key_release.release_receipts import Released, ReleaseReceipt
 from p2pledger.primitives.errors import Code
@@ -54,8 +57,9 @@ async def test_the_newest_key_and_the_new_shares_that_are_being_made() -> None:
     assert found.ceremony is not None and found.ceremony.id == CeremonyId(2, 0, 0), "a new key comes first"
 
 
-async def test_entries_are_held_against_what_the_chain_has() -> None:
+async def test_entries_are_held_against_what_the_chain_has(monkeypatch: Any) -> None:
     """Released and reported; released in silence, partly or wholly; never allowed; and entries that were lost."""
+    monkeypatch.setattr(threshold_keys, "fresh_checkpoint", lambda _: trio.sleep(0))  # `Proven` is always fresh.
     chart = Chart()
     assert chart.world.grant() == Code.OK
     for name in ("told", "partly", "silent", "lost"):
