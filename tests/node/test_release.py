@@ -151,7 +151,7 @@ async def test_old_shares_are_gone_and_open_nothing_with_new_ones(
             chart.opened(mixed, active=active)
     assert chart.opened(new[:3], active=key).content_key == chart.content_keys[0]
 
-    cluster.kill(late)
+    cluster.kill(late, away := next(name for name in cluster.names if name != late))  # No refresh begins without it.
     shares = cluster.member(late).layout.shares
     shutil.rmtree(shares)
     shutil.copytree(backup, shares)
@@ -165,6 +165,9 @@ async def test_old_shares_are_gone_and_open_nothing_with_new_ones(
         return shows(await cluster.ops(late, "/metrics"), "NoShare")
 
     await until(raises_the_alert, "the metrics of the NoShare alert")
+    await cluster.start(away)
+    await cluster.wait_ready(away)
+    await sharing_comes(cluster, cluster.names, 2)
 
 
 async def test_a_home_restored_from_before_a_refresh_releases_nothing_old(
@@ -182,7 +185,7 @@ async def test_a_home_restored_from_before_a_refresh_releases_nothing_old(
     chart = await chart_of(cluster)
     await refresh(cluster, terminal, cluster.names[0])
     await sharing_comes(cluster, cluster.names, 1)
-    await cluster.stop(restored)
+    await cluster.stop(restored, cluster.names[2])  # While another validator is away, it begins no refresh.
     shutil.rmtree(home)
     shutil.copytree(tmp_path / "yesterday", home)
     assert secret_files(cluster, restored) == ["share-1-0-0"]

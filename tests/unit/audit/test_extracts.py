@@ -12,6 +12,7 @@ from p2pledger.health.identity.directory import organisation_by_key
 from p2pledger.health.medicines.contracts import PackPut, UnitsCommission, UnitsDispense
 from p2pledger.health.vitals import VitalsAnchor
 from p2pledger.primitives.errors import Code, ProofError
+from p2pledger.trials import history
 from tests.unit.client.chain import Chain
 from tests.unit.execution.ledger import id16
 from tests.unit.health.medicines import short, units
@@ -34,7 +35,8 @@ def said(chain: Chain, proofs: ExtractProofs) -> dict:
     return {line["what"]: line["detail"] for line in verify_extract(file, chain.chain).lines}
 
 
-async def test_a_study_has_all_of_its_steps_in_order(tmp_path: Path) -> None:
+async def test_a_study_has_all_of_its_steps_in_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(history, "fresh_proof", lambda ledger, key: ledger.proven(key))  # These proofs are of the tip.
     sponsor = Sponsor(tmp_path)
     sponsor.enter("enrolling")
     sponsor.collect()

@@ -9,6 +9,7 @@ import trio
 from structlog.testing import capture_logs
 
 from p2pledger.chain.transaction import parse, sign
+from p2pledger.client import threshold_keys
 from p2pledger.client.threshold_keys import audit_releases
 from p2pledger.client.verify import VerifiedLog, check_log_reply
 from p2pledger.health.key_release.release_receipts import Released, ReleaseReceipt
@@ -67,7 +68,9 @@ async def test_a_validator_gives_up_an_expired_report_and_refuses_its_id(node: L
         await ask_and_release(3)
 
 
-async def test_the_audit_finds_expired_accesses_in_the_patients_log() -> None:
+async def test_the_audit_finds_expired_accesses_in_the_patients_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(threshold_keys, "fresh_checkpoint", lambda _: trio.sleep(0))  # `Proven` is always fresh.
+
     class WithLogs(Proven):
         async def log(self, pid: bytes) -> VerifiedLog:
             return check_log_reply(chain.log_reply(pid), chain.founding, pid)
