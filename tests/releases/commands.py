@@ -33,7 +33,7 @@ class Command:
 READING = (
     Command("City", "status", "Lakeside"),
     Command("City", "members list", "Lakeside"),
-    Command("City", "proposals list"),
+    Command("City", "proposals list", "999"),
     Command("City", "sharing status", "1"),
     Command("City", "block tail -n 3", "transactions"),
     Command("doctor", "identity show", "did:p2pl:"),

@@ -24,6 +24,7 @@ from p2pledger.demo.r4_server import BASE, R4Server
 from p2pledger.demo.sign_in import PasswordlessProvider
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.wallet.keyring import Persona
+from tests import consents as fhir
 from tests.releases.consortium import PATIENCE_S, Consortium
 
 RELEASE = "0.3.0"
@@ -63,6 +64,16 @@ class Hospital:
         )
         self.command("identity", "import-identifiers", folder / "ids")
         self.command("record", "ingest", folder / "charts", *(f"--patient={k}={v.hex()}" for k, v in pids.items()))
+
+    def import_consent(self, patient: str, pid: bytes, provision: dict[str, Any], record: str) -> None:
+        """Have a patient grant a FHIR Consent that names a record, and give its cards to the hospital."""
+        folder, run = self.consortium.folder / f"consent of {patient}", self.consortium.releases[RELEASE].must
+        folder.mkdir()
+        (folder / "consent").write_text(json.dumps(fhir.consent(provision)))
+        self.command("consent", "names", f"--pid={pid.hex()}", f"--upstream={record}", f"--to={folder / 'names'}")
+        options = [f"--names={folder / 'names'}", f"--patient={fhir.ANN}", f"--to={folder / 'cards'}"]
+        run("consent", "import", folder / "consent", *options, *self.consortium.acting(patient))
+        run("gateway", "store-cards", self.consortium.folder / "overlay", *(folder / "cards").iterdir())
 
     async def read(self, way: str, patient: str, *, is_emergency: bool) -> tuple[int, bytes]:
         """Ask for a patient's observations as the doctor, and return the status and body of the answer."""

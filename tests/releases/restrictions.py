@@ -22,11 +22,13 @@ from p2pledger.health.identity.credentials import Credential
 from p2pledger.health.policies.conditions import Condition, ConsentGrantIf
 from p2pledger.primitives.codec import Record, decode
 from p2pledger.primitives.crypto import SigningKey
-from p2pledger.records.manifest import copies_name, encounter_name
+from p2pledger.records.manifest import encounter_name
 from p2pledger.wallet.consents import events_of
 from p2pledger.wallet.enrolment import enrol_patients
 from p2pledger.wallet.keyring import Persona
+from tests import consents as fhir
 from tests.releases.chain import FOREVER_MS, Chain, consent
+from tests.releases.hospital import Hospital
 from tests.unit.execution.ledger import hash32, id16
 from tests.unit.health.policy_world import TWO_PHYSICIANS, deployment
 
@@ -43,8 +45,7 @@ class Case:
     chain: Chain
     """The scenario, for its members and people. It no longer grows."""
     ledger: Any
-    command: Callable[..., object]
-    """Runs a command of release 0.3.0 at the hospital."""
+    hospital: Hospital
     patient: Persona
     reader: bytes = b""
     """The did under which the gateways ask for the doctor."""
@@ -82,6 +83,8 @@ class Restriction:
     """Whether the doctor breaks the glass."""
     is_for_everybody: bool = False
     """Whether it also applies to the other rows' patients, so that it has to come last."""
+    spares_open_accesses: bool = False
+    """Whether it applies to new accesses only. A vault gateway uses one access for a quarter of an hour."""
 
 
 def chart(name: str) -> list[dict[str, Any]]:
@@ -123,10 +126,11 @@ def _except(scope: Callable[[Case], dict[str, Any]]) -> Impose:
 
 
 async def _exclude_a_record(case: Case) -> None:
-    """Exclude the mark that all copies of the record get. Those in the vault get it when they are labelled again."""
-    mark = case.handle("author", copies_name(f"Observation/{case.name}-{RESTRICTED}"))
-    await _except(lambda _: {"compartments": mark})(case)
-    await trio.to_thread.run_sync(case.command, "record", "relabel", case.patient.did.hex())
+    """Import a FHIR Consent, because a request names its records only if the consent's card says that it must."""
+    record = f"Observation/{case.name}-{RESTRICTED}"
+    provision = fhir.permit(fhir.deny(**fhir.data("instance", record)))
+    await case.replace_permission()
+    await trio.to_thread.run_sync(case.hospital.import_consent, case.name, case.patient.did, provision, record)
 
 
 async def _block(case: Case, kind: Any, handle: bytes) -> None:
@@ -194,5 +198,5 @@ RESTRICTIONS = {
     "duplicates-objection": Restriction(_object_as_a_duplicate, BOTH),
     "no-emergency-access": Restriction(_limited(lambda _: {"btg": "never"}), BOTH, is_emergency=True),
     "condition": Restriction(_attach_a_condition, BOTH),
-    "policy": Restriction(_adopt_a_policy, ONE, is_for_everybody=True),
+    "policy": Restriction(_adopt_a_policy, ONE, is_for_everybody=True, spares_open_accesses=True),
 }

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.execution.governance import ProposalMade, Propose, ProposeParameters
-from p2pledger.execution.proposals import RulesChange, SeatsChange
+from p2pledger.execution.proposals import ParametersChange, RulesChange, SeatsChange
 from p2pledger.health.identity.credentials import Group
 from p2pledger.node.genesis.ceremony import CreatedMember, create_consortium
 from p2pledger.primitives import limits
@@ -41,7 +41,7 @@ def create_members(folder: Path) -> list[CreatedMember]:
 
 
 def play(chain: Chain) -> None:
-    """Upgrade the chain to the newest protocol version, run all steps, and let their accesses expire."""
+    """Upgrade the chain to the newest protocol version, run all steps, let their accesses expire, and start a vote."""
     _found(chain)
     for version in range(3, PROTOCOL_VERSION + 1):
         chain.adopt(Propose(RulesChange(version)))
@@ -49,6 +49,8 @@ def play(chain: Chain) -> None:
     for step in _steps():
         step(chain)
     chain.wait(limits.ACCESS_MS_MAX + 2 * limits.ACCESS_KEPT_MS)
+    left_open = ParametersChange(replace(chain.founding.parameters, refusals_max=999))
+    chain.run(chain.maker.account, Propose(left_open))
     _end_with_an_access(chain)
 
 

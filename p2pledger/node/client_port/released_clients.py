@@ -7,7 +7,7 @@ as a `Fork`, from which each release takes its own part. `released_subscribers.p
 """
 
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from itertools import takewhile
 
@@ -23,8 +23,9 @@ from p2pledger.network.bulk_read_api import AffairsQuery
 from p2pledger.network.client_version import UNDECLARED_MAX
 from p2pledger.network.epoch_api import PassagesReply
 from p2pledger.network.fork import Fork
+from p2pledger.network.patient_api import MergedConsentsReply
 from p2pledger.network.port import Session
-from p2pledger.node.client_port import second_release
+from p2pledger.node.client_port import second_release, third_release
 from p2pledger.node.client_port.policy_checks import require_no_objections
 from p2pledger.node.client_port.receipts import remember
 from p2pledger.primitives.codec import Record
@@ -52,6 +53,8 @@ class ReleasedClients:
         reply = await self.handle(session, request)
         if isinstance(reply, api.BlockReply):
             reply = _block_for(session.program.reads, reply)
+        elif isinstance(reply, MergedConsentsReply) and self._must_ask(session, [one.pid for one in reply.identities]):
+            reply = replace(reply, outage_rule="deny")
         if not second_release.may_be(session, self.engine.founding):
             return reply
         match reply:
@@ -87,14 +90,27 @@ class ReleasedClients:
         looked_up_s = self._looked_up.get((session.account, session.program.declared, request.pid))
         if looked_up_s is not None and trio.current_time() - looked_up_s < CHART_S:
             require_no_objections(request.pid, state)
-            return await self.handle(session, request)
+            return await self._bare_consents(session, request)
         try:
-            return await self.handle(session, request)
+            return await self._bare_consents(session, request)
         except Rejected as error:
             if error.code is not Code.E_POLICY or not second_release.may_be(session, self.engine.founding):
                 raise
             bare = api.ConsentsReply(request.id, queries.consents_of(request.pid, state))
             return _by_release(session, bare, api.Failure(request.id, error.code, error.detail))
+
+    async def _bare_consents(self, session: Session, request: api.GetConsents) -> api.Reply:
+        """Answer as usual, or raise Rejected(E_POLICY), at which release 0.3.0 asks for the merged consents."""
+        reply = await self.handle(session, request)
+        if queries.may_see_all(session.account, self.engine.executor.state) and self._must_ask(session, [request.pid]):
+            raise Rejected(Code.E_POLICY, "this patient has a restriction that this program would ignore; upgrade it")
+        return reply
+
+    def _must_ask(self, session: Session, pids: Iterable[bytes]) -> bool:
+        """Return whether the client's gateways have to leave every decision about these identities to a node."""
+        state = self.engine.executor.state
+        is_old = session.program.reads <= third_release.VERSION
+        return is_old and any(third_release.would_miss_a_restriction(pid, state) for pid in pids)
 
 
 def _by_release(session: Session, older: api.Reply, newer: api.Reply) -> Record:

@@ -22,6 +22,13 @@ def consent_and_block(chain: Chain) -> None:
     assert chain.ask(doctor, bob.did).decision == Code.E_OBJECTION
 
 
+def block_a_hospital(chain: Chain) -> None:
+    dora = chain.register("dora")
+    chain.run(
+        dora.signing, ReaderBlock(id16("Dora's"), dora.did, "patient", "organisation", chain.lakeside.id, FOREVER_MS)
+    )
+
+
 def proxy_and_death(chain: Chain) -> None:
     patient, son = chain.register("grandmother"), chain.register("son")
     chain.run(patient.signing, ProxyGrant(patient.did, son.did, "attorney", ("read",), 0, FOREVER_MS, hash32("deed")))

@@ -25,6 +25,7 @@ from p2pledger.network.clients import ClientServer, Session
 from p2pledger.network.epoch_api import GetPassages
 from p2pledger.network.feed_api import Cursor, Subscribe
 from p2pledger.network.fork import PROBE, Fork
+from p2pledger.network.patient_api import GetMergedConsents
 from p2pledger.node.client_port.released_clients import CHART_S
 from p2pledger.node.client_port.server import Server
 from p2pledger.node.home.home import Home
@@ -173,6 +174,19 @@ async def test_the_third_release_is_still_refused_bare_consents_under_a_policy(n
     """Its vault service takes this refusal as the sign that policies apply."""
     node.server.released._looked_up.clear()
     assert (await node.answer(api.GetConsents(1, node.pid("carol")))).newer.code == Code.E_POLICY
+
+
+@pytest.mark.parametrize(("patient", "rule"), [("bob", "deny"), ("dora", None), ("ann", None)])
+async def test_an_old_gateway_must_ask_its_node_about_a_block_that_may_name_a_group(
+    node: Served, patient, rule
+) -> None:
+    """Bob's block has a single name, which could be a group's. Dora blocks an organisation."""
+    request = GetMergedConsents(1, node.pid(patient))
+    assert (await node.answer(request)).outage_rule == rule
+    assert (await node.answer(request, node.session(4))).outage_rule is None
+    if rule:  # The vault service falls back on this request.
+        with pytest.raises(Rejected, match="E_POLICY"):
+            await node.answer(api.GetConsents(1, request.pid), node.session(3))
 
 
 async def test_a_library_that_declares_nothing_takes_the_newer_reply(node: Served, monkeypatch) -> None:
