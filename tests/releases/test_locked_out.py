@@ -34,6 +34,12 @@ def test_a_command_of_the_second_release_works_or_says_to_upgrade(consortium: Co
         assert command.shows in result.out
 
 
+def test_the_third_release_gets_a_proven_receipt(consortium: Consortium) -> None:
+    words = f"access request --pid {{paper}} --purpose TREAT --compartment {bytes(16).hex()}"
+    result = Command("doctor", words).run(consortium, "0.3.0")
+    assert (result.status, "ALLOWED" in result.out) == (0, True), result.err
+
+
 def test_a_patient_of_the_second_release_is_told_to_upgrade(consortium: Consortium) -> None:
     result = Command("ann", "audit log").run(consortium, "0.2.0")
     assert (result.status, UPGRADE in result.err) == (4, True), result.err

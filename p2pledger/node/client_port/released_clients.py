@@ -66,7 +66,9 @@ class ReleasedClients:
         if reason is None:
             return reply
         refusal = second_release.refusal(reason)
-        return _by_release(session, api.Failure(request.id, refusal.code, refusal.detail), reply)
+        # Any other code would tell a sender that its transaction is not on the chain.
+        code = Code.E_BUSY if isinstance(reply, api.ReceiptReply) else refusal.code
+        return _by_release(session, api.Failure(request.id, code, refusal.detail), reply)
 
     def _note(self, session: Session, request: api.Query) -> None:
         """Learn what a request shows about its program."""

@@ -26,6 +26,8 @@ VERSION = 2
 """The newest protocol version of release 0.2.0."""
 _PATH_MAX = 42
 """The hashes in a state proof of depth 6."""
+_PORTALS_TIMEOUT_MS = 30_000
+"""How long the portal's pages wait for a receipt. Nothing else shows that such a session is theirs."""
 _PAPER = encode("paper")
 _NEW_PARAMETERS = "the chain parameters of protocol version 3"
 _PAPER_FORMS = "an access that a paper consent or objection has decided"
@@ -68,6 +70,8 @@ def obstacle(request: api.Query, reply: api.Reply, engine: Engine) -> str | None
             return _in_lines((*reply.lines, *reply.newer)) or in_anchor(reply.anchor, charters)
         case _, api.LineReply():
             return _in_lines([reply.line]) or in_anchor(reply.evidence.anchor, charters)
+        case api.AwaitReceipt(), api.ReceiptReply() if reply.evidence and request.timeout_ms != _PORTALS_TIMEOUT_MS:
+            return in_anchor(reply.evidence.anchor, charters)
     return None
 
 

@@ -145,6 +145,14 @@ async def test_a_deeper_proof_is_refused_to_the_second_release_alone(locked: Ser
     assert "deeper state tree" in fork.older.detail and isinstance(fork.newer, api.LogReply)
 
 
+async def test_a_receipt_that_the_second_release_cannot_verify_is_not_called_rejected(locked: Served) -> None:
+    doctor = locked.chain.people["doctor"].account
+    nonce = keys.window_at(keys.nonces(keys.account_number(doctor, locked.chain.state)), locked.chain.state).highest
+    fork = await locked.answer(api.AwaitReceipt(1, doctor, nonce, True, 10_000))
+    assert (fork.older.code, "upgrade this program" in fork.older.detail) == (Code.E_BUSY, True)
+    assert await locked.answer(api.AwaitReceipt(1, doctor, nonce, True, 30_000)) == fork.newer  # as the portal asks
+
+
 async def test_epoch_changes_that_the_second_release_can_read_come_in_a_page_of_their_own(locked: Served) -> None:
     everything = (await locked.answer(GetPassages(1, 0), locked.session(4))).passages
     first = (await locked.answer(GetPassages(1, 0))).passages
