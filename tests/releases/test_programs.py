@@ -1,4 +1,4 @@
-"""Without the released commits, the tests of released programs are skipped only where the history is known to be cut."""
+"""Without the released commits, the tests of released programs are skipped only if the history is known to be cut."""
 
 import subprocess
 from pathlib import Path
