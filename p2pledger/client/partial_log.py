@@ -150,7 +150,7 @@ class _Gathering:
                     page, after = self._choose(end.log, numbers, wanted, answers)
             if not all(page) and len(answers) < self._needed:
                 raise Unavailable(
-                    f"only {len(answers)} nodes answered, and they lack lines of this log; try again, or add nodes"
+                    f"only {len(answers)} of the nodes answered, and lines of this log are missing; try again later"
                 )
             lines += page
             wanted = after

@@ -323,8 +323,8 @@ def compacted(path: Path) -> tuple[int, int]:
         raise ConfigError(f"{data} is missing")
     before = data.stat().st_size
     shutil.rmtree(copy, ignore_errors=True)
-    copy.mkdir(mode=0o700)
     try:
+        copy.mkdir(mode=0o700)
         with lmdb.open(str(path), readonly=True, lock=False, map_size=max(before, 2**20)) as environment:
             environment.copy(str(copy), compact=True)
         fresh = copy / "data.mdb"

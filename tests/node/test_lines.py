@@ -4,12 +4,12 @@ import json
 import os
 import shutil
 from contextlib import closing, contextmanager, suppress
+from random import Random
 
 import pytest
 import trio
 
 from bench.baselines.released import unpack
-from bench.region import Region
 from p2pledger.client.export import verify_export
 from p2pledger.client.ledger import open_ledger
 from p2pledger.client.partial_log import available_log
@@ -22,6 +22,7 @@ from p2pledger.network.lines_api import CheckLines, GetHeldLines, HeldLinesReply
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ProofError, Rejected, Unavailable
 from p2pledger.storage.state_store import LmdbStateStore
+from p2pledger.wallet.keyring import Wallet, create_wallet
 from tests.node.health import logged, metric_becomes
 from tests.node.long_history import cluster_with_lines
 from tests.node.ports import addresses_of, reserved
@@ -78,6 +79,12 @@ async def test_lines_come_back_from_a_backup_a_snapshot_and_archives(tmp_path):
         await cluster.wait_ready()
         assert (await user.types("node", "lines", "check", *home))["holds_all"]
         assert len(await user.types("audit", "log", "--pid", pid.hex(), *home)) == length
+        (root / "data" / "state.compact").touch()  # The node cannot write its copy there.
+        assert b"was not compacted" in (await user.run("node", "compact", "--anyway", *home)).stderr
+        for step in ("next", "rotate"):
+            await user.types("keys", step, *home)
+        drill = await user.run("member", "drill", backups, "--home", tmp_path / "elsewhere", *user.network[2:])
+        assert drill.returncode == 5 and b"does not accept its account key" in drill.stderr
 
 
 async def test_a_line_that_is_lost_everywhere_leaves_a_marked_gap(tmp_path):
@@ -102,7 +109,7 @@ async def test_a_line_that_is_lost_everywhere_leaves_a_marked_gap(tmp_path):
         assert (await user.types("verify", tmp_path / "log.json", *home, expect=5))["lines"] == length - 2
         with pytest.raises(ProofError, match="has gaps"):
             verify_export((tmp_path / "log.json").read_bytes(), chain)
-        await refuses_all_but_her_own_rest(cluster, pid)
+        await she_gets_only_her_own_rest(cluster, user, pid)
 
         assert "accept-loss" in json.dumps(await user.types("doctor", *home, expect=1))
         await user.types("member", "backup", "--to", tmp_path / "backups", *home, expect=1)
@@ -118,9 +125,15 @@ async def test_a_line_that_is_lost_everywhere_leaves_a_marked_gap(tmp_path):
         await user.types("node", "lines", "can-wipe", *home)
 
 
-async def refuses_all_but_her_own_rest(cluster, pid):
-    people = Region(Home.load(cluster.homes[cluster.names[0]], {}), 3, 1, lambda: 0).patients
-    she, other = sorted(people, key=lambda one: one.did != pid)[:2]
+async def she_gets_only_her_own_rest(cluster, user, pid):
+    hospital = Home.load(cluster.homes[cluster.names[0]], {}).card.organisation
+    chance = Random(1)  # `Region` draws its patients like this.
+    wallets = sorted((Wallet(chance.randbytes(32)) for _ in range(3)), key=lambda one: one.at(hospital).did != pid)
+    she, other = (wallet.at(hospital) for wallet in wallets[:2])
+    create_wallet(file := user.folder / "wallets" / "hers", wallets[0], None)
+    for language, words in ((("--output", "jsonl"), "2 entries from between"), (("--language", "de"), "Fehlende")):
+        done = await user.run("wallet", "log", "--wallet", file, *language, *user.network)
+        assert done.returncode == 75 and words in done.stdout.decode()
     async with open_ledger(cluster.founding, cluster.addresses(), she.signing, ClientTimeouts(silence_s=1)) as ledger:
         with pytest.raises(Unavailable):
             await ledger.log(pid)

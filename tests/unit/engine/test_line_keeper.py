@@ -9,12 +9,13 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from p2pledger.engine.lines import check, fetch, table
-from p2pledger.engine.lines.gaps import GapCount
+from p2pledger.engine.lines.gaps import Gap, GapCount, recorded_gaps
 from p2pledger.engine.lines.store import GAPS, PACK, SHARED, VERIFIED
 from p2pledger.engine.lines.view import LinesMissing
 from p2pledger.execution.logs import line_key
 from p2pledger.messages import ChunksReply, ChunksRequest, LinesHeld, LinesReply
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.state.ordered import OrderedMap
 from tests.unit.engine.line_keepers import LOGS, Keepers, made_up, rows_of
 
 pytestmark = pytest.mark.slow
@@ -231,3 +232,10 @@ def test_nodes_with_different_holes_complete_each_other_despite_restarts(seed):
         keepers.link()
     assert keepers.run(60_000, lambda: not any(one.lines.is_incomplete for one in keepers.nodes), tick_ms=25)
     assert all(node.held(SOME) == SOME for node in keepers.nodes)
+
+
+def test_a_recorded_row_of_gaps_stays_readable():
+    log, row = b"\x51" + bytes(16), "91940506c40168c3b34de7e5"
+    assert list(recorded_gaps(OrderedMap({GAPS + log: bytes.fromhex(row)}))) == [
+        (log, (Gap(5, 6, b"h", is_lost=True),))
+    ]

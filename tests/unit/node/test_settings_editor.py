@@ -20,6 +20,7 @@ LAYOUTS = [
 ]
 
 
+@pytest.mark.slow
 def test_the_value_is_stored_and_all_else_is_kept():
     for text in LAYOUTS:
         wanted = tomllib.loads(text)
