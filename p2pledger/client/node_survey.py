@@ -10,8 +10,10 @@ from dataclasses import dataclass, replace
 import trio
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.line_copies import reported_lines
 from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS, reason
+from p2pledger.network.lines_api import LineStatusReply
 from p2pledger.network.status_api import ConditionReply, GetMember, MemberReply, StatusReply
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import NodeId
@@ -38,6 +40,8 @@ class NodeSurvey:
     """What to do about the failure. Only known if the node's home directory is available."""
     is_still: bool = False
     """Whether the node hangs: its peers are still connected to it, but they get no reply from it either."""
+    lines: LineStatusReply | None = None
+    """Which validators hold all log lines. Only one of the nodes is asked."""
 
     @property
     def is_named(self) -> bool:
@@ -57,6 +61,10 @@ async def survey_nodes(ledger: LedgerClient) -> list[NodeSurvey]:
         for node in nodes:
             nursery.start_soon(visit, node)
     named = [found[node.key] for node in nodes]
+    for place, one in enumerate(named):
+        if one.status is not None and (lines := await reported_lines(ledger, one.node, one.status)) is not None:
+            named[place] = replace(one, lines=lines)
+            break
     return await _with_others(ledger, named)
 
 

@@ -97,7 +97,8 @@ async def _check_on_chain(health: Checkup, home: Home, ledger: LedgerClient) -> 
 
 _NOT_ACCEPTED = (
     "if the member is new, wait until the others have admitted it. If it was suspended, they can run 'p2pledger member "
-    "resume'. If its key was replaced, copy the current account key into this home"
+    "resume'. If its key was replaced, copy the current account key into this home, or recreate it with 'keys "
+    "restore'. If it is lost, they can run 'member rekey'"
 )
 
 
@@ -110,7 +111,11 @@ async def _check_standing(health: Checkup, home: Home, ledger: LedgerClient) -> 
         remedy = "once the cause is cleared, the other members can run 'p2pledger member resume'"
         health.fail("it is suspended, so neither it nor its staff can request or record anything", remedy)
     elif found.account != SigningKey(load_seed(home.layout.account_present)).public:
-        health.fail("this home has an outdated account key", f"copy the current key to {home.layout.account_now}")
+        health.fail(
+            "this home has an outdated account key",
+            f"copy the current key to {home.layout.account_now}, or recreate it with 'p2pledger keys restore'. If it "
+            "is lost, the other members can run 'member rekey'",
+        )
 
 
 async def _check_service(health: Checkup, home: Home) -> None:

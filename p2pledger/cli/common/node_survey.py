@@ -131,6 +131,10 @@ def chain_status_phrase(found: "ConsortiumDiagnosis") -> str:
 
 def member_rows(found: "ConsortiumDiagnosis") -> Iterator[dict[str, Any]]:
     """Yield a row for each member. Unknown values are None, such as `answers` for a node that was not queried."""
+    from p2pledger.client.line_copies import line_columns
+
+    lines = next((one.lines for one in found.visits if one.lines is not None), None)
+    nodes = {name: node for node, name in found.names.items()}
     answers = {name: (status, condition) for name, status, condition in found.answers}
     silent = {found.name(one.node) for one in found.visits if one.status is None}
     for name in sorted({*found.names.values(), *answers, *silent}):
@@ -149,4 +153,5 @@ def member_rows(found: "ConsortiumDiagnosis") -> Iterator[dict[str, Any]]:
             "pending": None if status is None else status.pending_transactions,
             "used_mib": None if machine is None else machine.used_mib,
             "free_mib": None if machine is None else machine.free_mib,
+            **line_columns(lines, nodes.get(name)),
         }

@@ -12,6 +12,7 @@ from p2pledger.cli.common.values import DurationValue, Hex
 from p2pledger.cli.governance.addresses import list_addresses, publish
 from p2pledger.cli.governance.proposals import fetch_membership, propose
 from p2pledger.cli.node.handover import hand_over, take_over
+from p2pledger.cli.node.lines import GIVE_UP_LINES, require_other_copies
 from p2pledger.cli.node.member_backup import backup, drill, restore
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
@@ -132,8 +133,9 @@ def register(connection: Connection, card: Path, others: tuple[str, ...], target
 @member.command("remove")
 @click.argument("name")
 @_GIVE_UP
+@GIVE_UP_LINES
 @with_connection
-def remove(connection: Connection, name: str, give_up_records: bool) -> None:
+def remove(connection: Connection, name: str, give_up_records: bool, give_up_lines: bool) -> None:
     """Propose to remove the validators of the member NAME.
 
     The member's people, accounts and open accesses keep working; use 'member suspend' to stop those. If nobody runs its
@@ -148,13 +150,16 @@ def remove(connection: Connection, name: str, give_up_records: bool) -> None:
     """
     from p2pledger.execution.proposals import SeatsChange
 
+    if not give_up_lines:
+        require_other_copies(connection, [seat.node for seat in _validators_of(fetch_membership(connection), name)])
     propose(connection, lambda found: SeatsChange(_ids(_validators_of(found, name)), (), give_up_records))
 
 
 @member.command("leave")
 @_GIVE_UP
+@GIVE_UP_LINES
 @with_connection
-def leave(connection: Connection, give_up_records: bool) -> None:
+def leave(connection: Connection, give_up_records: bool, give_up_lines: bool) -> None:
     """Withdraw this organisation's validators from the consortium.
 
     This needs no vote. If you keep records, keep the node and the vault service running: the node goes on following the
@@ -163,6 +168,8 @@ def leave(connection: Connection, give_up_records: bool) -> None:
     from p2pledger.execution.proposals import SeatsChange
 
     own = connection.home().card.organisation.hex()
+    if not give_up_lines:
+        require_other_copies(connection, [seat.node for seat in _validators_of(fetch_membership(connection), own)])
     propose(connection, lambda found: SeatsChange(_ids(_validators_of(found, own)), (), give_up_records))
     say("if you keep records, keep your node and vault service running, or pass them on with 'member hand-over'")
 
@@ -173,8 +180,11 @@ def leave(connection: Connection, give_up_records: bool) -> None:
     "--validator", metavar="HEX", help="The consensus key of the validator to replace, if the member has several."
 )
 @_GIVE_UP
+@GIVE_UP_LINES
 @with_connection
-def replace(connection: Connection, card: Path, validator: str | None, give_up_records: bool) -> None:
+def replace(
+    connection: Connection, card: Path, validator: str | None, give_up_records: bool, give_up_lines: bool
+) -> None:
     """Replace a member's validator with the new machine or keys on CARD.
 
     An organisation can replace its own validator without a vote, once a day. The card comes from 'node
@@ -193,6 +203,10 @@ def replace(connection: Connection, card: Path, validator: str | None, give_up_r
         return SeatsChange(_ids(leaving), (newcomer,), give_up_records)
 
     try:
+        seats = () if give_up_lines else _validators_of(fetch_membership(connection), newcomer.organisation.hex())
+        nodes = [seat.node for seat in seats if validator is None or seat.id.hex() == validator.lower()]
+        if nodes and newcomer.node not in nodes:  # With only a new consensus key, the node keeps its disk.
+            require_other_copies(connection, nodes)
         propose(connection, change)
     except Unavailable as error:
         if connection.node_texts or connection.home().node != newcomer.node:

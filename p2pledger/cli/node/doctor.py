@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from p2pledger.client.doctor import ConsortiumDiagnosis, DoctorFinding
     from p2pledger.client.ledger import LedgerClient
 
-_COLUMNS = ["member", "answers", "version", "height", "votes", "clock_offset_s"]
+_COLUMNS = ["member", "answers", "version", "height", "votes", "all_lines", "lines_left", "clock_offset_s"]
 _DECISIONS_S_MAX = 3.0
 CERTIFICATES = click.option(
     "--certificate",

@@ -95,6 +95,7 @@ def restore(connection: Connection, set_id: bytes, folder: Path | None) -> None:
     backups = _backups(connection)
     files = backups.restore(_found(backups, set_id, folder), _store(connection))
     connection.session.show({"set": set_id, "files": files})
+    say("if you have run 'record reseal' since this backup, run it again: the restore has undone it")
     try:
         done = recheck_now(connection)
     except (Unavailable, Rejected) as error:

@@ -78,6 +78,7 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
     if asked.status == "refused":
         raise InvalidInput(f"erasure {erase_id.hex()} was refused: there is nothing to delete")
     context = _erasure_context(connection)
+    backups = context.backups.sets()
 
     async def delete() -> None:
         async with ServiceLocks(connection.home().layout.office_tables).hold(LOCK):
@@ -85,6 +86,8 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
                 say(f"done: {step}")
 
     trio.run(delete)
+    if context.backups.sets() != backups:
+        say("the vault in all tapes and off-site copies of your backups is unreadable now: copy the backup again")
     order = context.papers.order(erase_id)
     if order is not None:
         _erase_copies(connection, context, order)
