@@ -28,10 +28,10 @@ from p2pledger.demo.gateway import free_port
 from p2pledger.demo.issuer import Issuer
 from p2pledger.demo.participants import PATIENCE_S
 from p2pledger.demo.r4_server import BASE, R4Server
-from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.config import FILE
 from p2pledger.gateway.folder import STAFF, Addresses, create
-from p2pledger.gateway.http.client import client
+from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
+from p2pledger.http.client import client
 from p2pledger.node.config import ENV_PREFIX
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey

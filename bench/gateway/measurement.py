@@ -23,8 +23,8 @@ from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.participants import DAY_MS, MEMBERS
 from p2pledger.demo.r4_server import BASE
-from p2pledger.gateway.auth.staff_keys import StaffKeys
 from p2pledger.gateway.folder import STAFF
+from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.records.reader import ask_for

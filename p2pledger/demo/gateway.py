@@ -27,11 +27,11 @@ from p2pledger.demo.participants import DAY_MS, MEMBERS, PATIENCE_S, A, B, now_m
 from p2pledger.demo.r4_server import BASE, R4Server, sample
 from p2pledger.demo.service import vault_service
 from p2pledger.gateway.config import LimitsSection, VaultsSection, load_config
-from p2pledger.gateway.federation.client import RemoteGateway
 from p2pledger.gateway.folder import Addresses, create
-from p2pledger.gateway.http.server import serve_at
 from p2pledger.gateway.serve import run
+from p2pledger.gateway.sources.remote import RemoteGateway
 from p2pledger.gateway.wiring import GatewaySetup, hand_over, open_custodian_client
+from p2pledger.http.server import serve_at
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.connection import VaultAddress

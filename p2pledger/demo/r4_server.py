@@ -23,9 +23,9 @@ from starlette.routing import Route
 from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import ExtractedResource, extract_bundle
 from p2pledger.fhir.subjects import subjects_of
-from p2pledger.gateway.http.errors import Ended
-from p2pledger.gateway.http.server import serve_at
 from p2pledger.gateway.search.matching import LocalSearch
+from p2pledger.http.errors import Ended
+from p2pledger.http.server import serve_at
 
 BASE = "/fhir"
 _JSON = "application/fhir+json"

@@ -13,10 +13,10 @@ import msgspec
 import trio
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.access.enrolment import UpstreamPatients, entry_of, has_ignored_links, is_fhir_id
-from p2pledger.gateway.http.errors import Ended
+from p2pledger.gateway.people.enrolment import UpstreamPatients, entry_of, has_ignored_links, is_fhir_id
 from p2pledger.gateway.search.references import comma_lists
-from p2pledger.gateway.upstream import ResultPage
+from p2pledger.gateway.upstream.client import ResultPage
+from p2pledger.http.errors import Ended
 from p2pledger.node.home.home import read_bounded, replace_file
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError, Unavailable
 from p2pledger.records.vault import Progress

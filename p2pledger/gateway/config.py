@@ -12,6 +12,7 @@ from msgspec import Meta
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.vocabulary import Role
+from p2pledger.http.auth.settings import TokensSection
 from p2pledger.moved import names_of
 from p2pledger.node.config import CONFIG_BYTES_MAX, Address, read_toml
 from p2pledger.node.home.home import read_bounded
@@ -23,7 +24,6 @@ WORKERS_MAX = 8
 OWN_VAULT = "vault"
 """The name of our own vault as a source of a merged chart."""
 _SOURCE_NAME = "^[a-z0-9-]{1,32}$"
-_KNOWN = Literal["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "Ed25519"]
 _ORIGIN = re.compile(r"\*|(?!https://.*:443$|http://.*:80$)[a-z][a-z0-9+.-]*://([a-z0-9._-]+|\[[0-9a-f:]+\])(:\d+)?")
 Seconds = Annotated[float, Meta(gt=0, le=3600)]
 
@@ -43,27 +43,6 @@ class LedgerSection(_Section, frozen=True):
     """The address of your vault service, as HOST:PORT=NODE."""
     offices: tuple[str, ...] = ()
     """The addresses of your further vault services (`vault serve --instance`), which are used if that one fails."""
-
-
-class TokensSection(_Section, frozen=True):
-    """Your organisation's identity provider (OpenID Connect), which issues the callers' access tokens."""
-
-    issuer: str
-    """The provider's issuer URL. The `iss` claim of a token must equal it."""
-    audience: str
-    """The value that the `aud` claim of a token must contain."""
-    algorithms: tuple[_KNOWN, ...] = ("RS256", "PS256", "ES256", "ES384")
-    """The signature algorithms that are accepted for tokens."""
-    patient_claim: str = "patient"
-    """The claim that limits a token to one patient's chart."""
-    subject_claim: str = "sub"
-    """The claim that names a person as the staff list does, such as `oid` for Entra ID or `upn` for AD FS. Choose one
-    that users cannot edit. Changing it gives all staff new identities on the ledger.
-    """
-    smart_capabilities: tuple[Annotated[str, Meta(pattern="^[!-~]+$")], ...] = ()
-    """SMART capabilities that your provider has but does not list in its discovery document, such as
-    `launch-standalone` and `context-standalone-patient`. The gateway announces them to applications.
-    """
 
 
 class OAuthSection(_Section, frozen=True):

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys, create_secret
 from p2pledger.gateway.config import FILE, checked, parse_value, put_setting
+from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys, create_secret
 from p2pledger.node.config import CONFIG_BYTES_MAX, read_toml
 from p2pledger.node.home.home import load_seed, read_bounded, replace_file, write_new
 from p2pledger.primitives.ids import AccountKey

@@ -16,15 +16,16 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
-from p2pledger.gateway.auth.staff_keys import GATEWAY
+from p2pledger.gateway.api.forwarding import Endpoint
+from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.federation.exchange import NO_HOUSE
-from p2pledger.gateway.http.client import client, get
-from p2pledger.gateway.http.errors import FHIR_JSON, NO_UPSTREAM, NOT_FOUND, Ended
-from p2pledger.gateway.http.forwarding import Endpoint
-from p2pledger.gateway.upstream import SEARCH_REFUSED, Upstream
+from p2pledger.gateway.people.staff_keys import GATEWAY
+from p2pledger.gateway.upstream.client import SEARCH_REFUSED, Upstream
 from p2pledger.gateway.wiring import GatewaySetup, Running, open_custodian_client, opened
 from p2pledger.gateway.worker_metrics import CombinedMetrics
 from p2pledger.gateway.workers import Workers
+from p2pledger.http.client import client, get
+from p2pledger.http.errors import FHIR_JSON, Ended
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.vault.connection import VaultAddress, open_vault

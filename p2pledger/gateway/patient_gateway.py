@@ -23,26 +23,28 @@ from p2pledger.client.epochs import Epochs
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.links import Node
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.gateway.access.decisions import Decisions
-from p2pledger.gateway.access.journal import Journal
-from p2pledger.gateway.access.ledgers import Ledgers
-from p2pledger.gateway.access.member_directory import Practitioner, deciding
-from p2pledger.gateway.access.precheck import Chart, Colleague
-from p2pledger.gateway.auth.scopes import Scopes
-from p2pledger.gateway.auth.tokens import Bearer
-from p2pledger.gateway.backends.vault_read import VaultCustodian, VaultReading
-from p2pledger.gateway.backends.vault_sessions import VaultSessions
-from p2pledger.gateway.bundles import Cursors, Writer
+from p2pledger.gateway.api.export import ExportHandler
+from p2pledger.gateway.api.middleware import Gate
+from p2pledger.gateway.api.responses.bundles import Cursors, Writer
+from p2pledger.gateway.api.routes import Fhir
+from p2pledger.gateway.api.write import ReadOnly
 from p2pledger.gateway.config import LimitsSection
-from p2pledger.gateway.http.errors import BAD_TOKEN, DENIED, NOT_FOUND, Ended
-from p2pledger.gateway.http.middleware import Gate
+from p2pledger.gateway.disclosure.decisions import Decisions
+from p2pledger.gateway.disclosure.journal.store import Journal
+from p2pledger.gateway.disclosure.ledgers import Ledgers
+from p2pledger.gateway.errors import DENIED, NOT_FOUND
+from p2pledger.gateway.operations.export_files import ExportFolder
+from p2pledger.gateway.operations.export_jobs import Exports
+from p2pledger.gateway.people.member_directory import Practitioner, deciding
+from p2pledger.gateway.precheck.chart import Chart
+from p2pledger.gateway.precheck.requester import Colleague
 from p2pledger.gateway.r4 import VAULT
-from p2pledger.gateway.routes.export import ExportHandler
-from p2pledger.gateway.routes.export_files import ExportFolder
-from p2pledger.gateway.routes.export_jobs import Exports
-from p2pledger.gateway.routes.read import Fhir
-from p2pledger.gateway.routes.write import ReadOnly
+from p2pledger.gateway.sources.vault import VaultCustodian, VaultReading
+from p2pledger.gateway.sources.vault_sessions import VaultSessions
 from p2pledger.health.consent.evaluator import Reader
+from p2pledger.http.auth.scopes import Scopes
+from p2pledger.http.auth.tokens import Bearer
+from p2pledger.http.errors import BAD_TOKEN, Ended
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.wallet.keyring import Persona

@@ -8,11 +8,12 @@ import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from p2pledger.gateway.bundles import PAGE, PAGE_MAX
-from p2pledger.gateway.http.errors import NEEDS_PATIENT, NO_METHOD, NOT_FOUND, Ended, Fault
+from p2pledger.gateway.api.responses.bundles import PAGE, PAGE_MAX
+from p2pledger.gateway.errors import NEEDS_PATIENT, NO_METHOD, NOT_FOUND
 from p2pledger.gateway.r4 import Interaction, Interface
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.subsets import subset_in
+from p2pledger.http.errors import Ended, Fault
 
 _NAME = re.compile(r"[A-Za-z0-9.-]{1,64}")
 _THROUGH_OTHERS = frozenset({"_has", "_filter", "_text", "_content", "_query", "_list"})

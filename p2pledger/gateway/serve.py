@@ -10,20 +10,20 @@ import trio
 from anycorn.config import Config as ServerConfig
 
 from p2pledger.client.node_watch import NodeWatch
-from p2pledger.gateway.access.journal_sender import send_always
-from p2pledger.gateway.access.late_reports import LateReports
-from p2pledger.gateway.affinity import Affinity
+from p2pledger.gateway.api.affinity import Affinity
+from p2pledger.gateway.api.cors import CrossOrigin
+from p2pledger.gateway.api.middleware import Gate
+from p2pledger.gateway.api.portal_access import PortalAccess
 from p2pledger.gateway.config import GatewayConfig
+from p2pledger.gateway.disclosure.journal.late_reports import LateReports
+from p2pledger.gateway.disclosure.journal.sender import send_always
 from p2pledger.gateway.health import ops_app
-from p2pledger.gateway.http.cors import CrossOrigin
-from p2pledger.gateway.http.limits import Bounded, Room
-from p2pledger.gateway.http.middleware import Gate
-from p2pledger.gateway.http.server import listen, serve_at, serve_on
-from p2pledger.gateway.http.websocket import BrowserRelay, RelayLimits
 from p2pledger.gateway.patient_gateway import OwnGateway, opened_own
-from p2pledger.gateway.portal_access import PortalAccess
 from p2pledger.gateway.wiring import GatewaySetup, Running, opened
 from p2pledger.gateway.workers import Workers
+from p2pledger.http.memory import Bounded, Room
+from p2pledger.http.server import listen, serve_at, serve_on
+from p2pledger.http.websocket import BrowserRelay, RelayLimits
 from p2pledger.network.tracing import start_tracing
 from p2pledger.node.systemd import run_watchdog
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError

@@ -21,59 +21,59 @@ from p2pledger.client.organisations import KeyedMember
 from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.gateway.access.cached_directory import CachingCustodianClient
-from p2pledger.gateway.access.chart_labels import Labeller
-from p2pledger.gateway.access.coalescing import SharedAccesses
-from p2pledger.gateway.access.decisions import SIGNED_FOR_S, Decisions
-from p2pledger.gateway.access.detail_queue import DetailQueue
-from p2pledger.gateway.access.enrolment import UpstreamPatients
-from p2pledger.gateway.access.handles import CompartmentHandles
-from p2pledger.gateway.access.journal import Journal
-from p2pledger.gateway.access.lease_closer import LeaseCloser
-from p2pledger.gateway.access.lease_keeper import LeaseKeeper
-from p2pledger.gateway.access.lease_lookups import LeaseLookups
-from p2pledger.gateway.access.leases import Leases
-from p2pledger.gateway.access.ledgers import Ledgers
-from p2pledger.gateway.access.member_directory import MemberDirectory
-from p2pledger.gateway.access.query import RecordReading
-from p2pledger.gateway.access.recent import DENIAL_EVERY_MS
-from p2pledger.gateway.auth.role_limits import RoleLimitTable
-from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
-from p2pledger.gateway.auth.tokens import Provider
-from p2pledger.gateway.auth.upstream_credentials import upstream_auth
-from p2pledger.gateway.backends.chart_changes import ChartChanges
-from p2pledger.gateway.backends.failover import Failover, FailoverLinks
-from p2pledger.gateway.backends.overlay import OverlayReading
-from p2pledger.gateway.backends.overlay_write import OverlayWriting
-from p2pledger.gateway.backends.vault_read import VaultCustodian, VaultReading
-from p2pledger.gateway.backends.vault_sessions import VaultSessions
-from p2pledger.gateway.backends.vault_write import ChainRules, VaultWriting
-from p2pledger.gateway.bundles import Cursors, Writer
+from p2pledger.gateway.api.export import ExportHandler
+from p2pledger.gateway.api.pix import PixHandler
+from p2pledger.gateway.api.responses.bundles import Cursors, Writer
+from p2pledger.gateway.api.routes import Elsewhere, Fhir
+from p2pledger.gateway.api.subscription import SubscriptionHandler
+from p2pledger.gateway.api.summary import SummaryHandler
+from p2pledger.gateway.api.write import Routed
 from p2pledger.gateway.config import OWN_VAULT, GatewayConfig
+from p2pledger.gateway.disclosure.coalescing import SharedAccesses
+from p2pledger.gateway.disclosure.decisions import SIGNED_FOR_S, Decisions
+from p2pledger.gateway.disclosure.detail_queue import DetailQueue
+from p2pledger.gateway.disclosure.journal.store import Journal
+from p2pledger.gateway.disclosure.leases.closer import LeaseCloser
+from p2pledger.gateway.disclosure.leases.keeper import LeaseKeeper
+from p2pledger.gateway.disclosure.leases.lookups import LeaseLookups
+from p2pledger.gateway.disclosure.leases.open_leases import Leases
+from p2pledger.gateway.disclosure.ledgers import Ledgers
+from p2pledger.gateway.disclosure.query import RecordReading
+from p2pledger.gateway.disclosure.recent import DENIAL_EVERY_MS
 from p2pledger.gateway.federation.aliases import Aliases
-from p2pledger.gateway.federation.client import RemoteGateway, RemoteGatewayReader
 from p2pledger.gateway.federation.disclosures import Disclosures
 from p2pledger.gateway.federation.discovery import DiscoveryHandler
 from p2pledger.gateway.federation.guests import Guests
-from p2pledger.gateway.federation.merged import MergedReading
-from p2pledger.gateway.federation.server import FederationHandler
-from p2pledger.gateway.federation.sources import ChartSource
 from p2pledger.gateway.folder import LABELS, STAFF
-from p2pledger.gateway.http.client import client, get
-from p2pledger.gateway.http.errors import NO_PROVIDER, Ended
+from p2pledger.gateway.labels.handles import CompartmentHandles
+from p2pledger.gateway.labels.lookup import Labeller
+from p2pledger.gateway.operations.export_files import Bounds, ExportFolder
+from p2pledger.gateway.operations.export_jobs import Exports
+from p2pledger.gateway.operations.member_requests import FederationHandler
+from p2pledger.gateway.operations.subscription_sender import SubscriptionSender
+from p2pledger.gateway.operations.subscription_store import SubscriptionFolder, allowed_by
+from p2pledger.gateway.people.cached_directory import CachingCustodianClient
+from p2pledger.gateway.people.enrolment import UpstreamPatients
+from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.people.role_limits import RoleLimitTable
+from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.r4 import ELSEWHERE, OVERLAY, VAULT
-from p2pledger.gateway.record_cache import RecordCache
-from p2pledger.gateway.routes.export import ExportHandler
-from p2pledger.gateway.routes.export_files import Bounds, ExportFolder
-from p2pledger.gateway.routes.export_jobs import Exports
-from p2pledger.gateway.routes.pix import PixHandler
-from p2pledger.gateway.routes.read import Elsewhere, Fhir
-from p2pledger.gateway.routes.subscription import SubscriptionHandler
-from p2pledger.gateway.routes.subscription_sender import SubscriptionSender
-from p2pledger.gateway.routes.subscription_store import SubscriptionFolder, allowed_by
-from p2pledger.gateway.routes.summary import SummaryHandler
-from p2pledger.gateway.routes.write import Routed
-from p2pledger.gateway.upstream import Upstream
+from p2pledger.gateway.sources.chart_changes import ChartChanges
+from p2pledger.gateway.sources.failover import Failover, FailoverLinks
+from p2pledger.gateway.sources.merged import MergedReading
+from p2pledger.gateway.sources.merged_source import ChartSource
+from p2pledger.gateway.sources.overlay import OverlayReading
+from p2pledger.gateway.sources.remote import RemoteGateway, RemoteGatewayReader
+from p2pledger.gateway.sources.vault import VaultCustodian, VaultReading
+from p2pledger.gateway.sources.vault_sessions import VaultSessions
+from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.gateway.upstream.credentials import upstream_auth
+from p2pledger.gateway.upstream.record_cache import RecordCache
+from p2pledger.gateway.writes.overlay import OverlayWriting
+from p2pledger.gateway.writes.vault import ChainRules, VaultWriting
+from p2pledger.http.auth.tokens import Provider
+from p2pledger.http.client import client, get
+from p2pledger.http.errors import NO_PROVIDER, Ended
 from p2pledger.moved import names_of
 from p2pledger.node.home.home import load_seed
 from p2pledger.primitives.errors import P2PLedgerError

@@ -16,10 +16,10 @@ from typing import NoReturn
 import structlog
 import trio
 
-from p2pledger.gateway.access.detail_queue import is_drained
-from p2pledger.gateway.access.journal import Journal
+from p2pledger.gateway.api.forwarding import Forwarding
 from p2pledger.gateway.config import WORKERS_MAX
-from p2pledger.gateway.http.forwarding import Forwarding
+from p2pledger.gateway.disclosure.detail_queue import is_drained
+from p2pledger.gateway.disclosure.journal.store import Journal
 from p2pledger.gateway.wiring import GatewaySetup
 from p2pledger.node.config import Address
 from p2pledger.primitives.errors import ConfigError, Unavailable

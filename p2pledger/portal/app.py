@@ -16,8 +16,8 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.links import Node
-from p2pledger.gateway.http.server import serve_at
-from p2pledger.gateway.http.websocket import BrowserRelay, visitor_of
+from p2pledger.http.server import serve_at
+from p2pledger.http.websocket import BrowserRelay, visitor_of
 from p2pledger.portal.assets_path import ASSETS
 from p2pledger.portal.compressed import CompressedFiles
 from p2pledger.portal.console import OperatorConsole

@@ -8,10 +8,9 @@ from starlette.requests import HTTPConnection, Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
-from p2pledger.gateway.http import client as http
-from p2pledger.gateway.http.errors import Ended, Fault
-from p2pledger.gateway.portal_access import portal_body
-from p2pledger.gateway.portal_wire import PORTAL_PATH, PORTAL_REQUEST_BYTES_MAX, SignedPortalRead
+from p2pledger.http import client as http
+from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.portal_wire import PORTAL_PATH, PORTAL_REQUEST_BYTES_MAX, SignedPortalRead, portal_body
 from p2pledger.portal.notices.rate_limit import WindowRateLimiter
 from p2pledger.portal.staff.sign_in import is_safe
 from p2pledger.primitives.codec import decode, encode

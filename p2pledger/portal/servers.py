@@ -8,7 +8,7 @@ from starlette.routing import WebSocketRoute
 from starlette.websockets import WebSocket
 
 from p2pledger.client.links import Node
-from p2pledger.gateway.http.websocket import BrowserRelay, RelayLimits
+from p2pledger.http.websocket import BrowserRelay, RelayLimits
 from p2pledger.network.budget import Rates
 from p2pledger.network.transport import TLS_TO_VAULTS
 from p2pledger.portal.gateway_client import PortalGateway

@@ -12,9 +12,9 @@ import trio
 from bench.gateway.clients import Answer, Ask, client
 from bench.gateway.day import Day
 from bench.gateway.hospital import Hospital
-from p2pledger.gateway.access.detail_queue import is_drained
-from p2pledger.gateway.affinity import worker_of
+from p2pledger.gateway.api.affinity import worker_of
 from p2pledger.gateway.config import load_config
+from p2pledger.gateway.disclosure.detail_queue import is_drained
 from p2pledger.health.access.leases import is_close
 from tests.hospital.readers import PATIENCE_S, WILL, running
 

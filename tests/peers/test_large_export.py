@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from p2pledger.gateway.config import LimitsSection
-from p2pledger.gateway.routes.export_files import FILE_PATIENTS
+from p2pledger.gateway.operations.export_files import FILE_PATIENTS
 from tests.peers.jpa_server import Server
 from tests.unit.gateway.place import observation, place_in
 from tests.unit.gateway.test_bulk_data import group, ids_in

@@ -20,13 +20,14 @@ from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import RULES
 from p2pledger.demo.participants import DAY_MS, MEMBERS, A, B, now_ms
 from p2pledger.demo.service import DemoVaultService, vault_service
-from p2pledger.gateway.access.query import WHOLE, RecordQuery
-from p2pledger.gateway.auth.scopes import Scopes
-from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.gateway.config import VaultsSection, load_config
+from p2pledger.gateway.disclosure.query import WHOLE, RecordQuery
+from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.folder import Addresses, create
-from p2pledger.gateway.http.errors import NOT_FOUND, Ended
 from p2pledger.gateway.wiring import GatewaySetup, Neighbour, open_custodian_client, opened
+from p2pledger.http.auth.scopes import Scopes
+from p2pledger.http.auth.tokens import Bearer
+from p2pledger.http.errors import Ended
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.connection import VaultAddress

@@ -3,8 +3,8 @@
 import json
 from pathlib import Path
 
-from p2pledger.gateway.portal_wire import PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
 from p2pledger.health.records.commitments import RecordRef
+from p2pledger.http.portal_wire import PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.vault.custodian_wire import PageReply, WindowContent

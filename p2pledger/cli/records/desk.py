@@ -70,8 +70,8 @@ class DeskOptions:
         """Find a patient by FHIR id, enrolling them if the gateway has not seen them yet."""
         import trio
 
-        from p2pledger.gateway.http.errors import Ended
         from p2pledger.gateway.wiring import upstream_patients
+        from p2pledger.http.errors import Ended
 
         setup = self._setup(f"Patient/{patient}")
 

@@ -273,8 +273,8 @@ def load_gateway_setup(session: CommandContext, folder: Path, overrides: tuple[s
     from p2pledger.cli.governance.genesis_options import parse_pairs
     from p2pledger.cli.records.vault import vault_address
     from p2pledger.gateway.config import load_config
-    from p2pledger.gateway.federation.client import RemoteGateway
     from p2pledger.gateway.folder import GENESIS
+    from p2pledger.gateway.sources.remote import RemoteGateway
     from p2pledger.gateway.wiring import GatewaySetup, Neighbour
 
     config = load_config(folder, parse_pairs(overrides))

@@ -105,7 +105,7 @@ def serve(
 
     from p2pledger.cli.records.vault import vault_address
     from p2pledger.cli.services.network import network_routes, operator_report
-    from p2pledger.gateway.http.websocket import forwarded_visitor_of, visitor_of
+    from p2pledger.http.websocket import forwarded_visitor_of, visitor_of
     from p2pledger.portal.app import pages_app, serve_pages
     from p2pledger.portal.console import OperatorConsole
     from p2pledger.portal.names import read_names

@@ -120,8 +120,8 @@ def serve(
     import trio
 
     from p2pledger.custodian.node_client import OwnNode
-    from p2pledger.gateway.http.client import client
-    from p2pledger.gateway.http.websocket import forwarded_visitor_of
+    from p2pledger.http.client import client
+    from p2pledger.http.websocket import forwarded_visitor_of
     from p2pledger.node.monitoring.logs import configure_logs
     from p2pledger.portal.app import pages_app, serve_pages
     from p2pledger.portal.gateway_client import PortalGateway

@@ -13,9 +13,9 @@ from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.fhir.subjects import subjects_of
 from p2pledger.gateway.editing import editable, edited, objects_in
-from p2pledger.gateway.http.errors import Ended, Fault
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.references import target_of
+from p2pledger.http.errors import Ended, Fault
 
 _ID_MAX, _HASH_LENGTH = 64, 24
 _HASHED = re.compile(rf"-\.[0-9a-f]{{{_HASH_LENGTH}}}")

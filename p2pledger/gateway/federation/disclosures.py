@@ -5,11 +5,11 @@ from dataclasses import dataclass
 from urllib.parse import urlencode
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.access.detail_queue import DetailQueue
-from p2pledger.gateway.access.member_directory import MemberDirectory
-from p2pledger.gateway.access.precheck import Requester
-from p2pledger.gateway.access.trail import Origin, Trail
+from p2pledger.gateway.disclosure.detail_queue import DetailQueue
+from p2pledger.gateway.disclosure.trail import Origin, Trail
 from p2pledger.gateway.federation.wire import AskHouse
+from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.details_wire import Requestor
 

@@ -13,9 +13,10 @@ from starlette.requests import Request as HttpRequest
 from starlette.routing import Route
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.access.member_directory import MemberDirectory
-from p2pledger.gateway.access.precheck import Requester
-from p2pledger.gateway.access.visible import PatientChart
+from p2pledger.gateway.api.middleware import Gate, HttpReply
+from p2pledger.gateway.api.write import Enquire, body_of
+from p2pledger.gateway.disclosure.selection import PatientChart
+from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.federation.guests import Guests
 from p2pledger.gateway.federation.wire import (
     FIND_PATH,
@@ -27,13 +28,13 @@ from p2pledger.gateway.federation.wire import (
     PatientFound,
     read_signed,
 )
-from p2pledger.gateway.http.errors import NOT_FOUND, Ended
-from p2pledger.gateway.http.middleware import Gate, HttpReply
+from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import finds
 from p2pledger.gateway.requests import NOBODY, name_in
-from p2pledger.gateway.routes.write import Enquire, body_of
 from p2pledger.gateway.search.definitions import values_at
-from p2pledger.gateway.upstream import Upstream
+from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.http.errors import Ended
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Bytes16
 

@@ -12,8 +12,7 @@ import httpx2
 from msgspec.structs import replace
 
 from p2pledger.audit.disclosures import AccessStatement
-from p2pledger.gateway.access.decisions import Decisions
-from p2pledger.gateway.access.precheck import Request, Requester
+from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.federation.wire import (
     CHART_PATH,
     CHART_REPLY,
@@ -33,10 +32,12 @@ from p2pledger.gateway.federation.wire import (
     SealedPage,
     signed_question,
 )
-from p2pledger.gateway.http.client import post
-from p2pledger.gateway.http.errors import Ended, Fault
+from p2pledger.gateway.precheck.chart import Request
+from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent.contracts import AccessRequest, sign_pop
 from p2pledger.health.records.commitments import SALT_BYTES, commit
+from p2pledger.http.client import post
+from p2pledger.http.errors import Ended, Fault
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import InvalidInput

@@ -2,11 +2,12 @@
 
 from dataclasses import dataclass
 
-from p2pledger.gateway.access.member_directory import MemberDirectory
-from p2pledger.gateway.access.precheck import Requester
+from p2pledger.gateway.errors import DENIED
 from p2pledger.gateway.federation.wire import AskHouse, FindPatient
-from p2pledger.gateway.http.errors import DENIED, Ended
+from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent.evaluator import Reader
+from p2pledger.http.errors import Ended
 from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.errors import Rejected
 from p2pledger.wallet.keyring import Persona

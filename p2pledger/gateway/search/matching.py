@@ -15,8 +15,8 @@ from typing import Any, TypeAlias, TypeVar
 
 from p2pledger.fhir.dates import instants
 from p2pledger.fhir.resources import local_id, without_version
-from p2pledger.gateway.http.errors import Ended, Fault
 from p2pledger.gateway.search.definitions import PARAMETERS, SearchParameter, values_at
+from p2pledger.http.errors import Ended, Fault
 from p2pledger.primitives.errors import InvalidInput
 
 T = TypeVar("T")

@@ -17,7 +17,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from p2pledger.gateway.http.server import serve_at
+from p2pledger.http.server import serve_at
 from p2pledger.medicines.server.capture import CAPTURE_HEADERS, EpcisCaptureHandler
 from p2pledger.medicines.server.problems import EpcisProblem, not_found, problem_of
 from p2pledger.medicines.server.query import RESOURCES, EpcisQueryHandler, collection

@@ -15,8 +15,11 @@ from msgspec.structs import replace
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.coverage import CoverageQuery
 from p2pledger.custodian.service.patient_index import PeopleTable
-from p2pledger.gateway.http.client import ANSWER_BYTES_MAX
-from p2pledger.gateway.portal_wire import (
+from p2pledger.health import state_keys
+from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.identity.directory import Identity, Organisation
+from p2pledger.http.client import ANSWER_BYTES_MAX
+from p2pledger.http.portal_wire import (
     PEOPLE_TARGET,
     READER_TARGET,
     PortalAnswer,
@@ -25,9 +28,6 @@ from p2pledger.gateway.portal_wire import (
     SignedPortalRead,
     Target,
 )
-from p2pledger.health import state_keys
-from p2pledger.health.consent.purposes import Purpose
-from p2pledger.health.identity.directory import Identity, Organisation
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.staff.patient_names import PatientNames, search_words
 from p2pledger.portal.staff.record_requests import REASON_CHARACTERS_MAX, AskingDesk

@@ -28,7 +28,6 @@ from p2pledger.client.drafts import Draft
 from p2pledger.custodian.client import RequestableRecords
 from p2pledger.custodian.service.chart_pages import page_of
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
-from p2pledger.gateway.backends.vault_sessions import SESSION_MS, unknown_record
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity
@@ -44,6 +43,7 @@ from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, Signature
 from p2pledger.records.reader import ask_for
+from p2pledger.records.staff_access import SESSION_MS, unknown_record
 from p2pledger.records.tickets import Ticket
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.custodian_wire import IDENTIFIER_MAX, AllowedReply, KeepSlip, ListAllowed, PageReply

@@ -8,7 +8,7 @@ from starlette.requests import HTTPConnection, Request
 from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
-from p2pledger.gateway.http.errors import NO_PROVIDER, Ended
+from p2pledger.http.errors import NO_PROVIDER, Ended
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.sign_in import RETURN_PATH, CodeFlow, SignedIn, SignIns
 from p2pledger.primitives.errors import Code, Rejected, Unavailable

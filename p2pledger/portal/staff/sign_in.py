@@ -16,12 +16,11 @@ from urllib.parse import quote_plus, urlencode, urlsplit
 
 import httpx2
 
-from p2pledger.gateway.access.break_glass import FRESH_S
-from p2pledger.gateway.auth.staff_keys import GATEWAY
-from p2pledger.gateway.auth.tokens import Provider
-from p2pledger.gateway.config import TokensSection
-from p2pledger.gateway.http import client as http
-from p2pledger.gateway.http.errors import BAD_TOKEN, NO_PROVIDER, Ended
+from p2pledger.custodian.service.staff_list import GATEWAY
+from p2pledger.http import client as http
+from p2pledger.http.auth.settings import TokensSection
+from p2pledger.http.auth.tokens import FRESH_S, Provider
+from p2pledger.http.errors import BAD_TOKEN, NO_PROVIDER, Ended
 from p2pledger.portal.names import NAME_CHARACTERS_MAX
 from p2pledger.primitives.errors import ConfigError
 

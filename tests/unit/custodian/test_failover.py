@@ -12,7 +12,7 @@ from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.failover import FailoverReplica
 from p2pledger.custodian.service.replica_handover import TERM_MS, FailoverUpdater
-from p2pledger.gateway.backends.failover import Failover, FailoverLinks
+from p2pledger.gateway.sources.failover import Failover, FailoverLinks
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.network.certificates import make_certificate
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable

@@ -21,8 +21,8 @@ from p2pledger.client.ledger import open_ledger
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.enrolment import PatientRegistry
 from p2pledger.custodian.service.patient_index import PeopleTable
-from p2pledger.gateway.access import cached_directory
-from p2pledger.gateway.access.journal_sender import send_once
+from p2pledger.gateway.disclosure.journal.sender import send_once
+from p2pledger.gateway.people import cached_directory
 from p2pledger.health.access import log
 from p2pledger.health.enrolment.status import PatientStatus, status_of
 from p2pledger.primitives.errors import Code, Rejected

@@ -7,10 +7,11 @@ from typing import Any
 import pytest
 import trio
 
-from p2pledger.gateway.access import handles, member_directory
-from p2pledger.gateway.access.timing import DecisionTiming
-from p2pledger.gateway.routes import export_jobs
-from p2pledger.gateway.routes.export_jobs import Exports
+from p2pledger.gateway.disclosure.timing import DecisionTiming
+from p2pledger.gateway.labels import handles
+from p2pledger.gateway.operations import export_jobs
+from p2pledger.gateway.operations.export_jobs import Exports
+from p2pledger.gateway.people import member_directory
 from p2pledger.network.budget import TokenBucket
 
 _MARGIN_S = 20.0

@@ -12,10 +12,10 @@ from itertools import count
 from typing import Any
 
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.gateway.access.decisions import Decisions
-from p2pledger.gateway.access.detail_queue import DetailQueue
-from p2pledger.gateway.access.lease_closer import LeaseCloser
-from p2pledger.gateway.access.leases import Leases
+from p2pledger.gateway.disclosure.decisions import Decisions
+from p2pledger.gateway.disclosure.detail_queue import DetailQueue
+from p2pledger.gateway.disclosure.leases.closer import LeaseCloser
+from p2pledger.gateway.disclosure.leases.open_leases import Leases
 
 _CALLS = {
     "planning": (Leases, "_requests", 1),

@@ -13,9 +13,9 @@ from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.gateway.config import checked
-from p2pledger.gateway.federation.client import RemoteGateway
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.serve import public_app
+from p2pledger.gateway.sources.remote import RemoteGateway
 from p2pledger.gateway.wiring import GatewaySetup, Running, opened
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.wallet.keyring import OrganisationWallet

@@ -30,7 +30,6 @@ from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.fhir.subjects import ABOUT
 from p2pledger.gateway.config import GatewayConfig, checked
 from p2pledger.gateway.folder import Addresses, create
-from p2pledger.gateway.http.client import client
 from p2pledger.gateway.serve import public_app
 from p2pledger.gateway.wiring import GatewaySetup, Running, opened
 from p2pledger.health import queries
@@ -38,6 +37,7 @@ from p2pledger.health.access import log
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.key_release import policy
 from p2pledger.health.key_release.policy import ReleaseClock
+from p2pledger.http.client import client
 from p2pledger.network.api import GetCondition, JudgeReply, Reply, Request, Submit, SubmitMany
 from p2pledger.network.clients import ClientServer, Decided, Session
 from p2pledger.network.dry_run_api import JudgeAccess

@@ -12,10 +12,11 @@ from fhir.resources.R4B.auditevent import AuditEvent
 from p2pledger.audit.access_details import latest
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.access_details import AccessDetails
-from p2pledger.gateway.access.detail_queue import DetailQueue
-from p2pledger.gateway.backends import overlay
-from p2pledger.gateway.backends.overlay_write import OverlayWriting
-from p2pledger.gateway.http.errors import NO_UPSTREAM, Ended
+from p2pledger.gateway.disclosure.detail_queue import DetailQueue
+from p2pledger.gateway.errors import NO_UPSTREAM
+from p2pledger.gateway.sources import overlay
+from p2pledger.gateway.writes.overlay import OverlayWriting
+from p2pledger.http.errors import Ended
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Rejected, StoreError, Unavailable
 from p2pledger.vault.details_wire import AccessDetail

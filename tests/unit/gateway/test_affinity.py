@@ -14,16 +14,16 @@ from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.routing import Route
 
-from p2pledger.gateway.affinity import Affinity, worker_of
-from p2pledger.gateway.auth.scopes import Scopes
-from p2pledger.gateway.auth.tokens import Bearer
+from p2pledger.gateway.api.affinity import Affinity, worker_of
+from p2pledger.gateway.api.forwarding import Forwarding
+from p2pledger.gateway.api.middleware import Gate, HttpReply
+from p2pledger.gateway.api.write import body_of
 from p2pledger.gateway.config import LimitsSection
-from p2pledger.gateway.http.errors import NO_TOKEN, Ended
-from p2pledger.gateway.http.forwarding import Forwarding
-from p2pledger.gateway.http.limits import Room
-from p2pledger.gateway.http.middleware import Gate, HttpReply
-from p2pledger.gateway.portal_wire import VERIFIED_CALLER
-from p2pledger.gateway.routes.write import body_of
+from p2pledger.http.auth.scopes import Scopes
+from p2pledger.http.auth.tokens import Bearer
+from p2pledger.http.errors import NO_TOKEN, Ended
+from p2pledger.http.memory import Room
+from p2pledger.http.portal_wire import VERIFIED_CALLER
 
 CALLERS = {worker_of(name, 2): {"Authorization": name} for name in "abcdefgh"}
 SIGNED = Bearer("issuer", CALLERS[1]["Authorization"], Scopes.parse("patient/*.rs?code=1"), "7", True, None, 1.5)

@@ -6,10 +6,10 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from p2pledger.gateway.auth.smart import configuration
+from p2pledger.gateway.api.admission import WAITING_OF_ONE_MAX, Admission
+from p2pledger.gateway.api.smart import configuration
 from p2pledger.gateway.config import LimitsSection, checked
-from p2pledger.gateway.http.admission import WAITING_OF_ONE_MAX, Admission
-from p2pledger.gateway.http.errors import Ended
+from p2pledger.http.errors import Ended
 from p2pledger.primitives.errors import ConfigError
 from tests.unit.gateway.place import Place, observation
 

@@ -10,9 +10,9 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from p2pledger.demo import r4_server
-from p2pledger.gateway.backends import overlay_export
-from p2pledger.gateway.routes import export_files
-from p2pledger.gateway.routes.export_jobs import Exports
+from p2pledger.gateway.operations import export_files
+from p2pledger.gateway.operations.export_jobs import Exports
+from p2pledger.gateway.sources import overlay_export
 from p2pledger.wallet.consents import Scope
 from tests.unit.gateway import place as hospital
 from tests.unit.gateway.place import HospitalServer, Place, observation
@@ -185,7 +185,7 @@ async def test_a_job_that_a_restart_interrupted_runs_again_when_its_owner_polls(
 async def test_a_chart_is_exported_in_batches_whatever_the_limit_of_a_search(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("p2pledger.gateway.upstream._PAGE", 4)
+    monkeypatch.setattr("p2pledger.gateway.upstream.client._PAGE", 4)
     monkeypatch.setattr(overlay_export, "_BATCH_RECORDS", 8)
     monkeypatch.setattr(export_files, "FILE_LINES", 7)
     assert place.running.upstream is not None

@@ -4,7 +4,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from p2pledger.gateway.access.cached_directory import AGAIN_S, ANSWER_S, KEPT_S, ReplyCache
+from p2pledger.gateway.people.cached_directory import AGAIN_S, ANSWER_S, KEPT_S, ReplyCache
 from p2pledger.primitives.errors import Unavailable
 
 

@@ -8,10 +8,10 @@ from joserfc.jwk import ECKey
 
 from p2pledger.custodian.service.staff import Staff
 from p2pledger.demo.issuer import Issuer
-from p2pledger.gateway.auth.scopes import Scopes
-from p2pledger.gateway.auth.tokens import Provider
-from p2pledger.gateway.config import TokensSection
-from p2pledger.gateway.http.errors import Ended
+from p2pledger.http.auth.scopes import Scopes
+from p2pledger.http.auth.settings import TokensSection
+from p2pledger.http.auth.tokens import Provider
+from p2pledger.http.errors import Ended
 from p2pledger.primitives.errors import Unavailable
 from tests.unit.gateway.place import AUDIENCE, Place, ids, observation
 

@@ -19,9 +19,9 @@ from p2pledger.demo.r4_server import R4Server
 from p2pledger.fhir.inheritance import RecordLinks, identifiers_of, sources
 from p2pledger.fhir.sensitivity import restricted
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.access import chart_labels
-from p2pledger.gateway.access.chart_labels import EMERGENCY_S, UNRESOLVED, Labeller
-from p2pledger.gateway.upstream import Upstream
+from p2pledger.gateway.labels import lookup as chart_labels
+from p2pledger.gateway.labels.lookup import EMERGENCY_S, UNRESOLVED, Labeller
+from p2pledger.gateway.upstream.client import Upstream
 from tests.unit.fhir.samples import PATIENTS, bundle
 from tests.unit.fhir.test_inheritance import IDENTIFIER, a, to
 from tests.unit.gateway.whole_chart_labels import whole_chart_labels

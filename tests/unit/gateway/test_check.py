@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from p2pledger.gateway.health import check_gateway, findings
-from p2pledger.gateway.upstream import Upstream
+from p2pledger.gateway.upstream.client import Upstream
 from tests.unit.gateway.place import Place
 
 

@@ -3,10 +3,10 @@
 import trio
 import trio.testing
 
-from p2pledger.gateway.access.coalescing import SharedAccesses
-from p2pledger.gateway.access.decisions import AccessOutcome
-from p2pledger.gateway.access.query import RecordQuery
-from p2pledger.gateway.access.visible import PatientChart
+from p2pledger.gateway.disclosure.coalescing import SharedAccesses
+from p2pledger.gateway.disclosure.decisions import AccessOutcome
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.selection import PatientChart
 from tests.unit.gateway.frozen_time import FrozenTime
 from tests.unit.gateway.place import Place, observation
 

@@ -12,9 +12,10 @@ from starlette.requests import Request
 
 from p2pledger.custodian.service.enrolment_rows import WAITING
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway import bulk_enrolment, upstream
-from p2pledger.gateway.access import journal_sender
+from p2pledger.gateway import bulk_enrolment
 from p2pledger.gateway.bulk_enrolment import POSITION
+from p2pledger.gateway.disclosure.journal import sender as journal_sender
+from p2pledger.gateway.upstream import client as upstream
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.consent.proxies import is_deceased

@@ -8,8 +8,8 @@ import httpx2
 import pytest
 import trio
 
-from p2pledger.gateway.http.errors import Ended
-from p2pledger.gateway.routes.export_files import KEPT_S, Bounds, ExportFolder, ExportManifest
+from p2pledger.gateway.operations.export_files import KEPT_S, Bounds, ExportFolder, ExportManifest
+from p2pledger.http.errors import Ended
 from tests.unit.gateway.place import Place, observation
 
 

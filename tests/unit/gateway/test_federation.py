@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from p2pledger.gateway.federation.server import PATH
 from p2pledger.gateway.federation.wire import AskHouse, signed_question
-from p2pledger.gateway.upstream import Upstream, UpstreamResult
+from p2pledger.gateway.operations.member_requests import PATH
+from p2pledger.gateway.upstream.client import Upstream, UpstreamResult
 from p2pledger.gateway.wiring import Running
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Bytes16, Millis

@@ -9,11 +9,12 @@ import pytest
 import trio
 from starlette.responses import Response
 
-from p2pledger.gateway.auth.upstream_credentials import TokenFile, UpstreamAuth
-from p2pledger.gateway.http import transport
-from p2pledger.gateway.http.client import client, get, post
-from p2pledger.gateway.http.errors import NO_UPSTREAM, Ended
-from p2pledger.gateway.http.server import serve_at
+from p2pledger.gateway.errors import NO_UPSTREAM
+from p2pledger.gateway.upstream.credentials import TokenFile, UpstreamAuth
+from p2pledger.http import transport
+from p2pledger.http.client import client, get, post
+from p2pledger.http.errors import Ended
+from p2pledger.http.server import serve_at
 from tests.unit.gateway.test_http_server import config, own_certificate
 
 OK = b"HTTP/1.1 200 OK\r\n"

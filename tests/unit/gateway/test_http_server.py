@@ -20,11 +20,11 @@ from starlette.responses import FileResponse, Response
 from starlette.routing import Route
 
 from p2pledger.demo.gateway import served
+from p2pledger.gateway.api.middleware import Gate, HttpReply
+from p2pledger.gateway.api.write import body_of
 from p2pledger.gateway.config import LimitsSection
-from p2pledger.gateway.http import connection, server
-from p2pledger.gateway.http.limits import Bounded, Room, hold
-from p2pledger.gateway.http.middleware import Gate, HttpReply
-from p2pledger.gateway.routes.write import body_of
+from p2pledger.http import connection, server
+from p2pledger.http.memory import Bounded, Room, hold
 
 MIB = 1024 * 1024
 LONG = b"x" * (32 * MIB)

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from p2pledger.client.drafts import Draft
-from p2pledger.gateway.access.journal import Journal
+from p2pledger.gateway.disclosure.journal.store import Journal
 from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import AccountKey, Bytes16, ChainId, Millis, Nonce

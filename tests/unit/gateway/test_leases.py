@@ -10,8 +10,8 @@ import trio
 from msgspec.structs import replace
 
 from p2pledger.audit.leases import CheckedLease, check_leases
-from p2pledger.gateway.access.lease import Lease
-from p2pledger.gateway.access.lease_closer import GRACE_MS
+from p2pledger.gateway.disclosure.leases.closer import GRACE_MS
+from p2pledger.gateway.disclosure.leases.lease import Lease
 from p2pledger.health.access.leases import is_close, is_opening
 from p2pledger.health.identity.credentials import CredentialIssue, CredentialRevoke
 from p2pledger.health.identity.directory import IdentitySuspend

@@ -7,9 +7,9 @@ from urllib.parse import parse_qsl
 import pytest
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.http.errors import Ended
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.subsets import subset
+from p2pledger.http.errors import Ended
 
 RECORDS: list[dict[str, Any]] = [
     {

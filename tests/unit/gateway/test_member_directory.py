@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.gateway.access.handles import CompartmentHandles
-from p2pledger.gateway.access.member_directory import MemberDirectory
-from p2pledger.gateway.auth.staff_keys import StaffKeys
+from p2pledger.gateway.labels.handles import CompartmentHandles
+from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.health.identity.membership import OrganisationKeyRotate
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey

@@ -3,9 +3,9 @@
 import pytest
 
 from p2pledger.chain.transaction import sign
-from p2pledger.gateway.access.journal_sender import send_once
-from p2pledger.gateway.auth.staff_keys import StaffKeys
+from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.gateway.folder import STAFF
+from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.limits import NONCE_WINDOW
 from p2pledger.wallet.consents import revoke_consent

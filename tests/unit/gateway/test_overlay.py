@@ -8,7 +8,7 @@ import pytest
 
 from p2pledger.custodian.service import staff
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.access.journal_sender import send_once
+from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.primitives.errors import Code
 from tests.unit.gateway.place import Place, ids, observation
 

@@ -13,8 +13,8 @@ from p2pledger.cli.services.gateway import own_token
 from p2pledger.client.epochs import Epochs
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.demo.gateway import free_port, served
-from p2pledger.gateway.http.client import client
 from p2pledger.gateway.patient_gateway import OwnCustodian, OwnGateway, opened_own
+from p2pledger.http.client import client
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.wallet.keyring import Persona
 from tests.unit.client.readers import PATIENT_BOX, Ward

@@ -8,7 +8,7 @@ import pytest
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.execution.governance import CastVote
-from p2pledger.gateway.access.journal_sender import send_once
+from p2pledger.gateway.disclosure.journal.sender import send_once
 from p2pledger.health.access.leases import is_opening
 from p2pledger.health.deployed.changes import Change, Retire
 from p2pledger.health.deployed.proposals import ContractPropose, open_numbers

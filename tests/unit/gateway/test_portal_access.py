@@ -14,8 +14,8 @@ from prometheus_client import CollectorRegistry
 
 from p2pledger.demo.gateway import served
 from p2pledger.gateway.config import RoleLimitsSection
-from p2pledger.gateway.portal_wire import READER_TARGET, PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
 from p2pledger.gateway.serve import public_app
+from p2pledger.http.portal_wire import READER_TARGET, PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import SigningKey

@@ -7,10 +7,10 @@ from urllib.parse import parse_qsl
 import httpx2
 import pytest
 
-from p2pledger.gateway.http.errors import Ended
 from p2pledger.gateway.r4 import ELSEWHERE, OVERLAY, VAULT, Interface
 from p2pledger.gateway.requests import parse
 from p2pledger.gateway.search import page_orders
+from p2pledger.http.errors import Ended
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.test_overlay import HIV, shown
 from tests.unit.gateway.test_overlay_write import ANN, send

@@ -7,7 +7,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from p2pledger.gateway.backends.failover import NEXT_SERVICE_S, FailoverLinks
+from p2pledger.gateway.sources.failover import NEXT_SERVICE_S, FailoverLinks
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId, NodeId
 from p2pledger.vault.connection import VaultAddress

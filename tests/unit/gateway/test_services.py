@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.gateway.access.decisions import Decisions
-from p2pledger.gateway.access.journal import Journal
-from p2pledger.gateway.access.ledgers import Ledgers
-from p2pledger.gateway.access.precheck import Requester
-from p2pledger.gateway.auth.role_limits import RoleLimitTable
-from p2pledger.gateway.backends.vault_sessions import VaultSessions
 from p2pledger.gateway.config import checked
+from p2pledger.gateway.disclosure.decisions import Decisions
+from p2pledger.gateway.disclosure.journal.store import Journal
+from p2pledger.gateway.disclosure.ledgers import Ledgers
+from p2pledger.gateway.people.role_limits import RoleLimitTable
+from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.gateway.sources.vault_sessions import VaultSessions
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.health.identity import directory
 from p2pledger.primitives.crypto import BoxKey, sha256

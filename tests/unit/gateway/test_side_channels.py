@@ -7,11 +7,12 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.fhir.compartments import RELATED_CLASSES, class_of
-from p2pledger.gateway.backends import overlay_records
-from p2pledger.gateway.http.errors import NOT_FOUND, Ended, Fault
+from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.r4 import OVERLAY
-from p2pledger.gateway.upstream import FORBIDDEN_UPSTREAM, Upstream
+from p2pledger.gateway.upstream import charts as overlay_records
+from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream
 from p2pledger.health.consent.contracts import PolicyException
+from p2pledger.http.errors import Ended, Fault
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.consents import grant_consent
 from tests.unit.gateway.place import HOUR_MS, Place, ids, observation

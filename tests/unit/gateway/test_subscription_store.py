@@ -14,8 +14,8 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from p2pledger.demo.gateway import served
-from p2pledger.gateway.routes.subscription_sender import PAUSE_FIRST_MS
-from p2pledger.gateway.routes.subscription_store import SubscriptionFolder, allowed_by
+from p2pledger.gateway.operations.subscription_sender import PAUSE_FIRST_MS
+from p2pledger.gateway.operations.subscription_store import SubscriptionFolder, allowed_by
 from tests.unit.gateway.place import Place, ids, observation
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from p2pledger.gateway.ips import COMPOSITION_PROFILE
+from p2pledger.gateway.api.responses.ips import COMPOSITION_PROFILE
 from tests.unit.gateway.place import Place, ids
 from tests.unit.gateway.test_merged_chart import cut_off
 from tests.unit.gateway.test_overlay import HIV

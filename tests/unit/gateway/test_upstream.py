@@ -6,8 +6,8 @@ from typing import Any
 import httpx2
 import pytest
 
-from p2pledger.gateway.http.errors import Ended
-from p2pledger.gateway.upstream import Upstream
+from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.http.errors import Ended
 
 BASE = "http://fhir.internal/r4"
 

@@ -16,9 +16,9 @@ from joserfc import jwt
 from joserfc.jwk import ECKey, RSAKey
 from trio.testing import MockClock
 
-from p2pledger.gateway.auth.upstream_credentials import upstream_auth
 from p2pledger.gateway.config import checked
-from p2pledger.gateway.http.errors import Ended
+from p2pledger.gateway.upstream.credentials import upstream_auth
+from p2pledger.http.errors import Ended
 from p2pledger.primitives.errors import ConfigError
 
 BASE, TOKEN_URL, NOW_S = "https://ehr.example/fhir", "https://login.example/token", 1_800_000_000

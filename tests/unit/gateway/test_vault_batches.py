@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from p2pledger.client import shares
-from p2pledger.gateway.backends.vault_batches import ReleaseBatches
+from p2pledger.gateway.sources.vault_batches import ReleaseBatches
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 

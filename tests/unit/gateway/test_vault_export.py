@@ -8,22 +8,22 @@ import trio
 
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
-from p2pledger.gateway.access.decisions import Decisions
-from p2pledger.gateway.access.handles import CompartmentHandles
-from p2pledger.gateway.access.journal import Journal
-from p2pledger.gateway.access.ledgers import Ledgers
-from p2pledger.gateway.access.member_directory import MemberDirectory
-from p2pledger.gateway.access.query import RecordQuery
-from p2pledger.gateway.auth.scopes import Scopes
-from p2pledger.gateway.auth.staff_keys import StaffKeys
-from p2pledger.gateway.auth.tokens import Bearer
-from p2pledger.gateway.backends.vault_read import VaultCustodian, VaultReading
-from p2pledger.gateway.backends.vault_sessions import VaultSessions
-from p2pledger.gateway.bundles import Writer
-from p2pledger.gateway.routes.export_files import ExportFolder
-from p2pledger.gateway.routes.export_jobs import Exports, Order
+from p2pledger.gateway.api.responses.bundles import Writer
+from p2pledger.gateway.disclosure.decisions import Decisions
+from p2pledger.gateway.disclosure.journal.store import Journal
+from p2pledger.gateway.disclosure.ledgers import Ledgers
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.labels.handles import CompartmentHandles
+from p2pledger.gateway.operations.export_files import ExportFolder
+from p2pledger.gateway.operations.export_jobs import Exports, Order
+from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.people.staff_keys import StaffKeys
+from p2pledger.gateway.sources.vault import VaultCustodian, VaultReading
+from p2pledger.gateway.sources.vault_sessions import VaultSessions
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.records.commitments import commit
+from p2pledger.http.auth.scopes import Scopes
+from p2pledger.http.auth.tokens import Bearer
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records import lost_labels

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from p2pledger.gateway.backends import vault_sketches
+from p2pledger.gateway.sources import vault_sketches
 from tests.unit.gateway.place import ids
 from tests.unit.gateway.vaults import finding, vault_place
 

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from p2pledger.gateway.access.query import RecordQuery
-from p2pledger.gateway.auth.scopes import Scopes
-from p2pledger.gateway.auth.tokens import Bearer
-from p2pledger.gateway.http.errors import Ended
+from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.r4 import VAULT
+from p2pledger.http.auth.scopes import Scopes
+from p2pledger.http.auth.tokens import Bearer
+from p2pledger.http.errors import Ended
 from tests.unit.gateway.vaults import VaultPlace, finding, vault_place
 from tests.unit.health.world import PID
 

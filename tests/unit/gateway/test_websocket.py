@@ -12,7 +12,7 @@ from wsproto.events import AcceptConnection, BytesMessage, CloseConnection, Even
 
 from p2pledger.client.links import Node
 from p2pledger.demo.gateway import served
-from p2pledger.gateway.http.websocket import BUSY, NO_FRAME, NODE_AWAY, UNKNOWN_NODE, BrowserRelay, RelayLimits
+from p2pledger.http.websocket import BUSY, NO_FRAME, NODE_AWAY, UNKNOWN_NODE, BrowserRelay, RelayLimits
 from p2pledger.network.api import AccountReply, Challenge, GetAccount, Reply, Welcome
 from p2pledger.network.authentication import make_hello
 from p2pledger.network.frame import Tag
@@ -172,7 +172,7 @@ def replace_chain(challenge: Challenge) -> Challenge:
 def test_visitors_are_told_apart_by_what_they_cannot_choose(host: str, visitor: str) -> None:
     from starlette.websockets import WebSocket
 
-    from p2pledger.gateway.http.websocket import visitor_of
+    from p2pledger.http.websocket import visitor_of
 
     async def nothing(*_: object) -> None: ...
 

@@ -12,9 +12,9 @@ import trio
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.r4_server import BASE
 from p2pledger.gateway.config import checked
-from p2pledger.gateway.federation.client import RemoteGateway
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.serve import public_app
+from p2pledger.gateway.sources.remote import RemoteGateway
 from p2pledger.gateway.wiring import GatewaySetup, opened
 from tests.unit.gateway.place import AUDIENCE, HospitalServer, Place, open_custodian_client
 

@@ -16,28 +16,29 @@ from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.issuer import Issuer
-from p2pledger.gateway.access.decisions import Decisions
-from p2pledger.gateway.access.detail_queue import DetailQueue
-from p2pledger.gateway.access.handles import CompartmentHandles
-from p2pledger.gateway.access.journal import Journal
-from p2pledger.gateway.access.ledgers import Ledgers
-from p2pledger.gateway.access.member_directory import MemberDirectory
-from p2pledger.gateway.auth.staff_keys import StaffKeys
-from p2pledger.gateway.auth.tokens import Provider
-from p2pledger.gateway.backends.vault_read import VaultCustodian, VaultReading
-from p2pledger.gateway.backends.vault_sessions import VaultSessions
-from p2pledger.gateway.backends.vault_write import ChainRules, VaultWriting
-from p2pledger.gateway.bundles import Cursors, Writer
-from p2pledger.gateway.config import LimitsSection, TokensSection
-from p2pledger.gateway.http.client import client
-from p2pledger.gateway.http.middleware import Gate
+from p2pledger.gateway.api.export import ExportHandler
+from p2pledger.gateway.api.middleware import Gate
+from p2pledger.gateway.api.pix import PixHandler
+from p2pledger.gateway.api.responses.bundles import Cursors, Writer
+from p2pledger.gateway.api.routes import Fhir
+from p2pledger.gateway.api.summary import SummaryHandler
+from p2pledger.gateway.config import LimitsSection
+from p2pledger.gateway.disclosure.decisions import Decisions
+from p2pledger.gateway.disclosure.detail_queue import DetailQueue
+from p2pledger.gateway.disclosure.journal.store import Journal
+from p2pledger.gateway.disclosure.ledgers import Ledgers
+from p2pledger.gateway.labels.handles import CompartmentHandles
+from p2pledger.gateway.operations.export_files import ExportFolder
+from p2pledger.gateway.operations.export_jobs import Exports
+from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.gateway.r4 import VAULT
-from p2pledger.gateway.routes.export import ExportHandler
-from p2pledger.gateway.routes.export_files import ExportFolder
-from p2pledger.gateway.routes.export_jobs import Exports
-from p2pledger.gateway.routes.pix import PixHandler
-from p2pledger.gateway.routes.read import Fhir
-from p2pledger.gateway.routes.summary import SummaryHandler
+from p2pledger.gateway.sources.vault import VaultCustodian, VaultReading
+from p2pledger.gateway.sources.vault_sessions import VaultSessions
+from p2pledger.gateway.writes.vault import ChainRules, VaultWriting
+from p2pledger.http.auth.settings import TokensSection
+from p2pledger.http.auth.tokens import Provider
+from p2pledger.http.client import client
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from tests.unit.client.chain import Chain

@@ -11,7 +11,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from p2pledger.gateway.http.websocket import forwarded_visitor_of
+from p2pledger.http.websocket import forwarded_visitor_of
 from p2pledger.i18n import LANGUAGES
 from p2pledger.node.config import Address
 from p2pledger.portal.app import serve_pages

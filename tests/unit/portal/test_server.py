@@ -7,7 +7,7 @@ import pytest
 from starlette.applications import Starlette
 from starlette.websockets import WebSocket
 
-from p2pledger.gateway.http.websocket import forwarded_visitor_of
+from p2pledger.http.websocket import forwarded_visitor_of
 from p2pledger.portal.assets_path import require_pages
 from p2pledger.portal.console import OperatorConsole
 from p2pledger.primitives.errors import ConfigError

@@ -17,8 +17,8 @@ from starlette.applications import Starlette
 from p2pledger.client.drafts import Draft
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.sign_in import PasswordlessProvider
-from p2pledger.gateway.http.client import client
 from p2pledger.health.identity import credentials, directory
+from p2pledger.http.client import client
 from p2pledger.portal.registration_requests import DeskSlip
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.record_requests import FilledForm, signed_request

@@ -1,0 +1,71 @@
+"""Decide which worker process answers a request.
+
+Any worker accepts connections, but all requests of one caller are answered by the same one. Leases, nonces, the order
+of paged results, vault accesses and the limits for one caller therefore work as in a single process. The first worker
+has what belongs to the whole gateway: exports, subscriptions, and the requests of other members, which carry no token.
+"""
+
+from dataclasses import dataclass
+from functools import partial
+from hashlib import sha256
+
+import msgspec
+import trio
+from starlette.requests import Request
+from starlette.responses import Response
+
+from p2pledger.gateway.api.forwarding import NO_WORKER, Endpoint, Forwarding
+from p2pledger.http.auth.tokens import Bearer, TokenCheck
+from p2pledger.http.errors import Ended
+from p2pledger.http.memory import hold
+from p2pledger.http.portal_wire import VERIFIED_CALLER
+
+
+def worker_of(subject: str, workers: int) -> int:
+    """Return the number of the worker that answers this caller."""
+    return int.from_bytes(sha256(subject.encode(errors="replace")).digest()[:8]) % workers
+
+
+@dataclass(frozen=True, slots=True)
+class Affinity:
+    """Routes the requests that one worker has accepted."""
+
+    number: int
+    workers: int
+    forwarding: Forwarding
+    provider: TokenCheck
+
+    def placed(self, endpoint: Endpoint, route: str, limit_s: float) -> Endpoint:
+        """Return an endpoint that has `endpoint` answer in the right worker. It may raise Ended."""
+        known_as = self.forwarding.register(partial(_answer_forwarded, endpoint))
+        is_shared = "$export" in route or route.startswith("/Subscription")
+
+        async def answer(request: Request) -> Response:
+            worker = 0 if is_shared else await self._callers_worker(request, limit_s)
+            if worker == self.number:
+                return await endpoint(request)
+            with trio.move_on_after(2 * limit_s + 1):  # The request may first wait for its turn there.
+                response = await self.forwarding.forward(worker, known_as, request)
+                if request.method == "GET":  # A write has happened by now, so its response must not be refused.
+                    hold(len(response.body))
+                return response
+            raise Ended(NO_WORKER)
+
+        return answer
+
+    async def _callers_worker(self, request: Request, limit_s: float) -> int:
+        if VERIFIED_CALLER in request.scope:
+            return worker_of(request.scope[VERIFIED_CALLER].subject, self.workers)
+        with trio.move_on_after(limit_s):
+            try:
+                caller = await self.provider.caller(request.headers.get("authorization"))
+            except Ended:
+                return 0
+            return worker_of(caller.subject, self.workers)
+        return 0
+
+
+async def _answer_forwarded(endpoint: Endpoint, request: Request) -> Response:
+    if VERIFIED_CALLER in request.scope:  # It arrives as plain values.
+        request.scope[VERIFIED_CALLER] = msgspec.convert(request.scope[VERIFIED_CALLER], Bearer)
+    return await endpoint(request)

@@ -1,0 +1,89 @@
+"""Answer a `batch` Bundle, treating each of its requests as if it had been sent alone."""
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from urllib.parse import unquote, urlsplit
+
+import trio
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Match, Route
+from starlette.types import Message
+
+from p2pledger.gateway.errors import NO_METHOD, NOT_FOUND
+from p2pledger.gateway.writes.sent_bundles import SentEntry
+from p2pledger.http.errors import FHIR_JSON
+
+_AT_ONCE = 4
+_OF_THE_BUNDLE = (b"content-length", b"content-type", b"transfer-encoding", b"accept")
+
+
+@dataclass(slots=True)
+class Batches:
+    """Dispatches batch entries to the routes of one FHIR interface."""
+
+    path: str
+    """The path prefix of the interface."""
+    base: str
+    """The public base URL of the interface."""
+    routes: list[Route] = field(default_factory=list)
+
+    async def answer(self, request: Request, entries: Sequence[SentEntry]) -> bytes:
+        """Return the batch-response. A failed entry does not affect the others."""
+        found, limit = [b""] * len(entries), trio.Semaphore(_AT_ONCE)
+
+        async def one(place: int, entry: SentEntry) -> None:
+            async with limit:
+                found[place] = _entry(await self._asked(request, entry))
+
+        async with trio.open_nursery() as nursery:
+            for place, entry in enumerate(entries):
+                nursery.start_soon(one, place, entry)
+        return b'{"resourceType":"Bundle","type":"batch-response","entry":[' + b",".join(found) + b"]}"
+
+    async def _asked(self, request: Request, entry: SentEntry) -> Response:
+        scope, data = self._scope(request, entry), bytes(entry.resource)
+
+        async def receive() -> Message:
+            return {"type": "http.request", "body": data, "more_body": False}
+
+        fault = NOT_FOUND
+        for route in self.routes:
+            match, more = route.matches(scope)
+            if match is Match.FULL and route.path.strip("/") != self.path.strip("/"):  # no batch in a batch
+                response: Response = await route.endpoint(Request({**scope, **more}, receive))
+                return response
+            fault = NO_METHOD if match is Match.PARTIAL else fault
+        return Response(fault.body, fault.status, media_type=FHIR_JSON)
+
+    def _scope(self, request: Request, entry: SentEntry) -> dict[str, object]:
+        """Return the ASGI scope that the entry would have had as a separate request from the same client."""
+        url = urlsplit(entry.request.url.removeprefix(f"{self.base}/"))
+        path, headers = f"{self.path}/{unquote(url.path).lstrip('/')}", list(request.scope["headers"])
+        headers = [
+            (name, value) for name, value in headers if name not in _OF_THE_BUNDLE and not name.startswith(b"if-")
+        ]
+        conditions = {
+            b"if-match": entry.request.if_match,
+            b"if-none-exist": entry.request.if_none_exist,
+            b"if-none-match": entry.request.if_none_match,
+            b"if-modified-since": entry.request.if_modified_since,
+        }
+        headers += [(name, value.encode()) for name, value in conditions.items() if value is not None]
+        headers.append((b"accept", FHIR_JSON.encode()))
+        query = url.query.encode()
+        about = {"method": entry.request.method, "path": path, "raw_path": path.encode(), "query_string": query}
+        return {**request.scope, **about, "headers": headers, "root_path": "", "path_params": {}}
+
+
+def _entry(answer: Response) -> bytes:
+    """Return the response entry, with the resource or the OperationOutcome."""
+    body, headers = bytes(answer.body), answer.headers
+    said: dict[str, object] = {"status": str(answer.status_code)}
+    said |= {name: headers[name] for name in ("location", "etag") if name in headers}
+    is_resource = bool(body) and headers.get("content-type", FHIR_JSON).startswith(FHIR_JSON)
+    if answer.status_code >= 400 and is_resource:
+        said["outcome"] = json.loads(body)
+    response = b'"response":' + json.dumps(said).encode()
+    return b"{" + (b'"resource":' + body + b"," if is_resource and "outcome" not in said else b"") + response + b"}"

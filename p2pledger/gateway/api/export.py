@@ -1,0 +1,155 @@
+"""The routes of FHIR Bulk Data: start an export, poll its status, download its files, and delete it."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from email.utils import formatdate
+from functools import partial
+from typing import Any, Literal
+
+import msgspec
+from starlette.requests import Request
+from starlette.routing import Route
+
+from p2pledger.client.times import instant
+from p2pledger.gateway.api.export_request import (
+    NDJSON,
+    criteria_in,
+    parameters_in,
+    patients_in,
+    require_known,
+    types_in,
+)
+from p2pledger.gateway.api.middleware import Gate, Handler, HttpReply
+from p2pledger.gateway.api.responses.bundles import Writer
+from p2pledger.gateway.api.write import Enquire, body_of, preference
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.operations.export_files import ExportFile, ExportManifest
+from p2pledger.gateway.operations.export_jobs import Exports, Order, owner_of
+from p2pledger.gateway.r4 import Interface
+from p2pledger.gateway.requests import name_in
+from p2pledger.gateway.sources.export_source import OUTCOMES, PROOFS
+from p2pledger.http.errors import Ended, Fault
+
+_Level = Literal["Patient", "Group", ""]
+"""The type in the URL of a kick-off request; empty for the whole server."""
+_BODY_BYTES_MAX = 64 * 1024
+_RETRY_S = 2
+_DOWNLOAD_S = 120.0
+"""A download checks the consents of many patients, so it may take longer than other requests."""
+_WITHHELD = {"Warning": '199 - "Records that you may no longer see have been left out of this file"'}
+_NO_GLASS = Fault(400, "not-supported", "Records cannot be exported by breaking the glass. Search for them instead.")
+_NO_COHORTS = Fault(
+    400, "not-supported", "Vaults can be exported only for named patients. POST their ids to Patient/$export."
+)
+_ONE_CHART = Fault(403, "forbidden", "This token is for one patient. Use Patient/ID/$export.")
+_SERVICES_ONLY = Fault(
+    403, "forbidden", "Only a service client can export all patients. Export a Group, or name the patients."
+)
+_NAMED_TWICE = Fault(400, "invalid", "The URL names the patient, so the parameter 'patient' is not allowed.")
+
+
+@dataclass(frozen=True, slots=True)
+class ExportHandler:
+    """Handles the requests about exports."""
+
+    exports: Exports
+    interface: Interface
+    writer: Writer
+
+    def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
+        """Return the routes below a path."""
+
+        async def kick_off(level: _Level, request: Request) -> HttpReply:
+            job = await self.exports.start(await self._order(await enquire(request, None, "s"), request, level))
+            return HttpReply(b"", {"Content-Location": self.writer.url(("$export", job))}, status=202)
+
+        async def status(request: Request) -> HttpReply:
+            return await self._status(await enquire(request, None, "s"), request.path_params["job"])
+
+        async def download(request: Request) -> HttpReply:
+            job, name = request.path_params["job"], request.path_params["file"]
+            data, is_whole = await self.exports.download(await enquire(request, None, "s"), job, name)
+            return HttpReply(data, {} if is_whole else _WITHHELD, media_type=NDJSON[0])
+
+        async def delete(request: Request) -> HttpReply:
+            await self.exports.delete(owner_of(await enquire(request, None, "s")), request.path_params["job"])
+            return HttpReply(b"", status=202)
+
+        handlers: list[tuple[list[str], str, Handler]] = [
+            (["GET", "POST"], "/Patient/{id}/$export", partial(kick_off, "Patient")),
+            (["GET", "POST"], "/Patient/$export", partial(kick_off, "Patient")),
+            (["GET", "POST"], "/Group/{id}/$export", partial(kick_off, "Group")),
+            (["GET", "POST"], "/$export", partial(kick_off, "")),
+            (["GET"], "/$export/{job}", status),
+            (["DELETE"], "/$export/{job}", delete),
+        ]
+        files = "/$export/{job}/{file}"
+        return [
+            *(Route(path + at, door.to(handler, at, NDJSON), methods=methods) for methods, at, handler in handlers),
+            Route(path + files, door.to(download, files, NDJSON, at_least_s=_DOWNLOAD_S), methods=["GET"]),
+        ]
+
+    async def _order(self, enquiry: RecordQuery, request: Request, level: _Level) -> Order:
+        """Return what a kick-off request asks for. Raises Ended."""
+        query, is_lenient = request.query_params.multi_items(), preference(request, "handling") == "lenient"
+        given = [*query, *parameters_in(await body_of(request, _BODY_BYTES_MAX) if request.method == "POST" else b"")]
+        if enquiry.named_purpose == "BTG":
+            raise Ended(_NO_GLASS)
+        if not is_lenient:
+            require_known(given)
+        named, patients = [*map(name_in, request.path_params.values())], patients_in(given)
+        if level == "Patient" and named:
+            if patients:
+                raise Ended(_NAMED_TWICE)
+            patients = tuple(named)
+        chart = self.interface.chart_types
+        every = (*chart, *(name for name, one in self.interface.types.items() if one.source == "directory"))
+        types = types_in(given, every, chart if level else every, enquiry.caller.scopes, is_lenient=is_lenient)
+        criteria = criteria_in(given, self.interface, named[0] if level == "Group" else None, types)
+        url = self.writer.url((*filter(None, [level]), *named, "$export"), query)
+        order = Order(enquiry, types, patients, url, criteria)
+        if order.is_for_cohort:
+            self._require_cohorts(enquiry, is_group=level == "Group")
+        return order
+
+    def _require_cohorts(self, enquiry: RecordQuery, *, is_group: bool) -> None:
+        if not self.interface.searches_across_charts:
+            raise Ended(_NO_COHORTS)
+        if enquiry.caller.patient is not None:
+            raise Ended(_ONE_CHART)
+        # Under a default policy that allows treatment, any physician could otherwise copy the whole hospital.
+        if not is_group and not enquiry.caller.is_service:
+            raise Ended(_SERVICES_ONLY)
+
+    async def _status(self, enquiry: RecordQuery, job: str) -> HttpReply:
+        await self.exports.resume(enquiry, job)
+        found = await self.exports.finished(owner_of(enquiry), job)
+        if found is None:
+            progress = f"{self.exports.charts_written(job)} charts written"
+            return HttpReply(b"", {"Retry-After": str(_RETRY_S), "X-Progress": progress}, status=202)
+        manifest, expires_s = found
+        headers = {"Expires": formatdate(expires_s, usegmt=True)}
+        return HttpReply(self._manifest(manifest, job), headers, media_type="application/json")
+
+    def _manifest(self, manifest: ExportManifest, job: str) -> bytes:
+        def rows(files: Iterable[ExportFile]) -> list[dict[str, Any]]:
+            return [
+                {"type": one.type, "url": self.writer.url(("$export", job, one.name)), "count": one.count}
+                for one in files
+            ]
+
+        proofs = [{"url": row["url"], "count": row["count"]} for row in rows(_of(manifest, PROOFS))]
+        return msgspec.json.encode(
+            {
+                "transactionTime": instant(manifest.started_ms),
+                "request": manifest.request,
+                "requiresAccessToken": True,
+                "output": rows(one for one in manifest.files if one.type not in (PROOFS, OUTCOMES)),
+                "error": rows(_of(manifest, OUTCOMES)),
+                **({"extension": {"proofs": proofs}} if proofs else {}),
+            }
+        )
+
+
+def _of(manifest: ExportManifest, kind: str) -> list[ExportFile]:
+    return [one for one in manifest.files if one.type == kind]

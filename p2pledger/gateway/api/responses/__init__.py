@@ -1,0 +1,1 @@
+"""Write responses. Only these modules build an `HttpReply`, and they take records only as `Released`."""

@@ -1,1 +1,0 @@
-"""Where the gateway reads and writes records: an upstream FHIR server, vaults, or the ledger itself."""

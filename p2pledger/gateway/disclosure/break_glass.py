@@ -1,0 +1,62 @@
+"""Emergency access (breaking the glass). A refusal tells eligible staff that they can ask again with a reason.
+
+The caller must have used a second factor in the last few minutes, and the vault service co-signs the request. Whether a
+refusal offers this depends only on the caller, never on the patient.
+"""
+
+from msgspec.structs import replace
+
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.errors import DENIED
+from p2pledger.gateway.people.directory import PeopleDirectory
+from p2pledger.gateway.people.member_directory import Practitioner
+from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.http.auth.tokens import FRESH_S
+from p2pledger.http.errors import Ended, Fault
+
+_REASON_MAX = 1_000
+_BREAKABLE = Fault(
+    403,
+    "suppressed",
+    "No consent allows this. In an emergency ask again with Purpose-Of-Use: BTG and Break-Glass-Reason.",
+    purpose="ETREAT",
+)
+_NO_REASON = Fault(400, "invalid", "Say why in the header Break-Glass-Reason, in at most 1,000 characters.")
+_NO_FACTOR = Fault(
+    401,
+    "login",
+    "Sign in again with a second factor, and repeat the request.",
+    challenge=f'Bearer error="insufficient_user_authentication", max_age="{FRESH_S}"',
+)
+
+
+def refusal(enquiry: RecordQuery, member: Practitioner | None) -> Ended:
+    """For who may see nothing of a patient."""
+    may_break = member is not None and member.reader.may_break_glass and enquiry.named_purpose != "BTG"
+    return Ended(_BREAKABLE if may_break else DENIED)
+
+
+def is_refusal(fault: Fault) -> bool:
+    """Return whether this says that no consent allows the access, or that the patient is unknown."""
+    return fault in (DENIED, _BREAKABLE)
+
+
+def requester(enquiry: RecordQuery, member: Practitioner, directory: PeopleDirectory, for_ms: int) -> Requester:
+    """Who asks the chain, with a colleague where the glass is to be broken. Raises Ended."""
+    if enquiry.named_purpose != "BTG" or not member.reader.may_break_glass:
+        return enquiry.requester(member, for_ms)
+    if not enquiry.reason or len(enquiry.reason) > _REASON_MAX:
+        raise Ended(_NO_REASON)
+    shown_s = enquiry.caller.second_factor_s
+    if shown_s is None or enquiry.now_ms / 1000 - shown_s > FRESH_S:
+        raise Ended(_NO_FACTOR)
+    return Requester(
+        member.persona,
+        replace(member.reader, has_second_factor=True),
+        "BTG",
+        enquiry.ends_ms(for_ms),
+        enquiry.reason.encode(),
+        directory.colleague(enquiry.caller.subject),
+        is_waiting=member.is_waiting,
+        caller=enquiry.caller,
+    )

@@ -1,0 +1,1 @@
+"""Answer many requests under one decision of the chain (docs/leases.md)."""

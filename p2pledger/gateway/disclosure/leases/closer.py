@@ -1,0 +1,126 @@
+"""Close the leases that have ended, so that the patient's log fixes which records were shown under each.
+
+A chain is sealed on disk before its close is sent, and forgotten only after the close has executed. Every step can be
+repeated after a crash. Under protocol versions 1 and 2 there is no close, and an ended lease is only forgotten.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+
+import structlog
+import trio
+
+from p2pledger import rules
+from p2pledger.client.requests import FAULTS
+from p2pledger.gateway.disclosure.decisions import SIGNED_FOR_S
+from p2pledger.gateway.disclosure.journal.store import Journal
+from p2pledger.gateway.disclosure.leases.chains import EndedLease, LeaseChains
+from p2pledger.gateway.disclosure.leases.keeper import RETRY_S, LeaseKeeper
+from p2pledger.gateway.disclosure.leases.open_leases import Leases
+from p2pledger.health.access.leases import LeaseClose
+from p2pledger.network.lease_api import LISTED_MAX, GetLeases, LeasesReply, LeaseStatus
+from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, StoreError, Unavailable
+
+CLOSE_EVERY_S = 30.0
+GRACE_MS = 20_000
+"""How long a request that began under a lease may take after its end."""
+_START_S = 2.0
+_LATE_MS = 1_000
+_FOREVER_MS = 2**62
+_log = structlog.get_logger()
+
+
+@dataclass(eq=False)
+class LeaseCloser:
+    """Closes the leases of one gateway."""
+
+    leases: Leases
+    keeper: LeaseKeeper
+    journal: Journal
+    waiting: int = 0
+    """How many ended leases with answers the last round could not close."""
+
+    async def close_always(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """End the leases of an earlier process, and then close leases in batches until cancelled."""
+        with suppress(StoreError):  # The first round reports it, and those leases also end by themselves.
+            await self._seal(_FOREVER_MS)
+        with trio.move_on_after(_START_S):  # Otherwise the first readers would get no leases.
+            await self.keeper.refresh()
+        task_status.started()
+        while True:
+            try:
+                await self.close_ended()
+            except (P2PLedgerError, *FAULTS) as error:
+                _log.warning("leases_not_closed", waiting=self.waiting, reason=str(error))
+            await trio.sleep(CLOSE_EVERY_S if self.leases.is_ready else RETRY_S)
+
+    async def close_all(self) -> None:
+        """End and close every lease, as before the gateway stops. Raises like `close_ended`."""
+        for lease in self.leases.all():
+            lease.is_over = True
+        if await self._seal(_FOREVER_MS):
+            await self.close_ended()
+
+    async def close_ended(self) -> None:
+        """Close the leases that have ended. Raises StoreError, or what asking a node raises."""
+        is_informed = await self.keeper.refresh()
+        ended = await self._seal(self.leases.directory.ledger.time.now_ms() - GRACE_MS)
+        used = {one.close.access_id for one in ended if one.close.answers}
+        self.waiting = len(used)
+        if ended and not is_informed:
+            raise Unavailable("our own node is not in ledger.nodes, does not answer, or does not know the gateway")
+        for start in range(0, len(ended), LISTED_MAX):
+            done = await self._close(ended[start : start + LISTED_MAX])
+            await self.leases.details.with_chains(partial(LeaseChains.drop, lease_ids=done))
+            self.waiting -= len(used.intersection(done))
+
+    async def _seal(self, ended_by_ms: int) -> list[EndedLease]:
+        return await self.leases.details.with_chains(lambda chains: chains.seal(ended_by_ms))
+
+    async def _close(self, ended: Sequence[EndedLease]) -> list[bytes]:
+        """Send one batch of closes, and return the ids of the leases that need nothing more."""
+        ledger, own = self.leases.directory.ledger, self.leases.own
+        assert own is not None
+        ids = [one.close.access_id for one in ended]
+        can_close = rules.have(ledger.epochs.charters.newest.rules, LeaseClose)
+        if not can_close and not await self.keeper.is_supported():
+            return ids
+        statuses = (await ledger.ask_one(own, GetLeases(0, tuple(ids)), LeasesReply)).leases
+        closes, done = list[LeaseClose](), list[bytes]()
+        for lease, status in zip(ended, statuses, strict=True):
+            await self._report_if_late(lease, status)
+            if can_close and status.state == "open":
+                closes.append(lease.close)
+            elif not can_close or status.state == "done" or self._is_lost(lease):
+                done.append(lease.close.access_id)
+        return done + await self._send(closes)
+
+    async def _send(self, closes: Sequence[LeaseClose]) -> list[bytes]:
+        ledger = self.leases.directory.ledger
+        outcomes = await ledger.submit_all([[one] for one in closes], prove=ledger.nodes[0] != self.leases.own)
+        failures = {
+            close.access_id: str(outcome) if isinstance(outcome, Rejected | Unavailable) else Code(outcome.code).name
+            for close, outcome in zip(closes, outcomes, strict=True)
+            if isinstance(outcome, Rejected | Unavailable) or outcome.code != Code.OK
+        }
+        if failures:
+            _log.warning("leases_not_closed", waiting=len(failures), reason=next(iter(failures.values())))
+        return [one.access_id for one in closes if one.access_id not in failures]
+
+    def _is_lost(self, lease: EndedLease) -> bool:
+        """Return whether a lease that the chain does not know can no longer appear there."""
+        is_lost = self.leases.directory.ledger.time.now_ms() > lease.ends_ms + SIGNED_FOR_S * 1000
+        if is_lost and lease.close.answers:
+            _log.error("lease_never_closed", answers=lease.close.answers)
+        return is_lost
+
+    async def _report_if_late(self, lease: EndedLease, status: LeaseStatus) -> None:
+        """Tell the privacy officer of answers after a revocation, which happen if our node was cut off."""
+        drift_ms = self.leases.directory.ledger.epochs.charters.newest.parameters.drift_ms
+        if status.revoked_ms is not None and lease.close.last_ms > status.revoked_ms + _LATE_MS + drift_ms:
+            await trio.to_thread.run_sync(
+                self.journal.contradict_lease, lease.close.access_id, status.revoked_ms, lease.close.last_ms
+            )
+            _log.error("lease_used_after_revocation", contradicted=self.journal.contradicted)

@@ -1,0 +1,92 @@
+"""Reuse a patient's consents and merges under a lease, so that a click asks neither node nor custodian service.
+
+The node reports changes on the chain. What it cannot know is looked up again after a time: `Patient.link` on the
+upstream server, and the consent cards and patient index of the custodian service.
+"""
+
+from collections import Counter
+from dataclasses import dataclass, field, replace
+from functools import partial
+from math import inf
+
+import trio
+from msgspec import structs
+
+from p2pledger.gateway.disclosure.leases.lease import Lease, Lookups
+from p2pledger.gateway.disclosure.leases.open_leases import Leases, Visit
+from p2pledger.gateway.disclosure.recent import Recent
+from p2pledger.gateway.precheck.chart import Chart
+from p2pledger.gateway.single_flight import SingleFlight
+from p2pledger.health.consent.blocks import is_block
+
+_OPENING_MS, _OPENINGS_MAX = 5_000, 1_024
+
+
+@dataclass(frozen=True, slots=True)
+class LeaseLookups:
+    """Looks up what decides about a visit. Every call may raise what the directory does."""
+
+    leases: Leases
+    _flights: SingleFlight = field(default_factory=SingleFlight)
+    _before_lease: Recent[object, Lookups] = field(default_factory=lambda: Recent(_OPENING_MS, _OPENINGS_MAX))
+    """The merges that a visit's first request has looked up, for the lease that it is about to open."""
+
+    async def chart(self, visit: Visit, pid: bytes) -> Chart:
+        """Return the state that decides access to a patient."""
+        directory, lease = self.leases.directory, await self._confirmed(visit)
+        if lease is None or lease.request.pid != pid:
+            return await self._flights.run((visit.key, pid), partial(directory.chart, pid))
+        kept, now_s = lease.lookups, trio.current_time()
+        if kept.chart is None or now_s >= kept.chart_until_s:
+            lease.last_chart = kept.chart = await self._flights.run((kept, pid), partial(directory.chart, pid))
+            kept.chart_until_s = now_s + (lease.trust_s if _lacks_cards(kept.chart) else inf)
+        return replace(kept.chart, setting=structs.replace(kept.chart.setting, time_ms=directory.ledger.time.now_ms()))
+
+    async def merged(self, visit: Visit) -> tuple[str, ...]:
+        """Return the FHIR ids of the patient's other records."""
+        lease = await self._confirmed(visit)
+        if lease is None:
+            return await self._flights.run(visit.key, partial(self._follow_first_links, visit))
+        self._take_over(visit, lease)
+        if trio.current_time() < lease.lookups.merged_until_s:
+            return lease.lookups.merged
+        return await self._flights.run(lease.lookups, partial(self._follow_links, lease, visit.patient))
+
+    async def _follow_first_links(self, visit: Visit) -> tuple[str, ...]:
+        found = Lookups(merged_until_s=trio.current_time() + self.leases.settings.trust_s)
+        found.merged = await self.leases.directory.merged(visit.patient, found.enrolments)
+        self._before_lease.put(visit.key, found, int(1000 * trio.current_time()))
+        return found.merged
+
+    def _take_over(self, visit: Visit, lease: Lease) -> None:
+        """Give a new lease the first request's finding that the patient has no merges.
+
+        The consents are fetched again all the same, because the node reports only changes since the lease's own block.
+        """
+        found, kept = self._before_lease.get(visit.key, int(1000 * trio.current_time())), lease.lookups
+        self._before_lease.drop(visit.key)
+        if found is not None and not found.merged and lease.version == 0 and not kept.enrolments and kept.chart is None:
+            kept.merged_until_s, kept.enrolments = found.merged_until_s, found.enrolments
+
+    async def _follow_links(self, lease: Lease, patient: str) -> tuple[str, ...]:
+        kept, now_s = lease.lookups, trio.current_time()
+        replies = dict(kept.enrolments)
+        merged = await self.leases.directory.merged(patient, replies)
+        if replies != kept.enrolments and lease.lookups is kept:
+            # A new link brings a duplicate's objections. Earlier replies are dropped, since a link can change back.
+            kept = lease.lookups = Lookups(enrolments={} if kept.enrolments else replies)
+        kept.merged, kept.merged_until_s = merged, now_s + lease.trust_s
+        return merged
+
+    async def _confirmed(self, visit: Visit) -> Lease | None:
+        for lease in self.leases.of(visit):
+            if lease.trust_s and await self.leases.confirm(visit, lease):
+                return lease
+        return None
+
+
+def _lacks_cards(chart: Chart) -> bool:
+    """Return whether a consent names a reader whose card has not arrived. It may at any moment, without a block."""
+    cards = Counter(card.consent_id for card in chart.cards)
+    in_force = (one.terms for one in chart.consents if one.is_in_force(chart.setting.time_ms) and not is_block(one))
+    return any(cards[terms.consent_id] < len(terms.actor_commits) for terms in in_force)

@@ -1,0 +1,216 @@
+"""Answer many requests under one decision of the chain for each reader, patient and purpose (docs/leases.md).
+
+Every record is still checked against the patient's consents. A lease only replaces the transaction that would follow.
+Whenever no lease can be had, the caller asks the chain about the single answer instead. `lease_keeper` follows the
+open leases at the node, and `lease_closer` closes them.
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+import trio
+
+from p2pledger.client.links import Node
+from p2pledger.gateway.config import LeasesSection
+from p2pledger.gateway.disclosure.decisions import AccessOutcome, Decisions
+from p2pledger.gateway.disclosure.detail_queue import DetailQueue
+from p2pledger.gateway.disclosure.leases.chains import LeaseChains
+from p2pledger.gateway.disclosure.leases.lease import Lease
+from p2pledger.gateway.disclosure.leases.plan import may_lease, plan_leases, signed_lease
+from p2pledger.gateway.disclosure.ledgers import Ledgers
+from p2pledger.gateway.disclosure.timing import DecisionTiming
+from p2pledger.gateway.disclosure.trail import NOT_RECORDED, Trail
+from p2pledger.gateway.errors import NO_LEDGER
+from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.precheck.chart import Chart, Request
+from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.http.errors import Ended
+from p2pledger.network.lease_api import WATCHED_MAX
+from p2pledger.primitives.errors import StoreError
+from p2pledger.records.chart_index import ChartIndex
+
+_Key = tuple[bytes, str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class Visit:
+    """One request's look into one patient's chart."""
+
+    asker: Requester
+    patient: str
+    """The patient's id on the upstream server."""
+    trail: Trail
+
+    @property
+    def key(self) -> _Key:
+        return self.asker.persona.account, self.asker.purpose, self.patient
+
+
+@dataclass(slots=True)
+class _Opening:
+    """Leases that the chain is deciding on. Other requests of the same reader, patient and purpose wait for them."""
+
+    decided: trio.Event = field(default_factory=trio.Event)
+    is_allowed: bool = False
+
+
+@dataclass(eq=False)
+class Leases:
+    """The open leases of one gateway."""
+
+    settings: LeasesSection
+    directory: MemberDirectory
+    decisions: Decisions
+    ledgers: Ledgers
+    details: DetailQueue
+    own: Node | None
+    """The organisation's node. Without it there are no leases, because only it is trusted to confirm them."""
+    pace: DecisionTiming = field(default_factory=DecisionTiming)
+    is_ready: bool = False
+    """Whether the gateway knows the consortium's limit, and has the registered key that it needs to close leases."""
+    on_opened: Callable[[Lease], None] = lambda _: None
+    _open: OrderedDict[_Key, list[Lease]] = field(default_factory=OrderedDict)
+    _opening: dict[_Key, _Opening] = field(default_factory=dict)
+
+    @property
+    def length_ms(self) -> int:
+        """How long a lease lasts, within the limits of the organisation and of the consortium. 0: there are none."""
+        parameters = self.directory.ledger.epochs.charters.newest.parameters
+        return min(int(self.settings.length_s * 1000), parameters.extended.lease_ms) if self.is_ready else 0
+
+    def all(self) -> list[Lease]:
+        """Forget the leases that have ended, and return the others, newest last."""
+        now_ms = self.directory.ledger.time.now_ms()
+        self._open = OrderedDict((key, left) for key, some in self._open.items() if (left := _lasting(some, now_ms)))
+        return [lease for some in self._open.values() for lease in some]
+
+    def of(self, visit: Visit) -> list[Lease]:
+        """Return the leases that a visit could use, before they are confirmed."""
+        found = self._open.get(visit.key, ()) if self._is_connected else ()
+        return _lasting(found, self.directory.ledger.time.now_ms())
+
+    @property
+    def _is_connected(self) -> bool:
+        """Whether the chain is deciding, and our node is healthy enough to hear of revocations."""
+        return not self.decisions.is_degraded and self.directory.ledger.nodes[0] == self.own
+
+    async def confirm(self, visit: Visit, lease: Lease) -> bool:
+        """Confirm a lease. If the node gives no verdict, end the visit's other leases instead of waiting for each."""
+        if not lease.is_over and not await lease.confirm() and not lease.is_denied:
+            for other in self._open.get(visit.key, ()):
+                other.is_over = True
+        return not lease.is_over
+
+    async def admitted(self, visit: Visit, pid: bytes, chart: Chart) -> Chart:
+        """Return the chart with what policies have admitted for a visit's leases, so that it is not counted twice."""
+        if chart.policies is None:
+            return chart
+        leases = [one for one in self.of(visit) if one.request.pid == pid]
+        for lease in leases:
+            lease.last_chart = chart
+        leased = frozenset([one.case for one in leases if await self.confirm(visit, one)])
+        return replace(chart, policies=replace(chart.policies, leased=leased))
+
+    async def cover(self, visit: Visit, chart: Chart, index: ChartIndex) -> AccessOutcome | None:
+        """Cover records that the consents allow with leases, opening some if necessary. Return None if that fails.
+
+        Raises what `Decisions.on` does, or NOT_RECORDED.
+        """
+        while True:
+            before = self._open.get(visit.key)
+            used, left = await self._existing(visit, chart, index)
+            if left and (opening := self._opening.get(visit.key)) is not None:
+                await opening.decided.wait()
+                if not opening.is_allowed:
+                    return None
+            elif not left or self._open.get(visit.key) is before:
+                break
+        if left:
+            opened = await self._open_new(visit, chart, index.at(left))
+            if opened is None:
+                return None
+            used += opened
+            left = [place for place in left if not any(one.covers(index.entries[place]) for one in opened)]
+        visit.trail.leases.update(used)
+        places = frozenset(range(len(index.entries))).difference(left)
+        return AccessOutcome(places, access_ids=tuple(one.request.access_id for one in used))
+
+    async def _existing(self, visit: Visit, chart: Chart, index: ChartIndex) -> tuple[list[Lease], list[int]]:
+        """Return the confirmed leases that cover some of the records, and the places of the other records."""
+        used, left = list[Lease](), list(range(len(index.entries)))
+        for lease in self.of(visit):
+            others = [place for place in left if not lease.covers(index.entries[place])]
+            is_useful = len(others) < len(left) and lease.request.pid == index.pid
+            if is_useful and may_lease(chart, visit.asker, lease.request) and await self.confirm(visit, lease):
+                used.append(lease)
+                left = others
+        return used, left
+
+    async def _open_new(self, visit: Visit, chart: Chart, index: ChartIndex) -> list[Lease] | None:
+        """Ask the chain for leases on these records. Return those that it has allowed, or None without a decision."""
+        if not self._is_connected or visit.asker.is_waiting or chart.is_waiting:
+            return None
+        opening = self._opening[visit.key] = _Opening()
+        try:
+            requests = await self._requests(visit.asker, chart, index)
+            opened = await self._decided(visit.asker, chart, requests) if requests else None
+            if opened:
+                opening.is_allowed = True
+                self._add(visit, opened)
+            return opened
+        finally:
+            del self._opening[visit.key]
+            opening.decided.set()
+
+    async def _requests(self, asker: Requester, chart: Chart, index: ChartIndex) -> list[Request]:
+        ledger = self.directory.ledger
+        ends_ms = ledger.time.now_ms() + self.length_ms
+        if asker.caller is not None:
+            ends_ms = min(ends_ms, int(asker.caller.ends_s * 1000))
+        # The log should not suggest that a program which is limited to claims could see the whole chart.
+        classes = () if asker.remit.types else await self.directory.handles.classes(index.pid)
+        planned = plan_leases(chart, asker, index, classes)
+        requests = [signed_lease(one, asker, chart.chain, ledger.account, ends_ms) for one in planned]
+        # A policy that limits the number of records refuses every lease, but may allow the single answer.
+        checks = await chart.check(asker, [one.operation for one in requests])
+        return [] if any(one.code for one in checks) else requests
+
+    async def _decided(self, asker: Requester, chart: Chart, requests: Sequence[Request]) -> list[Lease] | None:
+        assert self.own is not None
+        try:  # On disk first: after a crash, every lease that the chain has must still be closed.
+            await self.details.with_chains(partial(_begin, requests))
+        except StoreError as error:
+            raise Ended(NOT_RECORDED, str(error)) from error
+        asked_s = trio.current_time()
+        try:
+            outcome = await self.decisions.on(asker, requests, may_wait=False)
+        except Ended as ended:
+            if ended.fault is NO_LEDGER:
+                return None
+            raise
+        self.pace.took(trio.current_time() - asked_s)
+        ledger = self.ledgers.of(asker.persona.signing)
+        allowed = [one.operation for one in requests if one.operation.access_id in outcome.access_ids]
+        return [
+            Lease(one, ledger, self.own, self.settings.trust_s, asked_s, chart, chart.case_of(asker, one))
+            for one in allowed
+        ]
+
+    def _add(self, visit: Visit, opened: Sequence[Lease]) -> None:
+        self._open[visit.key] = [*self.of(visit), *opened]
+        self._open.move_to_end(visit.key)
+        if len(self._open) > WATCHED_MAX:
+            self._open.popitem(last=False)
+        for lease in opened:
+            self.on_opened(lease)
+
+
+def _begin(requests: Sequence[Request], chains: LeaseChains) -> None:
+    for one in requests:
+        chains.begin(one.operation.access_id, one.operation.not_after_ms)
+
+
+def _lasting(leases: Sequence[Lease], now_ms: int) -> list[Lease]:
+    return [one for one in leases if not one.is_over and now_ms < one.request.not_after_ms]

@@ -1,0 +1,67 @@
+"""Choose what a new lease asks for: every class of normal records that is allowed, but sensitive ones only as needed.
+
+A lease's line in the patient's log therefore names a label only if such a record was about to be shown.
+"""
+
+import secrets
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from p2pledger.gateway.precheck.chart import Chart, Request
+from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.health.access.leases import LEASE, NO_SCOPE
+from p2pledger.health.consent.contracts import AccessRequest, sign_pop
+from p2pledger.primitives.errors import Code
+from p2pledger.primitives.ids import ChainId, Millis
+from p2pledger.records.chart_index import ChartIndex
+
+ClassHandles = tuple[bytes, bytes]
+"""The handles of a class's normal compartment, and of the class itself."""
+_COMPARTMENTS_MAX = 256
+
+
+def may_lease(chart: Chart, asker: Requester, request: AccessRequest) -> bool:
+    """Return whether the chain should allow a request, and not by a consent that counts its uses."""
+    decision = chart.decide(asker, request)
+    is_counted = any(one.terms.max_uses and one.terms.consent_id == decision.consent_id for one in chart.consents)
+    return decision.code is Code.OK and not is_counted
+
+
+def plan_leases(chart: Chart, asker: Requester, index: ChartIndex, classes: Sequence[ClassHandles]) -> list[Request]:
+    """Return unsigned requests for leases on all these records, or none if any needs a decision of its own."""
+    requests = []
+    for trial in chart.trials(asker, index):
+        request = replace(trial.operation, months=None, records=(), authors=(), encounters=())
+        if not may_lease(chart, asker, request):
+            return []
+        if not all(index.entries[place].labels for place in trial.places):
+            request = _widened(chart, asker, request, classes)
+        requests.append(Request(request, trial.places, is_foreseen=True))
+    return requests if sum(len(one.places) for one in requests) == len(index.entries) else []
+
+
+def _widened(chart: Chart, asker: Requester, request: AccessRequest, classes: Sequence[ClassHandles]) -> AccessRequest:
+    for compartment, class_handle in classes:
+        wider = replace(
+            request,
+            compartments=tuple(sorted({*request.compartments, compartment})),
+            classes=tuple(sorted({*request.classes, class_handle})) if request.classes else (),
+        )
+        if len(wider.compartments) <= _COMPARTMENTS_MAX and may_lease(chart, asker, wider):
+            request = wider
+    return request
+
+
+def signed_lease(planned: Request, asker: Requester, chain: ChainId, gateway: bytes, ends_ms: int) -> Request:
+    """Turn a planned request into a lease that the gateway with this account key will close."""
+    access_id = LEASE + secrets.token_bytes(12)
+    operation = replace(
+        planned.operation,
+        access_id=access_id,
+        scope_commit=NO_SCOPE,
+        reader_eph_x25519=gateway,
+        pop=sign_pop(asker.persona.signing, chain, gateway, access_id, NO_SCOPE),
+        not_after_ms=Millis(ends_ms),
+    )
+    return Request(operation, planned.places, is_foreseen=True)

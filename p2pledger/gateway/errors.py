@@ -1,0 +1,43 @@
+"""The gateway's own errors. Whatever a caller must not learn about looks as if it did not exist."""
+
+from p2pledger.http.errors import BUSY, Ended, Fault
+from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, ProofError, Refused, Rejected, Unavailable
+
+LATER = {"Warning": '199 - "The ledger cannot decide just now; this access is logged later"'}
+"""The header of answers that leave before the chain has decided."""
+NOT_FOUND = Fault(404, "not-found", "There is no such resource, or you may not see it.")
+DENIED = Fault(403, "forbidden", "No consent allows you to see anything of this patient for this purpose.")
+NOT_ENROLLED = Fault(
+    403, "forbidden", "You are not on this organisation's staff list. Ask its administrator to add you."
+)
+NO_SCOPE = Fault(
+    403, "forbidden", "The token's scopes do not cover this.", challenge='Bearer error="insufficient_scope"'
+)
+NEEDS_PATIENT = Fault(
+    400, "invalid", "This search must name one patient: add patient=ID, or for Patient _id or identifier."
+)
+NO_FORMAT = Fault(406, "not-supported", "Only application/fhir+json is supported.")
+NO_METHOD = Fault(405, "not-supported", "This is not supported; the CapabilityStatement says what is.")
+TOO_SLOW = Fault(503, "timeout", "The request timed out. Try again, or ask for less.", retry_s=5)
+NO_LEDGER = Fault(503, "transient", "The ledger is unavailable. Try again shortly.", retry_s=10)
+NO_UPSTREAM = Fault(502, "transient", "The upstream FHIR server did not return a valid answer.", retry_s=10)
+STRANGERS = Fault(502, "exception", "The upstream FHIR server returned another patient's records, so none are shown.")
+OURS = Fault(500, "exception", "The gateway has failed; its log says why.")
+
+
+def fault_of(error: BaseException) -> Fault:
+    """The answer to an error of the library."""
+    match error:
+        case Ended():
+            return error.fault
+        case BaseExceptionGroup():
+            return fault_of(error.exceptions[0])
+        case Refused() | Rejected():
+            if error.code in (Code.E_BUSY, Code.E_QUOTA):
+                return BUSY if error.code is Code.E_BUSY else DENIED
+            return NO_LEDGER if error.code in (Code.E_NONCE, Code.E_TX_EXPIRED) else DENIED
+        case Unavailable() | ProofError() | PeerFault():
+            return NO_LEDGER
+        case InvalidInput():
+            return Fault(400, "invalid", "The request breaks a rule of FHIR or of this gateway.")
+    return OURS

@@ -1,0 +1,300 @@
+"""Compute the handles by which consents refer to upstream records. Records in a vault have the same handles.
+
+Only the custodian can compute a handle, so the custodian service is asked for those that are not cached yet. Handles
+depend on the records that the upstream server returned, never on the search that found them.
+"""
+
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import lru_cache, partial
+from typing import TypeAlias, get_args
+
+from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
+from p2pledger.custodian.ingest.seal import compartment_name
+from p2pledger.fhir.clinical_dates import months_of
+from p2pledger.fhir.compartments import CLASSES, RELATED_CLASSES, ResourceClass, class_of
+from p2pledger.fhir.origins import IN_THE_NAME_OF, UNKNOWN, OriginResolver
+from p2pledger.fhir.sensitivity import Label
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.labels.lookup import UNRESOLVED
+from p2pledger.gateway.labels.origins import Origins
+from p2pledger.gateway.precheck.chart import NamedByConsents
+from p2pledger.gateway.single_flight import SingleFlight
+from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.health.consent.contracts import Consent, PolicyException
+from p2pledger.health.records.commitments import AUTHORS_MAX, RecordRef
+from p2pledger.health.vocabulary import Months
+from p2pledger.primitives.crypto import sha256
+from p2pledger.primitives.errors import Rejected
+from p2pledger.records.chart_index import ChartIndex, IndexEntry
+from p2pledger.records.consent_names import upstream_ref
+from p2pledger.records.manifest import LASTING, copies_name, encounter_name
+from p2pledger.vault.custodian_wire import HANDLE_NAME_MAX, HandleKind
+
+_CHARTS_MAX = 4_096
+Names: TypeAlias = tuple[HandleKind, str]
+_SOMETHING: Names = ("class", "other")
+"""Requested when no handle is missing, so that a hidden record does not cause an extra request."""
+_COMMON: tuple[Names, ...] = (
+    *(("compartment", one) for one in CLASSES),
+    *(("class", one) for one in CLASSES),
+    *(("label", one) for one in (*get_args(Label), UNRESOLVED) if one != "N"),
+)
+"""The handles that suffice to check any record against plain consents."""
+_NOBODY = NamedByConsents.of(())
+MakeHandles: TypeAlias = Callable[[bytes, Sequence[Names]], Awaitable[Sequence[bytes]]]
+"""Returns the handles for a pid and some names, in the order of the names."""
+
+
+class CompartmentHandles:
+    """Computes the index entries of one organisation's records."""
+
+    def __init__(self, organisation: bytes, make: MakeHandles, upstream: Upstream | None = None) -> None:
+        self._organisation, self._make, self._upstream = organisation, make, upstream
+        self._charts: OrderedDict[bytes, dict[Names, bytes]] = OrderedDict()
+        """The handles of patients' records, which never change."""
+        self._prefetched, self._flights = set[bytes](), SingleFlight()
+
+    async def index(
+        self,
+        pid: bytes,
+        items: Sequence[ExtractedResource],
+        consents: Sequence[Consent],
+        labels: Sequence[Sequence[str]],
+    ) -> ChartIndex:
+        """Return an entry for each record, in order, given their labels. Raises what the custodian service does."""
+        handles, named = self._handles(pid), NamedByConsents.of(consents)
+        origins = Origins(OriginResolver() if named.encounters else OriginResolver.of(items))
+        if self._upstream is not None and named.encounters:
+            await origins.fetch_encounters(self._upstream, items)
+        if self._upstream is not None and named.authors:
+            await origins.fetch_roles(self._upstream, items)
+        marks = _Marks(
+            handles,
+            set(),
+            excluded(consents),
+            excluded_months(consents),
+            _denials(consents),
+            origins,
+            limits_classes(consents),
+            named,
+        )
+        entries = marks.entries(items, labels, self._organisation)
+        names = sorted(marks.missing) or [_SOMETHING]
+        handles.update(zip(names, await self._make(pid, names), strict=True))
+        while marks.missing:  # Which handles a record needs can depend on others, so there may be a further round.
+            marks.missing.clear()
+            entries = marks.entries(items, labels, self._organisation)
+            if names := sorted(marks.missing):
+                handles.update(zip(names, await self._make(pid, names), strict=True))
+        return ChartIndex(pid, self._organisation, entries)
+
+    async def of_type(self, pid: bytes, resource_type: str) -> ChartIndex:
+        """Return the index of an imaginary normal record, so that a request that finds nothing can be logged."""
+        return await self.index(pid, [_ordinary(resource_type)], (), [("N",)])
+
+    # For plain consents (see `is_plain`)
+
+    def has(self, pid: bytes) -> bool:
+        """Return whether `prefetch` would ask for nothing."""
+        return pid in self._prefetched
+
+    async def prefetch(self, pid: bytes) -> None:
+        """Fetch the handles that every chart has. The request is the same whatever this chart contains."""
+        if not self.has(pid):
+            made = await self._flights.run(pid, partial(self._make, pid, _COMMON))
+            self._handles(pid).update(zip(_COMMON, made, strict=True))
+            self._prefetched.add(pid)
+
+    async def classes(self, pid: bytes) -> list[tuple[bytes, bytes]]:
+        """Return the handles of each class's normal compartment, and of the class itself."""
+        await self.prefetch(pid)
+        handles = self._handles(pid)
+        return [(handles["compartment", one], handles["class", one]) for one in CLASSES]
+
+    def draft_index(
+        self,
+        pid: bytes,
+        items: Sequence[ExtractedResource],
+        consents: Sequence[Consent],
+        labels: Sequence[Sequence[str]],
+    ) -> ChartIndex:
+        """Return entries that suffice to predict decisions, without any request. Call `prefetch` first.
+
+        Sensitive compartments may have placeholders, because fetching a hidden record's handle would reveal it.
+        """
+        marks = self._plain_marks(pid, consents)
+        entries = marks.entries(items, labels, self._organisation)
+        assert all(kind == "compartment" and "/" in name for kind, name in marks.missing), (
+            "a deciding handle is missing"
+        )
+        return ChartIndex(pid, self._organisation, entries)
+
+    async def plain_index(
+        self,
+        pid: bytes,
+        items: Sequence[ExtractedResource],
+        consents: Sequence[Consent],
+        labels: Sequence[Sequence[str]],
+    ) -> ChartIndex:
+        """Return entries without placeholders, for records that the reader may see."""
+        await self.prefetch(pid)
+        marks = self._plain_marks(pid, consents)
+        entries = marks.entries(items, labels, self._organisation)
+        if names := sorted(marks.missing):
+            marks.handles.update(zip(names, await self._make(pid, names), strict=True))
+            entries = marks.entries(items, labels, self._organisation)
+        return ChartIndex(pid, self._organisation, entries)
+
+    async def plain_of_type(self, pid: bytes, resource_type: str) -> ChartIndex:
+        """Return the index of an imaginary normal record, like `of_type`."""
+        return await self.plain_index(pid, [_ordinary(resource_type)], (), [("N",)])
+
+    def _plain_marks(self, pid: bytes, consents: Sequence[Consent]) -> "_Marks":
+        return _Marks(self._handles(pid), set(), (), (), _denials(consents), None, limits_classes(consents), _NOBODY)
+
+    def _handles(self, pid: bytes) -> dict[Names, bytes]:
+        found = self._charts.setdefault(pid, {})
+        self._charts.move_to_end(pid)
+        if len(self._charts) > _CHARTS_MAX:
+            self._prefetched.discard(self._charts.popitem(last=False)[0])
+        return found
+
+
+@lru_cache(maxsize=256)
+def _ordinary(resource_type: str) -> ExtractedResource:
+    return ExtractedResource(0, resource_type.encode(), {"resourceType": resource_type})
+
+
+def is_plain(consents: Sequence[Consent]) -> bool:
+    """Return whether a record's class, month and labels are all that these consents can decide by."""
+    if NamedByConsents.of(consents) != _NOBODY or excluded(consents) or excluded_months(consents):
+        return False
+    terms = (one.terms for one in consents if one.revoked is None)
+    return all(one.compartments is None or (one.base == "permit" and one.labels == ()) for one in terms)
+
+
+def has_readable_date(item: ExtractedResource) -> bool:
+    """Return False if the record has a clinical date that is malformed or out of range."""
+    try:
+        months_of(item.resource)
+    except Rejected:
+        return False
+    return True
+
+
+def limits_classes(consents: Sequence[Consent]) -> bool:
+    """Return whether a consent that is not revoked, or one of its exceptions, names classes or compartments."""
+    terms = [one.terms for one in consents if one.revoked is None]
+    named = [(one.classes, one.compartments) for one in terms]
+    named += [(part.classes, part.compartments) for one in terms for part in one.exceptions]
+    return any(limits != (None, None) for limits in named)
+
+
+def _class_and_months(item: ExtractedResource) -> tuple[ResourceClass, tuple[int, int] | None]:
+    """Return the record's class, and its first and last month if it has a readable date."""
+    with suppress(Rejected):
+        return class_of(item.resource), months_of(item.resource)
+    return class_of(item.resource), None
+
+
+def _ref_by_content(item: ExtractedResource) -> RecordRef:
+    return RecordRef(sha256(item.data)[:16], 0)
+
+
+def _this_month() -> tuple[int, int]:
+    now = datetime.now(UTC)
+    return (now.year * 100 + now.month,) * 2
+
+
+def _denials(consents: Sequence[Consent]) -> list[PolicyException]:
+    """Return the exceptions by which these consents exclude records."""
+    permits = (one.terms for one in consents if one.revoked is None and one.terms.base == "permit")
+    return [exception for terms in permits for exception in terms.exceptions]
+
+
+@dataclass(frozen=True, slots=True)
+class _Marks:
+    handles: dict[Names, bytes]
+    missing: set[Names]
+    """The names whose handles were needed but not cached. If there are any, the entries must be computed again."""
+    excluded: Collection[bytes]
+    excluded_months: Collection[Months]
+    denials: Sequence[PolicyException]
+    origins: Origins | None
+    """None if the entries need no authors and encounters."""
+    limits_classes: bool
+    named: NamedByConsents
+
+    def of(self, kind: HandleKind, name: str) -> bytes:
+        if len(name) > HANDLE_NAME_MAX:
+            name = sha256(name.encode()).hex()  # a name that no consent has
+        found = self.handles.get((kind, name))
+        if found is None:
+            self.missing.add((kind, name))
+        return found or sha256(name.encode())[:16]
+
+    def entries(
+        self, items: Sequence[ExtractedResource], labels: Sequence[Sequence[str]], organisation: bytes
+    ) -> tuple[IndexEntry, ...]:
+        """Return the entries in order, and collect all missing names on the way."""
+        return tuple(self.entry(item, own, organisation) for item, own in zip(items, labels, strict=True))
+
+    def entry(self, item: ExtractedResource, labels: Sequence[str], organisation: bytes) -> IndexEntry:
+        resource_class, months = item.derived(_class_and_months)
+        first, last = months or _this_month()
+        compartment = self.of("compartment", compartment_name(resource_class, labels))
+        further = list(self._further(item, first, last)) if self.excluded or self.excluded_months else []
+        related = RELATED_CLASSES.get(item.resource_type, ()) if self.limits_classes else ()
+        further += (self.of("compartment", compartment_name(one, labels)) for one in related)
+        label_handles = {self.of("label", label) for label in labels if label != "N"}
+        if UNRESOLVED in labels:  # It could have any label, so every exception for a label or compartment applies.
+            label_handles.update(one.labels[0] for one in self.denials if one.labels)
+            further += (one.compartments[0] for one in self.denials if one.compartments)
+        return IndexEntry(
+            ref=self._ref(item),
+            resource_class=resource_class,
+            class_handle=self.of("class", resource_class),
+            compartments=(compartment, *dict.fromkeys(further)),
+            labels=tuple(sorted(label_handles)),
+            authors=() if self.origins is None else self._authors(item, self.origins) or (organisation,),
+            encounter=None if self.origins is None else self._encounter(item, self.origins),
+            month=first,
+            related_classes=tuple(self.of("class", one) for one in related),
+        )
+
+    def _ref(self, item: ExtractedResource) -> RecordRef:
+        """Return a name for the record. If consents name records, all its versions get the one that they use."""
+        if not self.named.records:
+            return item.derived(_ref_by_content)
+        return upstream_ref(self.of("author", copies_name(f"{item.resource_type}/{item.resource.get('id') or ''}")))
+
+    def _authors(self, item: ExtractedResource, origins: Origins) -> tuple[bytes, ...]:
+        """Return the authors. A consent for a person holds for any employer, so an employer counts only if named."""
+        found = {name: self.of("author", name) for name in origins.resolver.authors(item.resource, AUTHORS_MAX)}
+        return tuple(
+            sorted({one for name, one in found.items() if one in self.named.authors or name[:1] != IN_THE_NAME_OF})
+        )
+
+    def _encounter(self, item: ExtractedResource, origins: Origins) -> bytes:
+        """Return the one handle that a request declares for an encounter and those that enclose it."""
+        if not self.named.encounters:
+            return self.of("encounter", encounter_name(origins.resolver.encounter(item.resource)))
+        nested = [self.of("encounter", encounter_name(one)) for one in origins.encounters(item.resource)]
+        excluded = [one for one in nested if any(one in denial.encounters for denial in self.denials)]
+        if len(excluded) > 1:  # Every exclusion of an encounter also applies to an unknown one.
+            return self.of("encounter", encounter_name(UNKNOWN))
+        return next(iter(excluded or [one for one in reversed(nested) if one in self.named.encounters] or nested))
+
+    def _further(self, item: ExtractedResource, first: int, last: int) -> Iterator[bytes]:
+        """Yield the extra handles of a record that is excluded by name, or that lasts into an excluded period."""
+        if self.excluded:
+            name = copies_name(f"{item.resource_type}/{item.resource.get('id') or ''}")
+            copies = self.of("author", name)
+            if copies in self.excluded:
+                yield copies
+        if any(first < start <= last for start, _ in self.excluded_months):
+            yield self.of("author", LASTING)

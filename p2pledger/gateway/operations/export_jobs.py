@@ -1,0 +1,323 @@
+"""Run bulk exports in the background, and check their files against consents again when they are downloaded.
+
+The chain allows each patient's records before they are written. A job does not depend on the token that started it: the
+staff list and the consents are checked as it goes, and every download needs a valid token.
+"""
+
+import json
+from collections import OrderedDict, defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+import msgspec
+import structlog
+import trio
+
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.api.responses.bundles import Writer, incomplete
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.trail import Trail
+from p2pledger.gateway.errors import NOT_ENROLLED, NOT_FOUND, OURS, fault_of
+from p2pledger.gateway.operations.export_files import (
+    FULL,
+    ORDER,
+    ExportFolder,
+    ExportManifest,
+    ExportOutput,
+    read_lines,
+)
+from p2pledger.gateway.sources.export_source import (
+    NO_PATIENT,
+    OUTCOMES,
+    Cohort,
+    ExportCriteria,
+    ExportLine,
+    ExportSource,
+    ExportTask,
+)
+from p2pledger.gateway.sources.overlay import OverlayReading
+from p2pledger.gateway.sources.overlay_export import OverlayExport
+from p2pledger.gateway.sources.vault import VaultReading
+from p2pledger.gateway.sources.vault_export import VaultExport
+from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.memory import apart
+from p2pledger.primitives.codec import prepared
+
+SWEEP_S = 600.0
+_JOBS_AT_ONCE = 2
+_CHARTS_AT_ONCE = 4
+_FAILED_MAX = 256
+_OUTAGES_MAX = 8
+"""After so many charts in a row have failed on the server's side, the job gives up."""
+_ACCESS_S = 15 * 60
+_NOBODY = Fault(404, "not-found", "There is no such group, or none of these patients has allowed you to see anything.")
+_WITHDRAWN = Fault(410, "suppressed", "You may no longer see any record in this file. Start a new export.")
+_IGNORED = ExportLine(
+    OUTCOMES, incomplete(["Unsupported parameters or types were ignored, as you asked."], "not-supported").data
+)
+_CLOSED_DUPLICATE = ExportLine(
+    OUTCOMES,
+    incomplete(["An exported patient is merged with another Patient, whose records you may not see."]).data,
+)
+"""This names neither Patient, and does not depend on whether the duplicate has any records."""
+_log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class Order:
+    """A request for an export."""
+
+    enquiry: RecordQuery
+    types: tuple[str, ...]
+    patients: tuple[str, ...]
+    """The patients whom the request names. If there are none, all patients, or all in the group, are meant."""
+    request: str
+    """The URL of the request."""
+    criteria: ExportCriteria = field(default_factory=ExportCriteria)
+
+    @property
+    def owner(self) -> str:
+        return owner_of(self.enquiry)
+
+    @property
+    def is_for_cohort(self) -> bool:
+        """Whether the gateway finds the patients, so that the reader must not learn who was left out."""
+        return self.criteria.group is not None or not self.patients
+
+
+class _SavedOrder(msgspec.Struct, frozen=True):
+    """What is needed to run an order again after a restart, apart from its owner's next token."""
+
+    purpose: str | None
+    types: tuple[str, ...]
+    patients: tuple[str, ...]
+    request: str
+    criteria: ExportCriteria
+
+
+def owner_of(enquiry: RecordQuery) -> str:
+    """Return whose exports a caller may see. A token with other scopes, or for another patient, does not open them."""
+    caller = enquiry.caller
+    return json.dumps([caller.issuer, caller.subject, caller.patient, sorted(map(str, caller.scopes.granted))])
+
+
+def _for_purpose(enquiry: RecordQuery, purpose: str | None) -> RecordQuery:
+    """Return a later request with the purpose for which the export was ordered."""
+    return replace(enquiry, caller=replace(enquiry.caller, purpose=None), purpose=purpose)
+
+
+@dataclass(slots=True)
+class _Job:
+    """One running export."""
+
+    order: Order
+    source: ExportSource
+    output: ExportOutput
+    now_s: Callable[[], float]
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    charts_written: int = 0
+    _failures: dict[str, Fault] = field(default_factory=dict)
+    _outages: int = 0
+    _patients: dict[str, None] = field(default_factory=dict)
+    """The patients whose charts are written or waiting, in the order of the request."""
+    _has_closed_duplicate: bool = False
+    _transaction_ms: int = 0
+
+    async def run(self) -> None:
+        """Write the export. Raises Ended if no chart could be read."""
+        order, self._transaction_ms = self.order, int(self.now_s() * 1000)
+        # A few named patients are quickly ordered again, but a cohort takes long, so it waits for an outage to end.
+        retried = (429, 502, 503) if order.is_for_cohort else (429,)
+        task = ExportTask(self._query, order.types, order.criteria, self.output.add, retried, self._note_search_time)
+        cohort = await self.source.cohort(task) if order.is_for_cohort else Cohort(order.patients)
+        patients = [one for one in cohort.patients if not order.patients or one in order.patients]
+        self._patients, waiting = dict.fromkeys(patients), iter(patients)
+        async with trio.open_nursery() as nursery:
+            for _ in range(_CHARTS_AT_ONCE):
+                nursery.start_soon(self._write_charts, task, cohort, waiting)
+        failures = [(one, self._failures[one]) for one in self._patients if one in self._failures]
+        if not self.charts_written:
+            raise Ended(failures[0][1] if failures else _NOBODY)
+        await self.source.write_directory(task)
+        await self.output.add(NO_PATIENT, [ExportLine(OUTCOMES, _outcome(*one)) for one in failures])
+        await self.output.add(NO_PATIENT, [_IGNORED] if order.criteria.has_ignored else [])
+        await self.output.add(NO_PATIENT, [_CLOSED_DUPLICATE] if self._has_closed_duplicate else [])
+        purpose, groups = order.enquiry.named_purpose, cohort.sensitive_groups
+        await self.output.finish(ExportManifest(order.request, self._transaction_ms, (), purpose, groups))
+
+    def _note_search_time(self, time_ms: int) -> None:
+        """Move `transactionTime` back if the upstream server's clock is behind ours, so that `_since` loses nothing."""
+        self._transaction_ms = min(self._transaction_ms, time_ms)
+
+    def _query(self, trail: Trail | None = None) -> RecordQuery:
+        """Return the reader's request as of now. Unlike care, an export never goes on without the chain."""
+        enquiry, now_s = self.order.enquiry, self.now_s()
+        caller = replace(enquiry.caller, ends_s=now_s + _ACCESS_S)
+        return replace(enquiry, caller=caller, now_ms=int(now_s * 1000), may_wait=False, trail=trail or Trail())
+
+    async def _write_charts(self, task: ExportTask, cohort: Cohort, waiting: Iterator[str]) -> None:
+        for patient in waiting:
+            # Members without a consent are skipped before the chain is asked. Their denials would soon use up the
+            # reader's quota, and an error that named them would reveal that they are members.
+            if self.order.is_for_cohort and not await self.source.includes(task, cohort, patient):
+                continue
+            for duplicate in await self._write_chart(task, patient):
+                # Check a duplicate that is in the cohort too, or the warning would reveal whether it is a member.
+                if not await self.source.includes(task, cohort, duplicate):
+                    self._has_closed_duplicate = True
+                elif duplicate not in self._patients:
+                    self._patients[duplicate] = None
+                    await self._write_chart(task, duplicate)
+
+    async def _write_chart(self, task: ExportTask, patient: str) -> Sequence[str]:
+        """Write a chart and return the ids that it is merged with, or note why it has failed."""
+        query = partial(self._query, self.order.enquiry.trail.fork())  # Several charts are written at once.
+        try:
+            merged = await self.source.write_chart(replace(task, query=query), patient)
+        except Exception as error:
+            self._failures[patient] = fault = fault_of(error)
+            self._outages += fault.status >= 500
+            if fault in (OURS, FULL, NOT_ENROLLED) or self._outages >= _OUTAGES_MAX:
+                raise
+            return ()
+        self.charts_written, self._outages = self.charts_written + 1, 0
+        return merged
+
+
+class Exports:
+    """The export jobs of one gateway."""
+
+    def __init__(
+        self,
+        files: ExportFolder,
+        records: OverlayReading | VaultReading,
+        writer: Writer,
+        nursery: trio.Nursery,
+        now_s: Callable[[], float],
+    ) -> None:
+        self.files = files
+        self._source: ExportSource = (
+            VaultExport(records) if isinstance(records, VaultReading) else OverlayExport(records)
+        )
+        self._writer, self._nursery, self._now_s = writer, nursery, now_s
+        self._running: dict[str, _Job] = {}
+        self._failed: OrderedDict[str, tuple[str, Fault]] = OrderedDict()
+        self._turn = trio.Semaphore(_JOBS_AT_ONCE)
+        self._resuming = trio.Lock()
+
+    async def start(self, order: Order) -> str:
+        """Start a job and return its name. Raises Ended if too many exports are kept."""
+        saved = _SavedOrder(order.enquiry.named_purpose, order.types, order.patients, order.request, order.criteria)
+        name = await trio.to_thread.run_sync(self.files.begin, order.owner, msgspec.json.encode(saved))
+        self._launch(name, order)
+        return name
+
+    def _launch(self, name: str, order: Order) -> None:
+        self._running[name] = _Job(order, self._source, ExportOutput(self.files, order.owner, name), self._now_s)
+        self._nursery.start_soon(self._run, name)
+
+    async def resume(self, enquiry: RecordQuery, job: str) -> None:
+        """Run a job again from its beginning if a restart has interrupted it.
+
+        This cannot happen before its owner asks for it, because only the owner has the key to the saved order.
+        """
+        async with self._resuming:
+            owner = owner_of(enquiry)
+            if job in self._running or job in self._failed:
+                return
+            if await trio.to_thread.run_sync(self.files.is_unfinished, owner, job):
+                data = await trio.to_thread.run_sync(self.files.read, owner, job, ORDER)
+                saved = msgspec.json.decode(data, type=prepared(_SavedOrder))
+                enquiry = _for_purpose(enquiry, saved.purpose)
+                self._launch(job, Order(enquiry, saved.types, saved.patients, saved.request, saved.criteria))
+
+    async def finished(self, owner: str, job: str) -> tuple[ExportManifest, int] | None:
+        """Return a job's manifest and when it expires, or None while it runs. Raises Ended if it has failed."""
+        if job in self._running and self._running[job].order.owner == owner:
+            return None
+        whose, fault = self._failed.get(job, ("", OURS))
+        if whose == owner:
+            raise Ended(fault)
+        return await trio.to_thread.run_sync(self.files.manifest, owner, job)
+
+    def charts_written(self, job: str) -> int:
+        """Return the progress of a running job."""
+        return self._running[job].charts_written
+
+    async def download(self, enquiry: RecordQuery, job: str, name: str) -> tuple[bytes, bool]:
+        """Return the lines of a file that the reader may see now, and whether those are all. Raises Ended."""
+        owner = owner_of(enquiry)
+        found = await self.finished(owner, job)
+        file = None if found is None else next((one for one in found[0].files if one.name == name), None)
+        if found is None or file is None:
+            raise Ended(NOT_FOUND)
+        if not file.has_index:  # An earlier release wrote this file, and did not record whose lines these are.
+            return await trio.to_thread.run_sync(self.files.read, owner, job, name), True
+        charts = await trio.to_thread.run_sync(read_lines, self.files, owner, job, file)
+        allowed, limit = defaultdict[str, list[ExportLine]](list), trio.Semaphore(_CHARTS_AT_ONCE)
+        enquiry, groups = _for_purpose(enquiry, found[0].purpose), found[0].sensitive_groups
+
+        async def check(patient: str, lines: Sequence[ExportLine]) -> None:
+            async with limit:
+                with apart():
+                    verdicts = await self._source.still_allowed(enquiry, patient, lines, groups)
+            allowed[patient] += (line for line, is_allowed in zip(lines, verdicts, strict=True) if is_allowed)
+
+        async with trio.open_nursery() as nursery:
+            for patient, lines in charts.items():
+                nursery.start_soon(check, patient, lines)
+        shown = [line.data for patient in charts for line in allowed[patient]]
+        if not shown:
+            raise Ended(_WITHDRAWN)
+        return self._writer.resource(ExtractedResource(0, b"\n".join((*shown, b"")), {})), len(shown) == file.count
+
+    async def delete(self, owner: str, job: str) -> None:
+        """Stop a job, or delete its files. Raises NOT_FOUND."""
+        if self._failed.get(job, ("",))[0] == owner:
+            del self._failed[job]
+            return
+        await trio.to_thread.run_sync(self.files.delete, owner, job)
+        if job in self._running:
+            self._running.pop(job).scope.cancel()
+
+    async def clean_always(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Delete expired exports until cancelled. The gateway must not take requests before this has started."""
+        await self._sweep(unfinished=True)
+        task_status.started()
+        while True:
+            await trio.sleep(SWEEP_S)
+            await self._sweep(unfinished=False)
+
+    async def _sweep(self, *, unfinished: bool) -> None:
+        try:
+            await trio.to_thread.run_sync(partial(self.files.sweep, unfinished=unfinished))
+        except (OSError, ValueError) as error:  # Perhaps somebody else has put a folder there.
+            _log.warning("exports_not_deleted", reason=type(error).__name__)
+
+    async def _run(self, name: str) -> None:
+        job = self._running.get(name)
+        if job is None:
+            return
+        try:
+            with apart(), job.scope:
+                async with self._turn:
+                    await job.run()
+        except Exception as error:
+            fault = fault_of(error)
+            if fault is OURS:
+                _log.error("export_failed", exc_info=error)
+            with suppress(Ended):
+                await trio.to_thread.run_sync(self.files.delete, job.order.owner, name)
+                self._failed[name] = job.order.owner, fault
+            if len(self._failed) > _FAILED_MAX:
+                self._failed.popitem(last=False)
+        finally:
+            self._running.pop(name, None)
+
+
+def _outcome(patient: str, fault: Fault) -> bytes:
+    outcome = json.loads(fault.body)
+    outcome["issue"][0]["diagnostics"] = f"Patient/{patient}"
+    return json.dumps(outcome).encode()

@@ -1,0 +1,1 @@
+"""Look up staff and patients, and the consents that apply to each patient."""

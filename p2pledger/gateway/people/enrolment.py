@@ -1,0 +1,130 @@
+"""Have the custodian service enrol the upstream server's patients, and keep it informed of their links.
+
+Only patients whom the upstream server really has are enrolled, so a mistyped id leaves nothing on the chain.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from p2pledger.custodian.client import CustodianClient
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.errors import NOT_FOUND
+from p2pledger.gateway.r4 import finds
+from p2pledger.gateway.search.definitions import values_at
+from p2pledger.gateway.search.references import comma_lists, target_of
+from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream
+from p2pledger.http.errors import Ended
+from p2pledger.vault.custodian_wire import IDENTIFIER_MAX
+from p2pledger.vault.enrolment_wire import IDENTIFIERS_MAX, LINKS_MAX, EnrolledPatient, PatientEntry
+
+MERGE_LINKS = ("replaces", "replaced-by")
+"""The types of `Patient.link` that mean a merge. `refer` and `seealso` do not."""
+_ID = re.compile(r"(?!\.+$)[A-Za-z0-9.-]{1,64}")
+_NOBODY = "p2pledger-nobody"
+_RECORDS_MAX = 2 * LINKS_MAX
+Replies = dict[tuple[PatientEntry, ...], Sequence[EnrolledPatient] | None]
+"""The custodian service's replies, by the entries that it was sent."""
+
+
+def is_fhir_id(text: object) -> bool:
+    """Return whether this can be the id of a resource."""
+    return isinstance(text, str) and _ID.fullmatch(text) is not None
+
+
+def entry_of(patient: ExtractedResource, base: str) -> PatientEntry:
+    """Extract what enrolment needs from a Patient resource of the server at `base`."""
+    replaces, replaced_by = (tuple(dict.fromkeys(_linked(patient, kind, base)))[:LINKS_MAX] for kind in MERGE_LINKS)
+    identifiers = tuple(dict.fromkeys(_identifiers(patient)))[:IDENTIFIERS_MAX]
+    return PatientEntry(str(patient.resource.get("id")), identifiers, replaces, replaced_by)
+
+
+def has_ignored_links(patient: ExtractedResource, base: str) -> bool:
+    """Return whether `entry_of` leaves out a merge link: one too many, or one to no Patient of this server."""
+    kinds = [one.get("type") for one in values_at(patient.resource, ["link"]) if isinstance(one, dict)]
+    return any(kinds.count(kind) > min(len([*_linked(patient, kind, base)]), LINKS_MAX) for kind in MERGE_LINKS)
+
+
+def _identifiers(patient: ExtractedResource) -> Iterator[tuple[str, str]]:
+    """Yield the identifiers that are still in use and that say who assigned them."""
+    for one in values_at(patient.resource, ["identifier"]):
+        if isinstance(one, dict) and one.get("use") != "old":
+            system, value = one.get("system"), one.get("value")
+            if all(isinstance(part, str) and 0 < len(part) <= IDENTIFIER_MAX for part in (system, value)):
+                yield str(system), str(value)
+
+
+def _linked(patient: ExtractedResource, kind: str, base: str) -> Iterator[str]:
+    for link in values_at(patient.resource, ["link"]):
+        if isinstance(link, dict) and link.get("type") == kind:
+            target = target_of(next(values_at(link, ["other", "reference"]), None), base)
+            if target is not None and target[0] == "Patient" and is_fhir_id(target[1]):
+                yield target[1]
+
+
+def _escaped(text: str) -> str:
+    """Escape the characters that have a meaning in a search value."""
+    return re.sub(r"([\\,|$])", r"\\\1", text)
+
+
+@dataclass(frozen=True, slots=True)
+class UpstreamPatients:
+    """The patients of one upstream server. Every call may raise Ended, or what asking the custodian service raises."""
+
+    upstream: Upstream
+    office: CustodianClient
+    system: str
+    """The identifier system of the server's ids."""
+    wait_s: float
+    """How long a request waits for the chain to confirm an enrolment."""
+
+    async def enrol(self, patient: str, replies: Replies | None = None) -> EnrolledPatient | None:
+        """Enrol a patient and those linked with them, if necessary. Return None if the server has no such patient.
+
+        The Patient resources are read every time, because after a merge on the server a duplicate's records may already
+        lie in the survivor's chart, and the duplicate's objections must then apply to them. The custodian service
+        is asked only what is not in `replies`, to which its new replies are added.
+        """
+        entries = await self._entries([patient])
+        read, found = {patient}, None
+        while True:
+            wanted = {one for entry in entries for one in (*entry.replaces, *entry.replaced_by)}
+            if wanted <= read or len(read) >= _RECORDS_MAX:
+                found = next(iter(await self._enrolled(entries, {} if replies is None else replies)), None)
+                wanted = set() if found is None else set(found.merged)  # Their links may have been removed.
+            if wanted <= read or len(read) >= _RECORDS_MAX:
+                return found
+            entries += await self._entries(sorted(wanted - read))
+            read |= wanted
+
+    async def _enrolled(self, entries: Sequence[PatientEntry], replies: Replies) -> Sequence[EnrolledPatient]:
+        if (key := tuple(entries)) not in replies:
+            replies[key] = await self.office.enrol_patients(self.system, entries, self.wait_s)
+        return replies[key] or ()
+
+    async def enrol_namesakes(self, identifiers: Sequence[tuple[str, str]]) -> None:
+        """Enrol the server's patients who have one of these identifiers, before a client writes it into a Patient.
+
+        The first Patient that is seen with an identifier gets the identity that an admission has created for it.
+        """
+        if not identifiers or not finds(await self.upstream.stated(), "Patient", "identifier"):
+            return
+        for tokens in comma_lists(f"{_escaped(system)}|{_escaped(value)}" for system, value in identifiers):
+            page = await self.upstream.first_page(("Patient",), [("identifier", tokens)])
+            found = [entry_of(one, self.upstream.base) for one in page.items if one.resource_type == "Patient"]
+            await self.office.enrol_patients(self.system, [one for one in found if is_fhir_id(one.id)], self.wait_s)
+
+    async def read(self, patient: str) -> ExtractedResource | None:
+        """Return a Patient resource, or None. An impossible id costs a request too, so that it takes as long."""
+        try:
+            item = await self.upstream.read("Patient", patient if is_fhir_id(patient) else _NOBODY)
+        except Ended as ended:
+            if ended.fault in (NOT_FOUND, FORBIDDEN_UPSTREAM):
+                return None
+            raise
+        # A server that ignores case, or redirects, must not give one patient a second identity without her consents.
+        return item if item.resource_type == "Patient" and item.resource.get("id") == patient else None
+
+    async def _entries(self, patients: Sequence[str]) -> list[PatientEntry]:
+        found = [await self.read(one) for one in patients]
+        return [entry_of(one, self.upstream.base) for one in found if one is not None]

@@ -1,0 +1,280 @@
+"""Looks up staff, patients and the state that decides access to a chart, by asking the vault service.
+
+The gateway faces the network and has none of the organisation's keys. It checks once a minute that a caller is still on
+the staff list. While the custodian service is down, the last reply counts for up to a day.
+"""
+
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Hashable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Generic, TypeVar
+
+import trio
+
+from p2pledger.audit.disclosures import AccessStatement
+from p2pledger.client.drafts import Draft
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.client import CustodianClient, DescribedChart, StaffKind
+from p2pledger.fhir.pcf import FOREVER_MS
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.errors import DENIED, NOT_ENROLLED
+from p2pledger.gateway.labels.handles import CompartmentHandles
+from p2pledger.gateway.people.cached_directory import ANSWER_S
+from p2pledger.gateway.people.enrolment import Replies, UpstreamPatients, is_fhir_id
+from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
+from p2pledger.gateway.precheck.chart import Chart
+from p2pledger.gateway.precheck.policies import ChartPolicies
+from p2pledger.gateway.precheck.requester import Colleague
+from p2pledger.gateway.single_flight import SingleFlight
+from p2pledger.health import state_keys
+from p2pledger.health.consent.contracts import Consent
+from p2pledger.health.consent.evaluator import EvaluationContext, Reader
+from p2pledger.health.identity.directory import Organisation
+from p2pledger.health.identity.personal_groups import personal_among
+from p2pledger.http.auth.tokens import Bearer
+from p2pledger.http.errors import Ended
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import decode
+from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
+from p2pledger.primitives.ids import AccountKey
+from p2pledger.records.chart_index import ChartIndex
+from p2pledger.vault.custodian_wire import IDENTIFIER_MAX, EnrolledReply
+from p2pledger.wallet.keyring import Persona
+
+K = TypeVar("K", bound=Hashable)
+V = TypeVar("V")
+_KEPT_MS = 60_000
+_KEPT = 10_000
+_SIGNED_FOR_MS = 23 * 3_600_000
+"""A registration may wait for a day, as accesses do; clocks differ."""
+_NOBODY = bytes(16)
+"""No patient has this pid."""
+_TRUSTED = ("auditor", "clerk")
+"""These roles see logs and consents without a decision of the chain, so an earlier reply never counts for them."""
+
+
+@dataclass(frozen=True, slots=True)
+class Practitioner:
+    """A member of the organisation's staff who has an account on the chain."""
+
+    persona: Persona
+    reader: Reader
+    is_waiting: bool = False
+    """The chain does not know them yet, for it does not decide just now."""
+
+
+class _Kept(Generic[K, V]):
+    """Answers that are good for a while."""
+
+    def __init__(self) -> None:
+        self._found: OrderedDict[K, tuple[int, V]] = OrderedDict()
+        self._flights = SingleFlight()
+
+    async def get(self, key: K, now_ms: int, ask: Callable[[], Awaitable[tuple[int, V]]]) -> V:
+        """What was answered before, or is now; `ask` says until when that is good."""
+        until_ms, value = self._found.get(key, (0, None))
+        if until_ms > now_ms and value is not None:
+            return value
+        until_ms, found = await self._flights.run(key, ask)
+        self._found[key] = until_ms, found
+        if len(self._found) > _KEPT:
+            self._found.popitem(last=False)
+        return found
+
+
+def _kind(caller: Bearer) -> StaffKind:
+    return "service" if caller.is_service else "practitioner"
+
+
+class MemberDirectory:
+    """Of one gateway."""
+
+    def __init__(
+        self,
+        office: CustodianClient,
+        house: AccountKey,
+        ledger: LedgerClient,
+        staff_keys: StaffKeys,
+        marking: CompartmentHandles,
+        people: str,
+        enrolment: UpstreamPatients | None = None,
+    ) -> None:
+        """Take one of the organisation's account keys, and in `people` the system of the upstream server's ids."""
+        self.office, self.ledger, self.enrolment = office, ledger, enrolment
+        self._house, self._staff_keys, self.handles, self.people = house, staff_keys, marking, people
+        self._staff: _Kept[str, Practitioner] = _Kept()
+        self._enrolments: dict[str, EnrolledReply] = {}
+        self._groups: dict[bytes, tuple[bytes, ...]] = {}
+        self._patients: _Kept[tuple[bytes, str, str], tuple[bytes | None]] = _Kept()
+        self._ordinary: _Kept[tuple[bytes, str, int, int], ChartIndex] = _Kept()
+
+    # Staff
+
+    async def member(self, caller: Bearer) -> Practitioner:
+        """Who a caller is on the chain, entered there at the first request. Raises NOT_ENROLLED, Unavailable."""
+        if caller.subject == GATEWAY:  # that line of the staff list is the gateways' own
+            raise Ended(NOT_ENROLLED)
+        now_ms = self.ledger.time.now_ms()
+        return await self._staff.get(caller.subject, now_ms, lambda: self._entered(caller))
+
+    async def reader(self, caller: Bearer) -> Practitioner:
+        """Return the caller's keys for reading vaults. Raise DENIED for patients, whose keys the gateway never has."""
+        if caller.is_patient:
+            raise Ended(DENIED)
+        return await self.member(caller)
+
+    async def _entered(self, caller: Bearer) -> tuple[int, Practitioner]:
+        """Ask the custodian service about a caller. Return when to ask again, and who the caller is on the chain."""
+        named, now_ms = (caller.issuer, caller.subject), self.ledger.time.now_ms()
+        persona = self._staff_keys.persona(*named)
+        try:
+            found = await self._confirmed(caller.subject, persona, now_ms) or await self.enrol(
+                persona, caller.subject, self._staff_keys.attestation(*named), _kind(caller)
+            )
+        except Rejected as error:
+            self._enrolments.pop(caller.subject, None)
+            if error.code is Code.E_ROLE:
+                raise Ended(NOT_ENROLLED) from error
+            raise
+        self._enrolments[caller.subject] = found
+        groups = () if found.is_waiting else await self._personal_groups(persona)
+        reader = Reader(persona.did, persona.organisation, (found.role,), groups, may_break_glass=found.may_break_glass)
+        return min(found.until_ms, now_ms + _KEPT_MS), Practitioner(persona, reader, found.is_waiting)
+
+    async def _personal_groups(self, persona: Persona) -> tuple[bytes, ...]:
+        """Return the group by which consents and blocks name this person. It never changes, so it is fetched once.
+
+        While it cannot be fetched, the precheck works without it. The chain still decides with it.
+        """
+        if not self._groups.get(persona.did):
+            with trio.move_on_after(ANSWER_S), suppress(P2PLedgerError):
+                described = await self.office.reader(persona.account)
+                self._groups[persona.did] = personal_among(described.groups, persona.organisation)
+        return self._groups.get(persona.did, ())
+
+    async def _confirmed(self, subject: str, persona: Persona, now_ms: int) -> EnrolledReply | None:
+        """Check that somebody who was enrolled earlier is still on the staff list. Raise Rejected(E_ROLE) if not.
+
+        Return the earlier reply if the custodian service cannot answer, or None if the person must be enrolled anew.
+        """
+        earlier = self._enrolments.get(subject)
+        if earlier is None or earlier.until_ms <= now_ms or earlier.role in _TRUSTED:
+            return None
+        with trio.move_on_after(ANSWER_S):
+            try:
+                found = await self.office.enrolled(subject)
+                return found if found.did == persona.did else None
+            except P2PLedgerError as error:
+                if isinstance(error, Rejected) and error.code is Code.E_ROLE:
+                    raise
+        return earlier
+
+    async def enrol(
+        self, persona: Persona, subject: str, attestation: bytes, kind: StaffKind = "practitioner"
+    ) -> EnrolledReply:
+        """Raises Rejected(E_ROLE) for whom the staff list does not have."""
+        expires_ms = self.ledger.time.now_ms() + _SIGNED_FOR_MS
+        chain = self.ledger.founding.chain
+        return await self.office.enrol(subject, persona, attestation, await self.house(), chain, expires_ms, kind)
+
+    async def house(self) -> AccountKey:
+        """The organisation's present key, which signs as well: it may be replaced while the gateway runs."""
+        with suppress(P2PLedgerError):  # then the last one that we know has to do
+            data = await self.ledger.current(state_keys.organisation(self.office.organisation))
+            if data is not None:
+                self._house = decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX).account
+        return self._house
+
+    def colleague(self, subject: str) -> Colleague:
+        """Return the co-signer for emergency access, which is the organisation itself."""
+
+        async def sign(draft: Draft, slip: AccessStatement | None) -> Draft:
+            return await self.office.cosign_emergency(subject, draft, None if slip is None else slip.dump())
+
+        return Colleague(self.house, sign)
+
+    # Patients
+
+    async def pid(self, patient: str) -> bytes | None:
+        """Return the pid for one of our FHIR ids, enrolling the patient at first sight. None if there is nobody."""
+        known = await self.pid_at(self.office.organisation, self.people, patient)
+        if known is not None or self.enrolment is None:
+            return known
+        enrolled = await self.enrolment.enrol(patient)
+        return None if enrolled is None else enrolled.pid
+
+    async def merged(self, patient: str, replies: Replies | None = None) -> tuple[str, ...]:
+        """Follow a patient's links on the upstream server, and return the FHIR ids of their other records."""
+        enrolled = None if self.enrolment is None else await self.enrolment.enrol(patient, replies)
+        return () if enrolled is None else enrolled.merged
+
+    async def pid_at(self, custodian: bytes, system: str, patient: str) -> bytes | None:
+        """Of a patient whom this custodian knows by an id of this system."""
+        now_ms = self.ledger.time.now_ms()
+
+        async def ask() -> tuple[int, tuple[bytes | None]]:
+            found = await self.office.person(system, patient)
+            if found is None or found[0] != custodian:
+                return now_ms, (None,)  # This is not cached, because the patient may be enrolled at any moment.
+            return now_ms + _KEPT_MS, (found[1],)
+
+        return (await self._patients.get((custodian, system, patient), now_ms, ask))[0]
+
+    async def patient(self, pid: bytes) -> str | None:
+        """Return the id by which the upstream server knows a patient."""
+        found = await self.office.identifier(self.people, pid)
+        return found if found is not None and await self.pid(found) == pid else None
+
+    async def identifiers(self, token: str) -> tuple[tuple[str, str], ...]:
+        """Return the (system, value) identifiers of the patient who has the given one, written `SYSTEM|VALUE`."""
+        system, _, value = token.rpartition("|")
+        if not value or len(value) > IDENTIFIER_MAX or len(system) > IDENTIFIER_MAX:
+            return ()
+        return await self.office.identifiers(system, value)
+
+    async def chart(self, pid: bytes) -> Chart:
+        """Return the state that currently decides access to a patient, according to the organisation's node."""
+        return deciding(await self.office.chart(pid), self.ledger, self.office)
+
+    async def chart_of(self, patient: str) -> tuple[bytes | None, Chart]:
+        """Return `pid` and `chart` in one request, unless the patient has to be enrolled first."""
+        found = await self.office.chart_of(self.people, patient)
+        if found.pid is None and self.enrolment is not None and is_fhir_id(patient):
+            await self.enrolment.enrol(patient)
+            found = await self.office.chart_of(self.people, patient)
+        return found.pid, deciding(found, self.ledger, self.office)
+
+    async def index(
+        self,
+        pid: bytes,
+        items: Sequence[ExtractedResource],
+        consents: Sequence[Consent],
+        labels: Sequence[Sequence[str]],
+    ) -> ChartIndex:
+        """Return the handles by which consents refer to these records, which have these labels."""
+        return await self.handles.index(pid, items, consents, labels)
+
+    async def ordinary(self, pid: bytes, resource_type: str) -> ChartIndex:
+        """One ordinary record, as every chart might have."""
+        now = datetime.now(UTC)  # it is of this month, and its handles never change
+
+        async def ask() -> tuple[int, ChartIndex]:
+            return FOREVER_MS, await self.handles.of_type(pid, resource_type)
+
+        return await self._ordinary.get((pid, resource_type, now.year, now.month), self.ledger.time.now_ms(), ask)
+
+    async def index_nothing(self, resource_type: str) -> None:
+        """Send the vault service as many requests as `index` would, so a missing record looks like a hidden one."""
+        await self.handles.of_type(_NOBODY, resource_type)
+
+
+def deciding(found: DescribedChart, ledger: LedgerClient, office: CustodianClient) -> Chart:
+    """Return the state that currently decides access to a patient, from the vault service's answer."""
+    policy = ledger.epochs.charters.newest.parameters.default_policy
+    setting = EvaluationContext(policy, ledger.time.now_ms())
+    held, policies = found.held, None
+    if held is not None and held.has_policies:
+        policies = ChartPolicies(office.check_policies, held.conditional, may_journal=held.outage_rule != "deny")
+    return Chart(ledger.founding.chain, found.consents, found.cards, setting, held, found.is_waiting, policies)

@@ -1,0 +1,1 @@
+"""Predict what the chain will allow. A prediction grants nothing."""

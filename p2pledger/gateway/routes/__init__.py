@@ -1,1 +1,0 @@
-"""The gateway's FHIR routes, one module for each interaction or operation."""

@@ -1,0 +1,115 @@
+"""What a bulk export needs from the place where records are stored: the upstream server, or vaults."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Protocol, TypeVar
+
+import msgspec
+import trio
+
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.errors import fault_of
+from p2pledger.http.memory import apart
+
+T = TypeVar("T")
+PROOFS, OUTCOMES = "proofs", "OperationOutcome"
+"""The two kinds of line that are not records."""
+NO_PATIENT = ""
+"""Stands for the patient of a line that is in nobody's chart: a warning, or a directory record."""
+_ATTEMPTS = 4
+_WAIT_MAX_S = 120
+
+
+class ExportCriteria(msgspec.Struct, frozen=True):
+    """The optional parameters of an export."""
+
+    group: str | None = None
+    """The id of the Group whose members are exported."""
+    since: str | None = None
+    """Only records that have changed since this time are exported."""
+    filters: tuple[tuple[str, tuple[tuple[str, str], ...]], ...] = ()
+    """The searches in `_typeFilter`, each with its type. A record must match one of those for its type, if any."""
+    has_ignored: bool = False
+    """Whether the client asked for lenient handling, and a parameter or a type was ignored."""
+
+    def searches(self, resource_type: str) -> list[tuple[tuple[str, str], ...]]:
+        """Return the parameters of the searches that together find the records of this type."""
+        return [parameters for name, parameters in self.filters if name == resource_type] or [()]
+
+
+@dataclass(frozen=True, slots=True)
+class ExportLine:
+    """One line of an export."""
+
+    kind: str
+    """A resource type, PROOFS or OUTCOMES."""
+    data: bytes
+    version: str = ""
+    """For a record in a vault and for its proof: the version id of the record."""
+
+
+@dataclass(frozen=True, slots=True)
+class Cohort:
+    """The patients whose charts an export may include."""
+
+    patients: Sequence[str]
+    sensitive_groups: tuple[str, ...] = ()
+    """Groups whose members must have consented to the group's labels, as JSON without the members."""
+
+
+@dataclass(frozen=True, slots=True)
+class ExportTask:
+    """A running export, as its source sees it."""
+
+    query: Callable[[], RecordQuery]
+    """Returns the reader's request as if it had been sent just now."""
+    types: Sequence[str]
+    criteria: ExportCriteria
+    write: Callable[[str, Sequence[ExportLine]], Awaitable[None]]
+    """Adds one patient's lines to the export."""
+    retried_statuses: Sequence[int]
+    note_search_time: Callable[[int], None]
+    """Is told when a search ran, in milliseconds by the clock that stamps the records."""
+
+    async def record(self, items: Sequence[ExtractedResource]) -> None:
+        """Add the records that are about to be written to their patient's access details."""
+        await self.query().trail.shown("operation", items, may_name_others=True)
+
+    async def attempt(self, step: Callable[[], Awaitable[T]]) -> T:
+        """Run a step with a memory allowance of its own, and retry it after a temporary failure."""
+        for _ in range(_ATTEMPTS - 1):
+            try:
+                with apart():
+                    return await step()
+            except Exception as error:
+                fault = fault_of(error)
+                if fault.status not in self.retried_statuses or fault.retry_s is None:
+                    raise
+            await trio.sleep(min(fault.retry_s, _WAIT_MAX_S))
+        with apart():
+            return await step()
+
+
+class ExportSource(Protocol):
+    """Reads records for exports. All methods raise Ended."""
+
+    async def cohort(self, task: ExportTask) -> Cohort:
+        """Return the members of the task's group, or all patients if it has none."""
+
+    async def includes(self, task: ExportTask, cohort: Cohort, patient: str) -> bool:
+        """Return whether a member of the cohort has allowed the reader to see anything, without asking the chain."""
+
+    async def write_chart(self, task: ExportTask, patient: str) -> Sequence[str]:
+        """Write what the reader may see of one chart, each part after the chain has allowed it.
+
+        Return the ids that the patient is merged with, whose charts belong in the export too.
+        """
+
+    async def write_directory(self, task: ExportTask) -> None:
+        """Write the records of those of the task's types that belong to no patient."""
+
+    async def still_allowed(
+        self, enquiry: RecordQuery, patient: str, lines: Sequence[ExportLine], sensitive_groups: Sequence[str]
+    ) -> list[bool]:
+        """Return for each line that was exported earlier whether the reader may see it now."""

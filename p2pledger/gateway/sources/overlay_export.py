@@ -1,0 +1,260 @@
+"""Read from the upstream server for a bulk export: page by page, so that neither a chart nor a group can be too large.
+
+The upstream server's own `$export` is not used. Records are found by ordinary searches, and `OverlayReading` decides on
+them as it does for any other reader.
+"""
+
+import json
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from copy import copy
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any
+
+from p2pledger.custodian.client import CustodianClient
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.api.responses.bundles import remarks_of
+from p2pledger.gateway.disclosure.query import WHOLE, RecordQuery, name_of
+from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, STRANGERS
+from p2pledger.gateway.r4 import OVERLAY
+from p2pledger.gateway.search.definitions import patient_filter, values_at
+from p2pledger.gateway.search.matching import search_range
+from p2pledger.gateway.search.references import target_of
+from p2pledger.gateway.sources.export_source import NO_PATIENT, OUTCOMES, Cohort, ExportLine, ExportTask
+from p2pledger.gateway.sources.overlay import MERGED_NOT_COVERED, OverlayReading
+from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, UpstreamResult
+from p2pledger.http.errors import Ended, Fault
+
+_BATCH_RECORDS, _BATCH_BYTES = 2_000, 8 * 1024 * 1024
+"""A chart is decided on in batches of about this size. Each is one entry in the patient's log."""
+_LOOKUPS_S = 60.0
+"""The time for looking up the labels of one batch."""
+_GROUPS_MAX = 100
+_TOO_NESTED = Fault(400, "too-costly", f"A Group can be exported only if it contains at most {_GROUPS_MAX} groups.")
+_NOT_LISTED = Fault(
+    400, "not-supported", "The upstream server refuses to list all patients. Export a Group, or name the patients."
+)
+_Take = Callable[[ResultPage], Awaitable[None]]
+
+
+class OverlayExport:
+    """The source of exports in overlay mode."""
+
+    def __init__(self, records: OverlayReading) -> None:
+        # Care goes on with cached consents while the custodian service is down. Exports and downloads must not.
+        directory, office = copy(records.directory), records.directory.office
+        directory.office = CustodianClient(office.links, office.address, office.organisation)
+        self._records = replace(
+            records, directory=directory, labeller=replace(records.labeller, time_limit_s=_LOOKUPS_S)
+        )
+        self._upstream = records.upstream
+
+    async def cohort(self, task: ExportTask) -> Cohort:
+        """Return the current members of the task's group, or all patients. An unknown group has no members."""
+        await self._records.require_reader(task.query())
+        if task.criteria.group is not None:
+            return await self._members(task, task.criteria.group)
+        patients = dict[str, None]()
+
+        async def take(page: ResultPage) -> None:
+            if page.is_incomplete:
+                raise Ended(NO_UPSTREAM)
+            patients.update((str(item.resource.get("id")), None) for item in page.items)
+
+        try:
+            await self._each_page(task, "Patient", (), take)
+        except Ended as ended:
+            raise Ended(_NOT_LISTED) if ended.fault is SEARCH_REFUSED else ended from None
+        return Cohort([*patients])
+
+    async def _members(self, task: ExportTask, group_id: str) -> Cohort:
+        """Return the patients in a group and in the groups that it contains."""
+        group_ids, patients, sensitive = [group_id], dict[str, None](), list[str]()
+        for identifier in group_ids:  # The list grows while we go through it.
+            try:
+                group = await task.attempt(partial(self._upstream.read, "Group", identifier))
+            except Ended as ended:
+                if ended.fault is not NOT_FOUND:
+                    raise
+                continue
+            rest = {name: value for name, value in group.resource.items() if name not in ("id", "member")}
+            labels = await self._records.labeller.begin("", [_item(rest)], "")
+            if labels.has_failed or labels.own != [("N",)]:
+                sensitive.append(json.dumps(rest, default=str))
+            for entity in _current_members(group.resource, task.query().now_ms):
+                kind, name = await self._resolved(task, entity)
+                if kind == "Patient":
+                    patients[name] = None
+                elif kind == "Group" and name not in group_ids:
+                    group_ids.append(name)
+            if len(group_ids) > _GROUPS_MAX:
+                raise Ended(_TOO_NESTED)
+        return Cohort([*patients], tuple(sensitive))
+
+    async def _resolved(self, task: ExportTask, entity: Mapping[str, Any]) -> tuple[str, str]:
+        """Return the type and id of a group's member; empty if the upstream server does not have it."""
+        identifier = entity.get("identifier")
+        if "reference" not in entity and isinstance(identifier, dict) and entity.get("type", "Patient") == "Patient":
+            token = f"{identifier.get('system', '')}|{identifier.get('value')}"
+            found = await task.attempt(lambda: self._records.named(task.query(), token))
+            return ("", "") if found is None else ("Patient", found)
+        return target_of(entity.get("reference"), self._upstream.base) or ("", "")
+
+    async def includes(self, task: ExportTask, cohort: Cohort, patient: str) -> bool:
+        """Return whether the patient's chart is open to the reader, who may also know of the membership."""
+
+        async def check() -> bool:
+            enquiry = task.query()
+            await self._follow_links(enquiry, patient)
+            is_open = await self._records.is_open(enquiry, patient, task.types[0])
+            return is_open and await self._shows_membership(enquiry, patient, cohort.sensitive_groups)
+
+        return await task.attempt(check)
+
+    async def _follow_links(self, enquiry: RecordQuery, patient: str) -> Sequence[str]:
+        """Return the ids that the patient is merged with by now. Their objections apply from here on."""
+        return await self._records.directory.merged(patient) if enquiry.is_about(patient) else ()
+
+    async def _shows_membership(self, enquiry: RecordQuery, patient: str, groups: Sequence[str]) -> bool:
+        """Treat being in a sensitive group, such as an HIV register, as a record of the member."""
+        if not groups:
+            return True
+        member = [{"entity": {"reference": f"Patient/{patient}"}}]
+        items = [_item({**json.loads(group), "member": member}) for group in groups]
+        shown = await self._records.preview(
+            enquiry, await self._records.directory.member(enquiry.caller), patient, items
+        )
+        return len(shown.items) == len(items)
+
+    async def write_chart(self, task: ExportTask, patient: str) -> Sequence[str]:
+        """Write one chart, and return the ids that it is merged with. If it is closed, log the denial and raise."""
+        types = await self._types(task, "chart")
+        if not types:
+            return ()
+        others = await task.attempt(lambda: self._follow_links(task.query(), patient))
+        batch = _Batch(partial(self._disclose, task, patient, types))
+        if await task.attempt(lambda: self._records.is_open(task.query(), patient, types[0])):
+            for resource_type in types:
+                await self._fetch(task, resource_type, [patient_filter(resource_type, patient)], batch)
+        if others and task.query().caller.patient is not None:  # A merge must not widen a token that names one patient.
+            batch.warnings.append(MERGED_NOT_COVERED)
+            others = ()
+        await batch.finish()
+        return others
+
+    async def _disclose(self, task: ExportTask, patient: str, types: Sequence[str], found: UpstreamResult) -> None:
+        shown = await task.attempt(lambda: self._records.search(task.query(), types, patient, (), WHOLE, fetched=found))
+        await task.write(NO_PATIENT, [ExportLine(OUTCOMES, item.data) for item in shown.remarks])
+        await task.record(shown.items)
+        await task.write(patient, [ExportLine(item.resource_type, item.data) for item in shown.items])
+
+    async def write_directory(self, task: ExportTask) -> None:
+        """Write all organisations, practitioners and the like, which every member of staff may read."""
+
+        async def write(found: UpstreamResult) -> None:
+            shows = task.query().caller.scopes.show
+            items = [*remarks_of(found.warnings), *(item for item in found.items if shows(item.resource))]
+            await task.write(NO_PATIENT, [ExportLine(item.resource_type, item.data) for item in items])
+
+        await self._records.require_reader(task.query())
+        batch = _Batch(write)
+        for resource_type in await self._types(task, "directory"):
+            await self._fetch(task, resource_type, [], batch)
+        await batch.finish()
+
+    async def _types(self, task: ExportTask, source: str) -> list[str]:
+        """Return the task's chart or directory types, without those that the upstream server does not have."""
+        listed = []
+        with suppress(Ended):  # Without a CapabilityStatement, try every type.
+            listed = [*values_at(await self._upstream.stated(), ["rest", "resource", "type"])]
+        return [name for name in task.types if OVERLAY.types[name].source == source and (name in listed or not listed)]
+
+    async def _fetch(
+        self, task: ExportTask, resource_type: str, whose: Sequence[tuple[str, str]], batch: "_Batch"
+    ) -> None:
+        """Add the matching records of one type to the batch, or a warning if the upstream server refuses."""
+        since = [] if task.criteria.since is None else [("_lastUpdated", f"gt{task.criteria.since}")]
+        for parameters in task.criteria.searches(resource_type):
+            try:
+                await self._each_page(task, resource_type, [*whose, *since, *parameters], batch.add)
+            except Ended as ended:
+                if ended.fault not in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
+                    raise
+                batch.warnings.append(f"The upstream server refuses to list {resource_type} records.")
+
+    async def _each_page(
+        self, task: ExportTask, resource_type: str, parameters: Sequence[tuple[str, str]], take: _Take
+    ) -> None:
+        page: ResultPage | None
+        try:
+            page = await task.attempt(partial(self._upstream.first_page, (resource_type,), parameters))
+        except Ended as ended:
+            if ended.fault is not NOT_FOUND:
+                raise
+            return  # The server does not have this type.
+        if page is not None and page.searched_at is not None:
+            with suppress(Ended):  # The time is malformed, so the gateway's own clock has to do.
+                task.note_search_time(int(search_range(page.searched_at)[0]))
+        while page is not None:
+            if any(item.resource_type != resource_type for item in page.items):
+                raise Ended(STRANGERS)
+            await take(page)
+            page = await task.attempt(partial(self._upstream.next_page, page))
+
+    async def still_allowed(
+        self, enquiry: RecordQuery, patient: str, lines: Sequence[ExportLine], sensitive_groups: Sequence[str]
+    ) -> list[bool]:
+        """Check exported records against the present consents, and the labels that the records have by now."""
+        await self._records.require_reader(enquiry)
+        if patient == NO_PATIENT:
+            return [True] * len(lines)
+        await self._follow_links(enquiry, patient)
+        if not await self._shows_membership(enquiry, patient, sensitive_groups):
+            return [False] * len(lines)
+        items = [ExtractedResource(0, line.data, json.loads(line.data)) for line in lines]
+        shown = await self._records.allowed_now(enquiry, patient, items)
+        if shown.remarks:  # A lookup has failed, so the reader should try again instead of getting less.
+            raise Ended(NO_UPSTREAM)
+        allowed = set(map(name_of, shown.items))
+        return [name_of(item) in allowed for item in items]
+
+
+@dataclass(slots=True)
+class _Batch:
+    """Collects pages of search results, and hands on each record once."""
+
+    hand_on: Callable[[UpstreamResult], Awaitable[None]]
+    warnings: list[str] = field(default_factory=list)
+    _items: list[ExtractedResource] = field(default_factory=list)
+    _seen: set[str] = field(default_factory=set)
+    _size: int = 0
+
+    async def add(self, page: ResultPage) -> None:
+        new = {name: item for item in page.items if (name := name_of(item)) not in self._seen}
+        if new and (len(self._items) >= _BATCH_RECORDS or self._size >= _BATCH_BYTES):
+            await self.finish()
+        self._seen.update(new)
+        self._items += new.values()
+        self._size += sum(len(item.data) for item in new.values())
+        self.warnings += page.warnings
+
+    async def finish(self) -> None:
+        found = UpstreamResult(self._items, tuple(dict.fromkeys(self.warnings)))
+        self._items, self.warnings, self._size = [], [], 0
+        await self.hand_on(found)
+
+
+def _current_members(group: Mapping[str, Any], now_ms: int) -> Iterator[Mapping[str, Any]]:
+    """Yield the reference to each member who is in the group at this time."""
+    for member in values_at(group, ["member"]):
+        starts, ends = (
+            [search_range(str(time)) for time in values_at(member, ["period", limit])] for limit in ("start", "end")
+        )
+        is_current = all(first <= now_ms for first, _ in starts) and all(now_ms < last for _, last in ends)
+        if is_current and True not in values_at(member, ["inactive"]):
+            yield from (entity for entity in values_at(member, ["entity"]) if isinstance(entity, dict))
+
+
+def _item(resource: dict[str, Any]) -> ExtractedResource:
+    return ExtractedResource(0, json.dumps(resource, default=str).encode(), resource)

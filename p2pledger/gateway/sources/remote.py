@@ -1,0 +1,307 @@
+"""Read another member's records for our own staff. Its gateway offers them, and our reader asks the chain.
+
+A record can be read by its id only after a search has shown it, because an id does not say whose log to write to.
+"""
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+from dataclasses import replace as replace_field
+from functools import partial
+from secrets import token_bytes
+
+import httpx2
+import trio
+from msgspec.structs import replace
+
+from p2pledger.fhir.inheritance import sources
+from p2pledger.fhir.spans import REMARK, ExtractedResource, LeftOut, read
+from p2pledger.gateway.api.responses.bundles import remarks_of
+from p2pledger.gateway.disclosure.break_glass import refusal, requester
+from p2pledger.gateway.disclosure.decisions import Decisions
+from p2pledger.gateway.disclosure.query import WHOLE, RecordQuery, Slice, Visible, name_of
+from p2pledger.gateway.disclosure.recent import DENIAL_EVERY_MS, Recent
+from p2pledger.gateway.disclosure.timing import DecisionTiming
+from p2pledger.gateway.errors import DENIED, NEEDS_PATIENT, NO_METHOD, NOT_FOUND
+from p2pledger.gateway.federation.discovery import Demographics
+from p2pledger.gateway.federation.exchange import NO_HOUSE, NOT_SUPPORTED, Exchange, OldRelease
+from p2pledger.gateway.federation.wire import (
+    PARAMETERS_MAX,
+    TEXT_MAX,
+    THE_PATIENT,
+    AskChart,
+    AskHouse,
+    ChartPage,
+    FindPatient,
+    listed_name,
+)
+from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.r4 import DIRECTORY, ELSEWHERE, SHARED_TYPES
+from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.http.errors import Ended, Fault
+from p2pledger.moved import names_of
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.ids import Bytes16, Millis
+
+DOUBTFUL = Fault(
+    409,
+    "conflict",
+    "The other organisation has a patient with the same identifier, but cannot confirm that it is the same person. "
+    "Check the identifier and the birth date.",
+)
+_NO_DISCOVERY = Fault(
+    400, "not-supported", "The other organisation's gateway is too old to find patients by identifier."
+)
+_INCOMPLETE = "The other organisation reports that these results may be incomplete."
+_ACCESS_MS = 60_000
+READ_MS = 15 * 60_000
+"""How long after a search its records can be read by their ids."""
+_KEPT = 100_000
+_Parameters = Sequence[tuple[str, str]]
+
+
+@dataclass(frozen=True, slots=True)
+class RemoteGateway:
+    """Another member's gateway."""
+
+    name: str
+    organisation: bytes
+    base: str
+    """The base URL of its FHIR interface."""
+    people: str
+    """The identifier system under which our identifier table lists its pids. Empty if it lists none."""
+    member: str = ""
+    """The member's name in the consortium."""
+    is_merged: bool = False
+    """Whether its records appear in our own charts. Patients are then always named by our ids."""
+    identifiers: tuple[str, ...] = ()
+    """The identifier systems by which it is asked for patients who are not in our table."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Search:
+    """One search, and the exchange that carries it out."""
+
+    enquiry: RecordQuery
+    exchange: Exchange
+    question: AskHouse
+    part: Slice
+    is_known: bool
+    """Whether the pid in the question is the patient's. If not, it is random, and the offer is thrown away."""
+
+
+@dataclass(frozen=True, slots=True)
+class RemoteGatewayReader:
+    """The records at one other member."""
+
+    house: RemoteGateway
+    directory: MemberDirectory
+    decisions: Decisions
+    http: httpx2.AsyncClient
+    pace: DecisionTiming = field(default_factory=DecisionTiming)
+    upstream: Upstream | None = None
+    """Our own server, which knows our patients' identifiers."""
+    _whose: Recent[tuple[str, str | None, str], str] = field(default_factory=lambda: Recent(READ_MS, _KEPT))
+    """The patient of each record that was shown or referred to, by reader, type and id."""
+    _denied: Recent[tuple[bytes, str, bytes], bool] = field(default_factory=lambda: Recent(DENIAL_EVERY_MS, _KEPT))
+    """The denials that were logged, by reader, purpose and pid."""
+
+    async def read(self, enquiry: RecordQuery, *path: str) -> Visible:
+        """Return a record of a chart that the caller is reading. Raises NOT_FOUND for all others."""
+        resource_type, identifier = path
+        known = (self._whose.get((enquiry.caller.subject, one, identifier), enquiry.now_ms) for one in (path[0], None))
+        patient = identifier if resource_type == "Patient" else next(filter(None, known), None)
+        if patient is None:
+            await self.pace.wait()
+            raise Ended(NOT_FOUND)
+        parameters = () if resource_type == "Patient" else (("_id", identifier),)
+        shown = await self.search(enquiry, (resource_type,), patient, parameters, WHOLE)
+        if len(shown.items) != 1:
+            raise Ended(NOT_FOUND)
+        return shown
+
+    async def history(self, enquiry: RecordQuery, *path: str) -> Visible:
+        """Refuse, because another organisation is only asked for current versions."""
+        raise Ended(NO_METHOD)
+
+    async def shared(self, enquiry: RecordQuery, resource_type: str, parameters: _Parameters, part: Slice) -> Visible:
+        """Refuse, because another organisation's directory cannot be searched."""
+        raise Ended(NO_METHOD)
+
+    async def across_charts(
+        self, enquiry: RecordQuery, resource_type: str, parameters: _Parameters, part: Slice
+    ) -> Visible:
+        """Refuse, because another organisation is only asked about one patient."""
+        raise Ended(NEEDS_PATIENT)
+
+    async def named(self, enquiry: RecordQuery, identifier: str) -> str | None:
+        """Return None, because a reader names the patient by id."""
+        return None
+
+    async def search(
+        self, enquiry: RecordQuery, resource_types: Sequence[str], patient: str, parameters: _Parameters, part: Slice
+    ) -> Visible:
+        """Search one patient's records. An unknown patient is refused like one who has not consented."""
+        if enquiry.caller.is_patient:  # Patients ask that organisation themselves.
+            raise Ended(DENIED)
+        member = await self.directory.member(enquiry.caller)
+        asker = requester(enquiry, member, self.directory, _ACCESS_MS)
+        if not enquiry.is_about(patient):
+            await self.pace.wait()
+            raise refusal(enquiry, member)
+        types = tuple(one for one in resource_types if one in SHARED_TYPES)
+        given = self._sendable(patient, parameters, part)
+        if not types:
+            raise Ended(NOT_SUPPORTED)
+        exchange = Exchange(self.http, self.house.base, self.directory.ledger.founding.chain, self.decisions, asker)
+        pid = await self._pid(enquiry, exchange, patient)
+        shown = None
+        # Whether the gateway is reported as silent must not depend on whether the patient is known there.
+        if pid is not None or not self.house.identifiers:
+            custodian, asked_ms = Bytes16(self.house.organisation), Millis(enquiry.now_ms)
+            about = Bytes16(pid or token_bytes(16))
+            question = AskHouse(custodian, asker.persona.account, about, asker.purpose, asked_ms, types, given)
+            shown = await self._search(_Search(enquiry, exchange, question, part, pid is not None))
+        if shown is None:
+            raise refusal(enquiry, member)
+        for item in shown.items:
+            for kind, name in ((item.resource_type, str(item.resource.get("id"))), *sources(item)):
+                self._whose.put((enquiry.caller.subject, kind, name), patient, enquiry.now_ms)
+        return shown
+
+    def _sendable(self, patient: str, parameters: _Parameters, part: Slice) -> tuple[tuple[str, str], ...]:
+        """Return the parameters to send. Raises NOT_SUPPORTED if they do not fit into a request."""
+        if part.ranking is not None:  # The chart is merged, so `patient` is our id, and the ranking replaces `_sort`.
+            ours = f"Patient/{patient}"
+            parameters = [
+                (name, ",".join(THE_PATIENT if one == ours else one for one in value.split(",")))
+                for name, value in parameters
+                if name != "_sort"
+            ]
+        if len(parameters) > PARAMETERS_MAX or any(len(value) > TEXT_MAX for _, value in parameters):
+            raise Ended(NOT_SUPPORTED)
+        return tuple(parameters)
+
+    async def _pid(self, enquiry: RecordQuery, exchange: Exchange, patient: str) -> bytes | None:
+        """Return the patient's pid at the other member: from our identifier table, or else by asking its gateway."""
+        house = self.house
+        pid = await self.directory.pid_at(house.organisation, house.people, patient) if house.people else None
+        if pid is not None or not house.identifiers:
+            return pid
+        identifiers, birth_date = await Demographics(self.directory, self.upstream).of(patient, house.identifiers)
+        asker, asked_ms = exchange.asker, Millis(enquiry.now_ms)
+        question = FindPatient(
+            Bytes16(house.organisation), asker.persona.account, asker.purpose, asked_ms, identifiers, birth_date
+        )
+        try:
+            found = await exchange.find(question)
+        except OldRelease as error:
+            raise Ended(_NO_DISCOVERY) from error
+        if found.is_doubtful:
+            raise Ended(DOUBTFUL)
+        return found.pid
+
+    async def _search(self, search: _Search) -> Visible | None:
+        """Return a page of results, or None if the reader may see nothing."""
+        part, question = search.part, search.question
+        sort = None if part.ranking is None else part.ranking.sort
+        try:
+            if search.enquiry.caller.scopes.has_conditions:  # The other gateway does not know the token's scopes.
+                return self._paged_here(search, await self._fetch(search, AskChart(question, sort)))
+            if part.order is not None:
+                page = await self._fetch(search, AskChart(question, sort, tuple(part.names)))
+                return self._paged_here(search, page)
+            page = await self._fetch(search, AskChart(replace(question, start=part.start, count=part.count), sort))
+        except OldRelease:
+            return await self._search_old_release(search)
+        return None if page is None else self._first_page(search, page)
+
+    async def _search_old_release(self, search: _Search) -> Visible | None:
+        """Fetch all results from a gateway of release 0.2.0, whose own pages could lose or repeat a record."""
+        question = search.question
+        types = tuple(one for one in question.types if one in ELSEWHERE.types)
+        names_patient = any(THE_PATIENT in value for _, value in question.parameters)
+        if not types or names_patient or (question.parameters and len(types) > 1):
+            raise Ended(NOT_SUPPORTED)
+        shown = self._paged_here(search, await self._fetch(search, replace(question, types=types)))
+        if shown is None or types == question.types:
+            return shown
+        missing = ", ".join(one for one in question.types if one not in types)
+        warning = f"The other organisation's gateway is too old to serve these types: {missing}."
+        return replace_field(shown, remarks=(*shown.remarks, *remarks_of([warning])))
+
+    async def _fetch(self, search: _Search, question: AskChart | AskHouse) -> ChartPage | None:
+        """Go through the exchange, and return the reply. Return None if the reader may see nothing."""
+        if not search.is_known:
+            await search.exchange.offer(_without_filters(question))
+            await self.pace.wait()
+            return None
+        offered = await search.exchange.offer(question)
+        if not offered.is_foreseen and search.part.ranking is not None and self._is_logged(search):
+            await self.pace.wait()
+            return None
+        began = trio.current_time()
+        page = await search.exchange.accept(question, offered.offer)
+        if page is None:
+            self.pace.took(trio.current_time() - began)
+        return page
+
+    def _is_logged(self, search: _Search) -> bool:
+        """Return whether this reader's denial was logged a short while ago. If not, the caller must log it."""
+        key, now_ms = (search.question.reader, search.question.purpose, search.question.pid), search.enquiry.now_ms
+        if self._denied.get(key, now_ms):
+            return True
+        self._denied.put(key, True, now_ms)
+        return False
+
+    def _first_page(self, search: _Search, reply: ChartPage) -> Visible:
+        """Return a page that the other gateway has cut from the results, all of which it lists."""
+        ranking, order = search.part.ranking, tuple(name for name, _ in reply.listing)
+        if ranking is not None:
+            if any(len(rank) != ranking.width for _, rank in reply.listing):
+                raise Ended(NO_HOUSE)
+            ranking.ranks.update(reply.listing)
+        items, remarks = _records(reply.page.items, search.question.types)
+        names = tuple(_listed(search, item) for item in items)
+        referenced = _records(reply.directory, DIRECTORY)[0]
+        return Visible(tuple(items), len(order), remarks=remarks, order=order, names=names, referenced=(*referenced,))
+
+    def _paged_here(self, search: _Search, reply: ChartPage | None) -> Visible | None:
+        """Return the page from a reply that has at least all of the page's records."""
+        if reply is None:
+            return None
+        found, remarks = _records(reply.page.items, search.question.types)
+        items, name = (
+            [one for one in found if search.enquiry.caller.scopes.show(one.resource)],
+            partial(_listed, search),
+        )
+        page = search.part.page(search.part.ranked(items, name), name)
+        referenced = tuple(_records(reply.directory, DIRECTORY)[0]) if len(items) == len(found) else ()
+        return replace_field(page, remarks=remarks, names=tuple(map(name, page.items)), referenced=referenced)
+
+
+def _listed(search: _Search, item: ExtractedResource) -> str:
+    return listed_name(search.question.pid, name_of(item))
+
+
+def _without_filters(question: AskChart | AskHouse) -> AskChart | AskHouse:
+    if isinstance(question, AskChart):
+        return replace(question, search=replace(question.search, parameters=()))
+    return replace(question, parameters=())
+
+
+def _records(
+    encoded: Sequence[bytes], resource_types: Collection[str]
+) -> tuple[list[ExtractedResource], tuple[ExtractedResource, ...]]:
+    """Parse the records in a reply, and return them with a warning if an OperationOutcome follows them."""
+    try:
+        seen = [one for data in encoded for one in read([data.decode()])]
+    except (InvalidInput, UnicodeDecodeError) as error:
+        raise Ended(NO_HOUSE) from error
+    kept = [one for one in seen if not (isinstance(one, LeftOut) and one.reason == REMARK)]
+    items = [one for one in kept if isinstance(one, ExtractedResource) and one.resource_type in resource_types]
+    if len(items) < len(kept):
+        raise Ended(NO_HOUSE)
+    return items, remarks_of([_INCOMPLETE] if len(kept) < len(seen) else [])
+
+
+__getattr__ = names_of(__name__)

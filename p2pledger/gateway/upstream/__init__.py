@@ -1,0 +1,1 @@
+"""Fetch records from the hospital's own FHIR server. No access is decided here."""

@@ -1,0 +1,1 @@
+"""Check and store the records that clients create or update."""

@@ -1,0 +1,468 @@
+"""Write to the upstream server. Each record must be about one of its patients; the chain is not asked about a write.
+
+No write reveals a hidden record: the writer must be allowed to read any record that it changes or refers to, and the
+server's response bodies are not passed on.
+"""
+
+import json
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from typing import Any
+from urllib.parse import parse_qsl, urlencode
+from weakref import WeakValueDictionary
+
+import httpx2
+import msgspec
+import trio
+
+from p2pledger.fhir.inheritance import identifiers_of, sources
+from p2pledger.fhir.resources import local_id
+from p2pledger.fhir.spans import ExtractedResource, read
+from p2pledger.gateway.disclosure.query import WHOLE, RecordQuery, Visible, name_of
+from p2pledger.gateway.disclosure.trail import Change, versioned
+from p2pledger.gateway.errors import DENIED, NO_METHOD, NO_SCOPE, NO_UPSTREAM, NOT_FOUND
+from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.r4 import OVERLAY, Interface
+from p2pledger.gateway.requests import NOBODY, name_in, parse, require, unsupported
+from p2pledger.gateway.search.definitions import PARAMETERS
+from p2pledger.gateway.search.references import addresses_in, binaries_in
+from p2pledger.gateway.sources.overlay import OverlayReading
+from p2pledger.gateway.upstream.client import Upstream, upstream_fault
+from p2pledger.gateway.writes.overlay_patients import PatientWriting, without_id
+from p2pledger.gateway.writes.sent_bundles import MALFORMED_BUNDLE, EntryRequest, SentBundle, SentEntry, answered
+from p2pledger.http.auth.scopes import Deed
+from p2pledger.http.client import post
+from p2pledger.http.errors import FHIR_JSON, Ended, Fault
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.text import text_of
+
+RESOURCE_BYTES_MAX = 16 * 1024 * 1024
+_REFERENCES_MAX = 16
+_REFERENCES_OF_BUNDLE_MAX = 64
+_IDENTIFIERS_MAX = 4
+"""Each reference by identifier costs a search."""
+_TEMPORARY = "urn"
+"""Stands for the type of a `urn:` reference. Unless it names an entry of the same transaction, it is refused."""
+_VERSION = re.compile(r'(?:W/)?"([A-Za-z0-9.-]{1,64})"')
+_MADE = re.compile(r"/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
+_REFERENCE = re.compile(r"(?:^|/)([A-Z][A-Za-z]+)/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
+MALFORMED = Fault(400, "invalid", "The body is not a resource with the type and id that the URL names.")
+_ONE_PATIENT = Fault(422, "invalid", "A record must be about exactly one patient, and an update cannot change who.")
+REFERS = Fault(422, "not-found", "The record refers to something that does not exist or that you may not see.")
+_REFUSED = Fault(422, "invalid", "The upstream server has rejected this resource.")
+CHANGED = Fault(412, "conflict", "The record may have changed. Read it again, and send its version in If-Match.")
+_AMBIGUOUS = Fault(412, "conflict", "Several records match If-None-Exist. Use a more specific query.")
+_UNREADABLE = Fault(
+    403,
+    "forbidden",
+    "If-None-Exist needs a search scope and a consent that let you read this record. Nothing was stored.",
+)
+_TOLD = {400: _REFUSED, 422: _REFUSED, 409: CHANGED, 412: CHANGED, 405: NO_METHOD, 501: NO_METHOD}
+"""The gateway's answers to upstream statuses. The server's own texts may mention other records."""
+
+
+@dataclass(frozen=True, slots=True)
+class Stored:
+    """The result of a write."""
+
+    identifier: str | None
+    tag: str | None
+    """Its ETag."""
+    is_new: bool = True
+    """False if a conditional create found that the record exists."""
+    is_created_by_put: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class OverlayWriting:
+    """Creates and updates records on the upstream server. All methods raise Ended."""
+
+    upstream: Upstream
+    directory: MemberDirectory
+    records: OverlayReading
+    base: str
+    """The gateway's public base URL."""
+    _creating: WeakValueDictionary[str, trio.Lock] = field(default_factory=WeakValueDictionary)
+    """By patient, so that a retry that overlaps the first attempt does not create a second record."""
+
+    @property
+    def _patients(self) -> PatientWriting:
+        return PatientWriting(self.upstream, self.directory)
+
+    async def offered(self, interface: Interface) -> Interface:
+        """Return the part of the interface that the upstream server supports; all of it while that is unknown."""
+        with suppress(Ended):
+            return interface.in_front_of(await self.upstream.stated())
+        return interface
+
+    async def can_transact(self) -> bool:
+        """Return whether the upstream server supports transactions. Raises NO_UPSTREAM."""
+        return "transaction" in OVERLAY.in_front_of(await self.upstream.stated()).bundles
+
+    async def create(self, enquiry: RecordQuery, resource_type: str, data: bytes) -> Stored:
+        item = self._parsed(data, resource_type)
+        await self._require_visible(enquiry, await self._referred(enquiry, "c", item), _REFERENCES_MAX)
+        if resource_type == "Patient":
+            return await self._create_patient(enquiry, item)
+        return await self._write(enquiry, item, None)
+
+    async def create_unless_exists(self, enquiry: RecordQuery, resource_type: str, data: bytes, query: str) -> Stored:
+        """Create a record unless the writer can see one that matches an `If-None-Exist` query.
+
+        The upstream server would also match hidden records and so reveal them, which is why the gateway searches.
+        """
+        item = self._parsed(data, resource_type)
+        referred = await self._referred(enquiry, "c", item)
+        given = parse_qsl(query.removeprefix(self.base).lstrip("/").removeprefix(f"{resource_type}?").lstrip("?"))
+        if resource_type == "Patient":
+            await self._require_visible(enquiry, referred, _REFERENCES_MAX)
+            return await self._create_patient_unless_exists(enquiry, item, given)
+        (patient,) = self.upstream.owners(item)
+        search = parse(await self.offered(OVERLAY), resource_type, given, is_strict=True, patient=patient)
+        if not search.parameters or search.identifier is not None or search.patient != patient:
+            raise unsupported("If-None-Exist")
+        # References come first: whether the record is readable depends on its targets, and would reveal hidden ones.
+        await self._require_visible(enquiry, referred, _REFERENCES_MAX)
+        await self._require_readable(enquiry, patient, item)
+        async with self._creating.setdefault(patient, trio.Lock()):
+            found = await self.records.search(enquiry, (resource_type,), patient, search.parameters, WHOLE)
+            return await _existing(enquiry, found, query) or await self._write(enquiry, item, None)
+
+    async def _create_patient_unless_exists(
+        self, enquiry: RecordQuery, item: ExtractedResource, given: Sequence[tuple[str, str]]
+    ) -> Stored:
+        """Create a Patient unless the writer can see one with the identifier in an `If-None-Exist` query."""
+        if [name for name, _ in given] != ["identifier"]:
+            raise unsupported("If-None-Exist")
+        if not enquiry.caller.scopes.cover("Patient", "s") or not await self._patients.can_read_new(enquiry):
+            raise Ended(_UNREADABLE)
+        async with self._creating.setdefault(NOBODY, trio.Lock()):
+            found = await self.records.across_charts(enquiry, "Patient", given, WHOLE)
+            return await _existing(enquiry, found, urlencode(given)) or await self._create_patient(enquiry, item)
+
+    async def _create_patient(self, enquiry: RecordQuery, item: ExtractedResource, chosen: str | None = None) -> Stored:
+        """Create and enrol a patient, under an id of the client's choice or else of the server's."""
+        if chosen is None:
+            stored = await self._send("POST", ("Patient",), without_id(item.data), {})
+        else:
+            stored = replace(await self._send("PUT", ("Patient", chosen), item.data, {}), identifier=chosen)
+        if stored.identifier is not None:
+            name = _with_version(f"Patient/{stored.identifier}", stored.tag)
+            await self._patients.enrol(enquiry, stored.identifier, [name])
+        return replace(stored, is_created_by_put=chosen is not None)
+
+    async def _require_readable(self, enquiry: RecordQuery, patient: str, item: ExtractedResource) -> None:
+        """Refuse a record that its writer could not read back, since every retry would then create another one."""
+        caller = enquiry.caller
+        if not caller.scopes.cover(item.resource_type, "s") or not caller.scopes.show(item.resource):
+            raise Ended(_UNREADABLE)
+        if not caller.is_patient:
+            # The server assigns the id. With the writer's id, the record would get the labels of a stored namesake.
+            new = replace(item, resource={name: value for name, value in item.resource.items() if name != "id"})
+            foreseen = await self.records.preview(enquiry, await self.directory.member(caller), patient, [new])
+            if not foreseen.items:
+                raise Ended(_UNREADABLE)
+
+    async def update(
+        self, enquiry: RecordQuery, resource_type: str, identifier: str, data: bytes, match: str | None
+    ) -> Stored:
+        """Replace a record, provided that the caller has read its latest version."""
+        item = self._parsed(data, resource_type)
+        if item.resource.get("id") != identifier:
+            raise Ended(MALFORMED)
+        if resource_type == "Patient" and match is None and await self._patients.is_free(enquiry, identifier):
+            await self._require_visible(enquiry, await self._referred(enquiry, "c", item), _REFERENCES_MAX)
+            return await self._create_patient(enquiry, item, identifier)
+        earlier = (await self.records.read(enquiry, resource_type, identifier)).items[0]
+        await self._require_visible(enquiry, await self._referred(enquiry, "u", item, earlier), _REFERENCES_MAX)
+        tag = self._replaced(earlier, item, match)
+        stored = await self._write(enquiry, item, tag)
+        if resource_type == "Patient":
+            await self._patients.enrol(enquiry, identifier, [])  # Its identifiers or links may have changed.
+        return stored
+
+    async def transact(self, enquiry: RecordQuery, data: bytes) -> bytes:
+        """Pass a transaction upstream, and return a transaction-response that contains no records."""
+        if not await self.can_transact():
+            raise Ended(NO_METHOD)
+        entries, named, changes = list[dict[str, object]](), set[tuple[str, str]](), list[Change]()
+        sent = SentBundle.parse(self._translated(data)).entry
+        new = {_temporary_id(one) for one in sent if _creates_patient(one.request)} - {""}
+        for entry in sent:
+            request, referred = await self._request(enquiry, entry, new)
+            named |= referred
+            item = parsed(bytes(entry.resource), request.url.partition("/")[0])
+            changes.append(await self._change(item, is_update=request.method == "PUT"))
+            url = {"fullUrl": entry.full_url} if entry.full_url else {}
+            resource = msgspec.Raw(without_id(bytes(entry.resource))) if _creates_patient(request) else entry.resource
+            entries.append({**url, "resource": resource, "request": request})
+        named -= {(_TEMPORARY, str(entry.get("fullUrl"))) for entry in entries}
+        await self._require_visible(enquiry, named, _REFERENCES_OF_BUNDLE_MAX)
+        bundle = msgspec.json.encode({"resourceType": "Bundle", "type": "transaction", "entry": entries})
+        async with enquiry.trail.writing(changes):
+            status, body = await post(self.upstream.http, self.upstream.base, self._headers(), bundle, NO_UPSTREAM)
+            if status != 200:
+                raise Ended(_TOLD.get(status, NO_UPSTREAM))
+            responses = _responses(body, len(entries))
+            for change, response in zip(changes, responses, strict=True):
+                change.name = _with_version(response.get("location", change.name), response.get("etag"))
+        await self._enrol_created(enquiry, sent, changes)
+        return answered("transaction-response", responses)
+
+    async def _enrol_created(self, enquiry: RecordQuery, sent: Sequence[SentEntry], changes: Sequence[Change]) -> None:
+        """Enrol the patients that a transaction has created, and log their new records."""
+        records = defaultdict[str, list[str]](list)
+        for entry, change in zip(sent, changes, strict=True):
+            if change.pid is None and not _creates_patient(entry.request):
+                (patient,) = self.upstream.owners(parsed(bytes(entry.resource), change.name.partition("/")[0]))
+                records[patient].append(change.name)
+        for entry, change in zip(sent, changes, strict=True):
+            if _creates_patient(entry.request) and "/" in change.name:
+                names = [change.name, *records[_temporary_id(entry)]]
+                await self._patients.enrol(enquiry, change.name.split("/")[1], names)
+
+    async def _request(
+        self, enquiry: RecordQuery, entry: SentEntry, new_patients: Collection[str]
+    ) -> tuple[EntryRequest, set[tuple[str, str]]]:
+        """Check one entry, and return its upstream request and the records that it refers to."""
+        asked = entry.request
+        kind, _, identifier = asked.url.removeprefix(f"{self.upstream.base}/").strip("/").partition("/")
+        if asked.method not in ("POST", "PUT") or kind not in OVERLAY.chart_types:
+            raise Ended(MALFORMED_BUNDLE)
+        if asked.if_none_match or asked.if_modified_since:
+            raise unsupported("ifNoneMatch" if asked.if_none_match else "ifModifiedSince")
+        require(OVERLAY, kind, "create" if asked.method == "POST" else "update")
+        item = parsed(bytes(entry.resource), kind)
+        if asked.method == "POST":
+            if identifier:
+                raise Ended(MALFORMED_BUNDLE)
+            return EntryRequest("POST", kind), await self._referred(enquiry, "c", item, None, new_patients)
+        if item.resource.get("id") != name_in(identifier):
+            raise Ended(MALFORMED)
+        earlier = (await self.records.read(enquiry, kind, identifier)).items[0]
+        referred = await self._referred(enquiry, "u", item, earlier)
+        return EntryRequest("PUT", f"{kind}/{identifier}", self._replaced(earlier, item, asked.if_match)), referred
+
+    def _replaced(self, earlier: ExtractedResource, item: ExtractedResource, match: str | None) -> str:
+        """Return the ETag of the version to replace. Raises Ended if it is stale or the patient would change."""
+        if self.upstream.owners(earlier) != self.upstream.owners(item):
+            raise Ended(_ONE_PATIENT)
+        version = version_read(match, item)
+        if version is None or version != _meta_version(earlier):
+            raise Ended(CHANGED)
+        return f'W/"{version}"'
+
+    def _parsed(self, data: bytes, resource_type: str) -> ExtractedResource:
+        """Parse a resource, with the gateway's URLs replaced by the upstream server's."""
+        return parsed(self._translated(data), resource_type)
+
+    def _translated(self, data: bytes) -> bytes:
+        return data.replace(f'"{self.base}/'.encode(), f'"{self.upstream.base}/'.encode())
+
+    async def _referred(
+        self,
+        enquiry: RecordQuery,
+        deed: Deed,
+        item: ExtractedResource,
+        earlier: ExtractedResource | None = None,
+        new_patients: Collection[str] = (),
+    ) -> set[tuple[str, str]]:
+        """Check the record's scope and patient, and return the records that it refers to.
+
+        `new_patients` has the temporary ids of the patients that the same transaction creates.
+        """
+        if not enquiry.caller.scopes.let(deed, item.resource):
+            raise Ended(NO_SCOPE)
+        is_staff = not enquiry.caller.is_patient
+        if is_staff:
+            await self.directory.member(enquiry.caller)
+        is_new_patient = item.resource_type == "Patient" and earlier is None
+        owners = frozenset({NOBODY}) if is_new_patient else self.upstream.owners(item)
+        if len(owners) != 1:
+            raise Ended(_ONE_PATIENT)
+        (patient,) = owners
+        if item.resource_type == "Patient":
+            await self._patients.check(enquiry, item, earlier)
+        elif not enquiry.is_about(patient) or (
+            is_staff and patient not in new_patients and await self.directory.pid(patient) is None
+        ):
+            raise Ended(DENIED)
+        new = sources(item) - (frozenset() if earlier is None else sources(earlier))
+        await self._require_identified(enquiry, patient, [one for one in new if "|" in one[1]])
+        # An attachment opens its Binary to the document's readers, so the writer must be able to read that already.
+        binaries = binaries_in(item.resource, self.upstream.base)
+        binaries -= set() if earlier is None else binaries_in(earlier.resource, self.upstream.base)
+        named = {*_references(item.resource), *(("Binary", one) for one in binaries)} - {("Patient", patient)}
+        if earlier is None:
+            return named
+        named -= {(_TEMPORARY, one) for one in addresses_in(earlier.resource, "reference")}
+        # A patient's address must stay editable although a linked record is hidden. The caller has read these links.
+        return named - {*_references(earlier.resource.get("link"))} if item.resource_type == "Patient" else named
+
+    async def _require_identified(
+        self, enquiry: RecordQuery, patient: str, named: Sequence[tuple[str | None, str]]
+    ) -> None:
+        """Raise REFERS unless each identifier belongs to a record that the caller may see.
+
+        A record is as sensitive as what it refers to, so a writer who could not read it back would learn of a hidden
+        one.
+        """
+        if len(named) > _IDENTIFIERS_MAX:
+            raise Ended(REFERS)
+        for kind, name in named:
+            types = [one for one in OVERLAY.chart_types if kind in (None, one) and "identifier" in PARAMETERS[one]]
+            parameters, found = (("identifier", name),), list[ExtractedResource]()
+            with suppress(Ended):
+                found += (await self.records.search(enquiry, types, patient, parameters, WHOLE)).items if types else ()
+            if not any(name in identifiers_of(one.resource) for one in found):
+                raise Ended(REFERS)
+
+    async def _require_visible(self, enquiry: RecordQuery, named: set[tuple[str, str]], most: int) -> None:
+        """Raise REFERS if one of these records is hidden from the caller or does not exist."""
+        if len(named) > most or any(kind == _TEMPORARY for kind, _ in named):
+            raise Ended(REFERS)
+        hidden = list[Ended]()
+
+        async def look(resource_type: str, identifier: str) -> None:
+            try:
+                await self.records.read(enquiry, resource_type, identifier)
+            except Ended as ended:
+                hidden.append(ended)
+
+        async with trio.open_nursery() as nursery:
+            for one in sorted(named):
+                nursery.start_soon(look, *one)
+        if hidden:
+            raise Ended(REFERS if all(one.fault in (NOT_FOUND, DENIED) for one in hidden) else hidden[0].fault)
+
+    async def _write(self, enquiry: RecordQuery, item: ExtractedResource, replaced: str | None) -> Stored:
+        """Create a record, or replace the version with this ETag, and record that in the patient's log."""
+        change = await self._change(item, is_update=replaced is not None)
+        async with enquiry.trail.writing([change]):
+            if replaced is None:
+                stored = await self._send("POST", (item.resource_type,), item.data, {})
+                change.name += "" if stored.identifier is None else f"/{stored.identifier}"
+            else:
+                stored = await self._send("PUT", tuple(change.name.split("/")), item.data, {"If-Match": replaced})
+            change.name = _with_version(change.name, stored.tag)
+        return stored
+
+    async def _change(self, item: ExtractedResource, *, is_update: bool) -> Change:
+        if item.resource_type == "Patient" and not is_update:
+            return Change(None, "create", "Patient")
+        (patient,) = self.upstream.owners(item)
+        pid = await self.directory.pid(patient)
+        return Change(pid, "update", name_of(item)) if is_update else Change(pid, "create", item.resource_type)
+
+    async def _send(self, method: str, path: tuple[str, ...], data: bytes, headers: dict[str, str]) -> Stored:
+        url = "/".join((self.upstream.base, *path))
+        try:
+            async with self.upstream.http.stream(
+                method, url, content=data, headers=self._headers() | headers
+            ) as answer:
+                status, told = int(answer.status_code), answer.headers  # The body may mention other records.
+        except (httpx2.HTTPError, OSError) as error:
+            raise Ended(NO_UPSTREAM) from error
+        if status not in (200, 201):
+            raise Ended(upstream_fault(status, told) if status in (429, 503) else _TOLD.get(status, NO_UPSTREAM))
+        made, tag = _MADE.search(told.get("location", "")), told.get("etag", "")
+        return Stored(None if made is None else made[1], tag if _VERSION.fullmatch(tag) else None)
+
+    def _headers(self) -> dict[str, str]:
+        return {"Content-Type": FHIR_JSON, "Accept": FHIR_JSON, "Prefer": "return=minimal"}
+
+
+def _with_version(name: str, tag: str | None) -> str:
+    found = _VERSION.fullmatch(tag or "")
+    return versioned(name, found[1]) if found and "/" in name else name
+
+
+def _responses(data: bytes, most: int) -> Sequence[dict[str, str]]:
+    """Return only the status, location and version of each entry in a transaction-response."""
+    try:
+        found = [one["response"] for one in json.loads(data)["entry"]]
+        told = [(str(one["status"]), str(one.get("location", "")), str(one.get("etag", ""))) for one in found]
+    except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+        raise Ended(NO_UPSTREAM) from error
+    if len(told) != most:
+        raise Ended(NO_UPSTREAM)
+    responses = []
+    for status, location, tag in told:
+        made = _REFERENCE.search(location)
+        where = {} if made is None else {"location": f"{made[1]}/{made[2]}"}
+        which = {"etag": tag} if _VERSION.fullmatch(tag) else {}
+        responses.append({"status": "201 Created" if status.startswith("201") else "200 OK", **where, **which})
+    return responses
+
+
+async def _existing(enquiry: RecordQuery, found: Visible, query: str) -> Stored | None:
+    """Return the record that a conditional create has found, or None if it may create one. Raises Ended."""
+    if len(found.items) > 1:
+        raise Ended(_AMBIGUOUS)
+    if found.items:
+        await enquiry.trail.shown("search-type", found.items, f"If-None-Exist: {query}")
+        version = _meta_version(found.items[0])
+        return Stored(str(found.items[0].resource.get("id")), version and f'W/"{version}"', is_new=False)
+    if found.remarks:
+        raise Ended(NO_UPSTREAM)
+    return None
+
+
+def _temporary_id(entry: SentEntry) -> str:
+    """Return the id by which other entries of a transaction refer to a new resource, or an empty string."""
+    return local_id(entry.full_url) if entry.full_url.startswith("urn:uuid:") else ""
+
+
+def _creates_patient(request: EntryRequest) -> bool:
+    return request.method == "POST" and request.url.strip("/").rpartition("/")[2] == "Patient"
+
+
+def parsed(data: bytes, resource_type: str) -> ExtractedResource:
+    """Parse one resource of this type. Raises MALFORMED."""
+    try:
+        found = list(read([text_of(data, "resource", 2 * RESOURCE_BYTES_MAX)]))
+    except InvalidInput as error:
+        raise Ended(MALFORMED) from error
+    if len(found) != 1 or not isinstance(found[0], ExtractedResource) or found[0].resource_type != resource_type:
+        raise Ended(MALFORMED)
+    return found[0]
+
+
+def _references(value: Any) -> Iterator[tuple[str, str]]:
+    """Yield the patient records that a value refers to. Raises REFERS for a type that the gateway cannot check.
+
+    Only the end of a URL counts, because the upstream server may treat any base URL as its own. A conditional
+    reference is refused, because the server would search hidden records for it.
+    """
+    if isinstance(value, list):
+        for one in value:
+            yield from _references(one)
+    elif isinstance(value, dict):
+        name = value.get("reference")
+        if isinstance(name, str) and name.startswith("urn:"):
+            yield _TEMPORARY, name
+        elif isinstance(name, str) and not name.startswith("#"):
+            found = _REFERENCE.search(name)
+            if found is None or "?" in name or found[1] not in OVERLAY.types:
+                raise Ended(REFERS)
+            if OVERLAY.types[found[1]].source in ("chart", "attachment"):
+                yield found[1], found[2]
+        for one in value.values():
+            yield from _references(one)
+
+
+def version_read(match: str | None, item: ExtractedResource) -> str | None:
+    """Return the version that the caller has read, from `If-Match` or else from the resource's `meta`."""
+    if match is None:
+        return _meta_version(item)
+    found = _VERSION.fullmatch(match.strip())
+    return None if found is None else found[1]
+
+
+def _meta_version(item: ExtractedResource) -> str | None:
+    meta = item.resource.get("meta")
+    version = meta.get("versionId") if isinstance(meta, dict) else None
+    return version if isinstance(version, str) else None

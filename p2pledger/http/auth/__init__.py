@@ -1,0 +1,1 @@
+"""Verify the access tokens of an identity provider, and say what their scopes allow."""

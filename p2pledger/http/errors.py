@@ -1,0 +1,69 @@
+"""The gateway's errors, each an HTTP status and an OperationOutcome with a fixed text.
+
+The texts are fixed because the library's messages name hashes, nodes and codes, which go to the log instead. Whatever a
+caller must not learn about looks as if it did not exist.
+"""
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Literal, TypeAlias
+
+FHIR_JSON = "application/fhir+json"
+_ACT_REASON = "http://terminology.hl7.org/CodeSystem/v3-ActReason"
+IssueType: TypeAlias = Literal[
+    "invalid", "conflict", "login", "forbidden", "not-found", "not-supported", "too-costly", "throttled", "transient",
+    "timeout", "exception", "suppressed",
+]  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """Why a request has no other answer."""
+
+    status: int
+    issue: IssueType
+    text: str
+    retry_s: int | None = None
+    challenge: str | None = None
+    """Of the header WWW-Authenticate."""
+    element: str | None = None
+    """Of the resource that was sent: what is wrong."""
+    purpose: str | None = None
+    """For which the answer could be another one."""
+
+    @property
+    def body(self) -> bytes:
+        """The OperationOutcome."""
+        details: dict[str, object] = {"text": self.text}
+        if self.purpose is not None:
+            details["coding"] = [{"system": _ACT_REASON, "code": self.purpose}]
+        issue: dict[str, object] = {"severity": "error", "code": self.issue, "details": details}
+        if self.element is not None:
+            issue["expression"] = [self.element]
+        return json.dumps({"resourceType": "OperationOutcome", "issue": [issue]}).encode()
+
+    @property
+    def headers(self) -> Mapping[str, str]:
+        """Beside those that each answer has."""
+        found = {}
+        if self.retry_s is not None:
+            found["Retry-After"] = str(self.retry_s)
+        if self.challenge is not None:
+            found["WWW-Authenticate"] = self.challenge
+        return found
+
+
+class Ended(Exception):
+    """Ends a request with this answer. `reason` is for the operator's log and is never sent to the caller."""
+
+    def __init__(self, fault: Fault, reason: str = "") -> None:
+        super().__init__(f"{fault.status} {fault.issue}")
+        self.fault, self.reason = fault, reason
+
+
+NO_TOKEN = Fault(401, "login", "Send a bearer token from this organisation's identity provider.", challenge="Bearer")
+BAD_TOKEN = Fault(401, "login", "The token is invalid or has expired.", challenge='Bearer error="invalid_token"')
+TOO_MANY = Fault(400, "too-costly", "This search finds too many records. Narrow it by date or type.")
+BUSY = Fault(429, "throttled", "Too many requests at once.", retry_s=1)
+NO_PROVIDER = Fault(503, "transient", "The identity provider does not answer.", retry_s=10)

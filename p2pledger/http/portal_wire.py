@@ -1,0 +1,85 @@
+"""The signed requests with which the portal reads an upstream server's records through the gateway."""
+
+from typing import Annotated
+
+import trio
+from msgspec import Meta
+from starlette.requests import ClientDisconnect, Request
+
+from p2pledger.health.consent.purposes import Purpose
+from p2pledger.primitives.codec import Record, encode
+from p2pledger.primitives.crypto import Domain, signed_bytes
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.ids import U64, AccountKey, Bytes16, ChainId, Signature
+
+PORTAL_PATH = "/$portal"
+PORTAL_REQUEST_BYTES_MAX = 64 * 1024
+PEOPLE_TARGET = "$people"
+"""The target whose reply is the identifier system of the gateway's patient ids."""
+READER_TARGET = "$reader"
+"""The target whose reply is an employee's key at the gateway, or 204 if the gateway limits what they see."""
+VERIFIED_CALLER = "p2pledger.caller"
+"""The key in the ASGI scope of a caller who has shown a signature instead of a token."""
+Target = Annotated[
+    str,
+    Meta(
+        max_length=32_768,
+        pattern=r"^(\$people|\$reader|[A-Z][A-Za-z]+(/[A-Za-z0-9._-]+(/\$everything)?)?(\?[!-~]*)?)\Z",
+    ),
+]
+"""A read or a search, relative to the gateway's base URL."""
+
+
+class PortalStaff(Record, frozen=True):
+    """The signed-in employee for whom the organisation's staff server asks."""
+
+    subject: str
+    purpose: Purpose
+    reason: str | None
+    second_factor_s: U64 | None
+
+
+class PortalRead(Record, frozen=True):
+    """One read at one organisation's gateway."""
+
+    organisation: Bytes16
+    target: Target
+    expires_ms: U64
+    staff: PortalStaff | None
+    """None if a patient asks for their own records."""
+
+    def to_sign(self, chain: ChainId) -> bytes:
+        """Return the bytes that the signature covers."""
+        return signed_bytes(Domain.PORTAL_READ, chain, encode(self))
+
+
+class SignedPortalRead(Record, frozen=True):
+    """A read that is signed by the patient or, for staff, by the organisation."""
+
+    read: PortalRead
+    account: AccountKey
+    signature: Signature
+
+
+class PortalAnswer(Record, frozen=True):
+    """The FHIR interface's response. For a patient, its encoding is encrypted to the patient's box key."""
+
+    status: int
+    body: bytes
+
+
+PORTAL_BODY_S = 10.0
+
+
+async def portal_body(request: Request) -> bytes:
+    """Read a signed request. Raises InvalidInput if it is too large, too slow or cut off."""
+    body = b""
+    try:
+        with trio.fail_after(PORTAL_BODY_S):
+            async for piece in request.stream():
+                body += piece
+                if len(body) > PORTAL_REQUEST_BYTES_MAX:
+                    raise InvalidInput(f"the request is larger than the limit of {PORTAL_REQUEST_BYTES_MAX} bytes")
+    except (trio.TooSlowError, ClientDisconnect) as error:
+        raise InvalidInput("the request did not arrive completely") from error
+    return body
