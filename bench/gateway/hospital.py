@@ -114,7 +114,7 @@ class Hospital:
     async def take_in(self, charts: Mapping[str, bytes]) -> None:
         """Ingest Bundles, keyed by patient id, into the vault. Retry until that succeeds, or raise TooSlowError."""
         cluster, organisation = self.cluster, self.cluster.wallet(self.member).organisation
-        own = StaffKeys.load(self.folder / "gateway-1" / STAFF, organisation).persona("", GATEWAY)
+        own = StaffKeys.load(self.folder / "gateway-1" / STAFF, organisation).of("", GATEWAY)
         where = VaultAddress(self.member, "127.0.0.1", self.vault.port, cluster.address(self.member).key)
         async with trio.open_nursery() as nursery:
             office = CustodianClient(

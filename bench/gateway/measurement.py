@@ -218,7 +218,7 @@ async def measured_hospital(
             await hospital.take_in(charts)
             show.step("signing in all users")
             secret = folder / "gateway-1" / STAFF
-            physician = StaffKeys.load(secret, house.organisation).persona(hospital.issuer.url, names[-1])
+            physician = StaffKeys.load(secret, house.organisation).of(hospital.issuer.url, names[-1])
             async with open_ledger(cluster.founding, cluster.addresses(), physician.signing) as ledger:
                 measurement = Measurement(hospital, ledger, physician, cards, names[:-1])
                 for gateway in range(len(MODES)):

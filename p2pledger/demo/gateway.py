@@ -120,7 +120,7 @@ async def hospital(cluster: Cluster, folder: Path, *, vault: bool) -> AsyncItera
             async with _second_hospital(
                 cluster, folder / "second", issuer, behind, consenting, patients[consenting]
             ) as second:
-                setup = dataclasses.replace(_setup(cluster, A, own, port, await service.address()), houses=[second])
+                setup = dataclasses.replace(_setup(cluster, A, own, port, await service.address()), remotes=[second])
                 await hand_over(setup, [card])
                 if vault:
                     setup = await _with_records_in_vault(setup, upstream, patients)

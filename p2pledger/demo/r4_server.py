@@ -24,7 +24,7 @@ from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import ExtractedResource, extract_bundle
 from p2pledger.fhir.subjects import subjects_of
 from p2pledger.gateway.search.matching import LocalSearch
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.http.server import serve_at
 
 BASE = "/fhir"
@@ -164,7 +164,7 @@ class R4Server:
         filters = [pair for pair in query.multi_items() if pair[0] not in ("patient", "_count", "_start")]
         try:
             found = LocalSearch.of(wanted, filters).results(found, lambda one: one.resource)
-        except Ended as ended:
+        except RequestError as ended:
             return _response(ended.fault.body, ended.fault.status)
         count, start = int(query.get("_count", _PAGE)), int(query.get("_start", 0))
         return _response(_bundle("searchset", found, request, start, count))

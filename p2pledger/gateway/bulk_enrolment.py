@@ -16,7 +16,7 @@ from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.people.enrolment import UpstreamPatients, entry_of, has_ignored_links, is_fhir_id
 from p2pledger.gateway.search.references import comma_lists
 from p2pledger.gateway.upstream.client import ResultPage
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.node.home.home import read_bounded, replace_file
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError, Unavailable
 from p2pledger.records.vault import Progress
@@ -85,15 +85,15 @@ class BulkEnrolment:
         try:
             position, page = await self._resumed()
             await self._enrol_from(page, position, await self._total())
-        except Ended as ended:
-            said = ended.reason or ended.fault.text
-            raise Unavailable(f"cannot list the upstream server's patients: {said}") from ended
+        except RequestError as failure:
+            said = failure.reason or failure.fault.text
+            raise Unavailable(f"cannot list the upstream server's patients: {said}") from failure
         (self.folder / POSITION).unlink(missing_ok=True)
         return position
 
     async def _resumed(self) -> tuple[Position, ResultPage]:
         upstream, path = self.patients.upstream, self.folder / POSITION
-        with suppress(FileNotFoundError, msgspec.DecodeError, Ended):  # There is no position, or it has expired.
+        with suppress(FileNotFoundError, msgspec.DecodeError, RequestError):  # There is no position, or it has expired.
             position = msgspec.json.decode(read_bounded(path, _POSITION_BYTES_MAX), type=Position)
             if position.upstream == upstream.base:
                 page = await upstream.next_page(ResultPage("Patient", [], 0, False, position.next_url, frozenset()))
@@ -103,7 +103,7 @@ class BulkEnrolment:
 
     async def _total(self) -> int | None:
         """Return the number of patients, or None if the server does not count them."""
-        with suppress(Ended):
+        with suppress(RequestError):
             return (await self.patients.upstream.first_page(("Patient",), [("_summary", "count")])).total
         return None
 
@@ -127,8 +127,8 @@ class BulkEnrolment:
                         else:
                             await start(batch)
                             batch = page
-                except Ended as ended:
-                    failures.append(ended)
+                except RequestError as failure:
+                    failures.append(failure)
                 await start(batch)
 
         async with trio.open_nursery() as nursery:
@@ -137,7 +137,7 @@ class BulkEnrolment:
                 await result.done.wait()
                 try:
                     await self._advance(position, result)
-                except (Ended, P2PLedgerError) as error:
+                except (RequestError, P2PLedgerError) as error:
                     failures.insert(0, error)
                     break
                 self.progress(position.seen, max(total or 0, position.seen + (result.page.next_url is not None)))
@@ -157,7 +157,7 @@ class BulkEnrolment:
             for start in range(0, len(ordered), ENTRIES_MAX):
                 part = ordered[start : start + ENTRIES_MAX]
                 result.patients.update(zip((one.id for one in part), await self._confirmed(part), strict=True))
-        except (Ended, P2PLedgerError) as error:
+        except (RequestError, P2PLedgerError) as error:
             result.failure = error
         result.done.set()
 
@@ -176,8 +176,8 @@ class BulkEnrolment:
 
     async def _confirmed(self, entries: Sequence[PatientEntry]) -> Sequence[EnrolledPatient]:
         """Enrol patients, and wait until the chain has them. Raises Unavailable."""
-        office = self.patients.office
-        enrolled = await office.enrol_patients(self.patients.system, entries, _WAIT_S)
+        custodian = self.patients.custodian
+        enrolled = await custodian.enrol_patients(self.patients.system, entries, _WAIT_S)
         if enrolled is None:
             raise ConfigError("the vault service runs a release that cannot enrol patients; upgrade it first")
         waiting = {one.pid for one in enrolled if one.pid is not None and one.is_waiting}
@@ -185,7 +185,7 @@ class BulkEnrolment:
             if not waiting:
                 return enrolled
             await trio.sleep(_CONFIRM_EVERY_S)
-            waiting = await office.waiting_patients([*waiting])
+            waiting = await custodian.waiting_patients([*waiting])
         raise Unavailable(f"the chain has not confirmed {len(waiting)} enrolments; run 'p2pledger doctor'")
 
     async def _advance(self, position: Position, result: _BatchResult) -> None:

@@ -292,9 +292,9 @@ def checked(settings: dict[str, Any], source: str) -> GatewayConfig:
     elif config.mode == "overlay":
         raise ConfigError("overlay.upstream is missing: set it to the base URL of your FHIR server")
     _check_url("tokens.issuer", config.tokens.issuer, ("https",))
-    for name, house in config.houses.items():
-        _check_url(f"houses.{name}.base", house.base, ("https",))
-        if not house.people and not house.identifiers:
+    for name, remote in config.houses.items():
+        _check_url(f"houses.{name}.base", remote.base, ("https",))
+        if not remote.people and not remote.identifiers:
             raise ConfigError(f"houses.{name} has no way to find a patient there; set its identifiers or people")
     if config.mode == "overlay" and config.vault.merge:
         _check_merged_vaults(config)
@@ -306,8 +306,8 @@ def checked(settings: dict[str, Any], source: str) -> GatewayConfig:
             )
     for place in config.subscriptions:
         _check_url("subscriptions", place, ("https",))
-    for name, remit in (*_named("services", config.services), *_named("roles", config.roles)):
-        _check_types(name, remit.types)
+    for name, role_limits in (*_named("services", config.services), *_named("roles", config.roles)):
+        _check_types(name, role_limits.types)
     listen = Address.parse(config.listen)
     if not listen.is_loopback and not config.certificate:
         raise ConfigError(f"listen = {config.listen!r}: without a certificate the gateway listens on loopback only")
@@ -338,8 +338,8 @@ def _check_credentials(overlay: OverlaySection) -> None:
     _check_url("overlay.oauth.token_url", overlay.oauth.token_url.partition("?")[0], ("https",))
 
 
-def _named(table: str, role_limits: Mapping[Any, RoleLimitsSection]) -> Iterator[tuple[str, RoleLimitsSection]]:
-    return ((f"{table}.{name}", remit) for name, remit in role_limits.items())
+def _named(table: str, sections: Mapping[Any, RoleLimitsSection]) -> Iterator[tuple[str, RoleLimitsSection]]:
+    return ((f"{table}.{name}", section) for name, section in sections.items())
 
 
 def _check_types(name: str, types: Sequence[str]) -> None:

@@ -1,6 +1,6 @@
 """The gateway's own errors. Whatever a caller must not learn about looks as if it did not exist."""
 
-from p2pledger.http.errors import BUSY, Ended, Fault
+from p2pledger.http.errors import BUSY, Fault, RequestError
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, ProofError, Refused, Rejected, Unavailable
 
 LATER = {"Warning": '199 - "The ledger cannot decide just now; this access is logged later"'}
@@ -28,7 +28,7 @@ OURS = Fault(500, "exception", "The gateway has failed; its log says why.")
 def fault_of(error: BaseException) -> Fault:
     """The answer to an error of the library."""
     match error:
-        case Ended():
+        case RequestError():
             return error.fault
         case BaseExceptionGroup():
             return fault_of(error.exceptions[0])

@@ -62,7 +62,7 @@ def create(
     write_new(folder / FILE, text.encode())
     write_new(folder / GENESIS, genesis)
     create_secret(folder / STAFF)
-    return StaffKeys(load_seed(folder / STAFF), organisation).persona("", GATEWAY).account
+    return StaffKeys(load_seed(folder / STAFF), organisation).of("", GATEWAY).account
 
 
 def authorise(config: Path, account: AccountKey) -> None:

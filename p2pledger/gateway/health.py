@@ -18,14 +18,14 @@ from starlette.routing import Route
 
 from p2pledger.gateway.api.forwarding import Endpoint
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND
-from p2pledger.gateway.federation.exchange import NO_HOUSE
+from p2pledger.gateway.federation.exchange import NO_MEMBER
 from p2pledger.gateway.people.staff_keys import GATEWAY
 from p2pledger.gateway.upstream.client import SEARCH_REFUSED, Upstream
 from p2pledger.gateway.wiring import GatewaySetup, Running, open_custodian_client, opened
 from p2pledger.gateway.worker_metrics import CombinedMetrics
 from p2pledger.gateway.workers import Workers
 from p2pledger.http.client import client, get
-from p2pledger.http.errors import FHIR_JSON, Ended
+from p2pledger.http.errors import FHIR_JSON, RequestError
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.vault.connection import VaultAddress, open_vault
@@ -60,8 +60,8 @@ async def _finding(check: Check, timeout_s: float) -> str:
     with trio.move_on_after(timeout_s):
         try:
             await check()
-        except Ended as ended:
-            return ended.reason or str(ended.__cause__ or "") or ended.fault.text
+        except RequestError as failure:
+            return failure.reason or str(failure.__cause__ or "") or failure.fault.text
         except trio.TooSlowError:
             return "no answer in time"
         except (P2PLedgerError, OSError) as error:
@@ -75,21 +75,23 @@ async def _read_patient(upstream: Upstream, patient: str) -> None:
     try:
         await _read_metadata(upstream)
         found = await upstream.records_of(["Patient"], patient or _NOBODY)
-    except Ended as ended:
+    except RequestError as failure:
         # Other gateways are throttled just the same, and some servers refuse an id that they did not issue.
-        if ended.fault.status == 429 or (ended.fault is SEARCH_REFUSED and not patient):
+        if failure.fault.status == 429 or (failure.fault is SEARCH_REFUSED and not patient):
             return
         raise
     if patient and not found.items:
-        raise Ended(NOT_FOUND, "the upstream server has no patient with the id in overlay.test_patient")
+        raise RequestError(NOT_FOUND, "the upstream server has no patient with the id in overlay.test_patient")
 
 
 async def _read_metadata(upstream: Upstream) -> None:
     try:
         await upstream.read("metadata")
-    except Ended as ended:
-        if ended.fault in (NOT_FOUND, SEARCH_REFUSED):
-            raise Ended(NO_UPSTREAM, f"{upstream.base}/metadata is not served; is this the FHIR base URL?") from ended
+    except RequestError as failure:
+        if failure.fault in (NOT_FOUND, SEARCH_REFUSED):
+            raise RequestError(
+                NO_UPSTREAM, f"{upstream.base}/metadata is not served; is this the FHIR base URL?"
+            ) from failure
         raise
 
 
@@ -98,7 +100,7 @@ async def _read_chart(upstream: Upstream, resource_types: Sequence[str], patient
     found = await upstream.records_of(resource_types, patient or _NOBODY)
     if found.warnings:
         hint = [] if patient else ["This was a made-up patient id; set overlay.test_patient to try a real one."]
-        raise Ended(NO_UPSTREAM, " ".join([*found.warnings, *hint]))
+        raise RequestError(NO_UPSTREAM, " ".join([*found.warnings, *hint]))
 
 
 async def check_gateway(setup: GatewaySetup) -> dict[str, str]:
@@ -106,16 +108,16 @@ async def check_gateway(setup: GatewaySetup) -> dict[str, str]:
 
     Raise ConfigError.
     """
-    async with opened(setup) as running, open_custodian_client(setup) as office, client(_CHECK_S) as http:
+    async with opened(setup) as running, open_custodian_client(setup) as custodian, client(_CHECK_S) as http:
         others: dict[str, Check] = {
-            f"another house (houses.{one.name})": partial(_answers, http, one.base) for one in setup.houses
+            f"another house (houses.{one.name})": partial(_answers, http, one.base) for one in setup.remotes
         }
-        others["staff list (vault.staff there)"] = office.check_staff_list
-        links, nothing = office.links, ListAllowed(setup.card.organisation, bytes(16), "TREAT")
+        others["staff list (vault.staff there)"] = custodian.check_staff_list
+        links, nothing = custodian.links, ListAllowed(setup.card.organisation, bytes(16), "TREAT")
         others |= _each_alone(setup, running)
         for one in setup.custodians:
             others[f"another vault (vault.custodians.{one.name})"] = partial(
-                links.ask, one.office, nothing, AllowedReply
+                links.ask, one.custodian_address, nothing, AllowedReply
             )
         for whose, where in setup.stand_ins.items():
             name = next((f"custodians.{one.name}." for one in setup.custodians if one.organisation == whose), "")
@@ -141,14 +143,14 @@ def _each_alone(setup: GatewaySetup, running: Running) -> dict[str, Check]:
 
 
 async def _service_answers(setup: GatewaySetup, address: VaultAddress) -> None:
-    async with open_vault(address, setup.staff_keys().persona("", GATEWAY).signing, setup.founding.chain) as connection:
+    async with open_vault(address, setup.staff_keys().of("", GATEWAY).signing, setup.founding.chain) as connection:
         await connection.ask(ListAllowed(setup.card.organisation, bytes(16), "TREAT"), AllowedReply)
 
 
 async def _answers(http: httpx2.AsyncClient, base: str) -> None:
-    status, _ = await get(http, f"{base}/metadata", {"Accept": FHIR_JSON}, NO_HOUSE)
+    status, _ = await get(http, f"{base}/metadata", {"Accept": FHIR_JSON}, NO_MEMBER)
     if status != 200:
-        raise Ended(NO_HOUSE)
+        raise RequestError(NO_MEMBER)
 
 
 def ops_app(running: Running, workers: Workers | None = None) -> Starlette:
@@ -202,7 +204,7 @@ def _of_all(workers: Workers, endpoint: Endpoint) -> Endpoint:
         ]
 
         async def ask(worker: int) -> None:
-            with trio.move_on_after(_WORKER_S), suppress(Ended):
+            with trio.move_on_after(_WORKER_S), suppress(RequestError):
                 found[worker] = await workers.forwarding.forward(worker, known_as, request)
 
         async with trio.open_nursery() as nursery:

@@ -24,7 +24,7 @@ from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.links import Node
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.api.export import ExportHandler
-from p2pledger.gateway.api.middleware import Gate
+from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.api.responses.bundles import Cursors, Writer
 from p2pledger.gateway.api.routes import Fhir
 from p2pledger.gateway.api.write import ReadOnly
@@ -44,7 +44,7 @@ from p2pledger.gateway.sources.vault_sessions import VaultSessions
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import BAD_TOKEN, Ended
+from p2pledger.http.errors import BAD_TOKEN, RequestError
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.wallet.keyring import Persona
@@ -58,9 +58,9 @@ class OwnCustodian:
     """Somebody who keeps the wallet owner's records."""
 
     name: str
-    persona: Persona
+    keys: Persona
     """Who the owner is there."""
-    office: VaultAddress
+    address: VaultAddress
 
     @property
     def path(self) -> str:
@@ -92,7 +92,7 @@ class OwnToken:
     async def caller(self, authorization: str | None) -> Bearer:
         """Raises BAD_TOKEN for all others."""
         if not compare_digest((authorization or "").encode(), f"Bearer {self.token}".encode()):
-            raise Ended(BAD_TOKEN)
+            raise RequestError(BAD_TOKEN)
         return Bearer(
             issuer="",
             subject=self.patient,
@@ -105,24 +105,24 @@ class OwnToken:
 
     async def described(self) -> Mapping[str, Any]:
         """No provider gives it. Raises NOT_FOUND."""
-        raise Ended(NOT_FOUND)
+        raise RequestError(NOT_FOUND)
 
 
 @dataclass(frozen=True, slots=True)
 class WalletDirectory:
     """Knows one person at one custodian."""
 
-    office: CustodianClient
+    custodian: CustodianClient
     ledger: LedgerClient
-    persona: Persona
+    keys: Persona
     patient: str
     """The id in the records."""
     people: str = ""
 
     async def member(self, caller: Bearer) -> Practitioner:
         """The owner, who has no role."""
-        reader = Reader(self.persona.did, self.persona.organisation, (), (), may_break_glass=False)
-        return Practitioner(self.persona, reader)
+        reader = Reader(self.keys.did, self.keys.organisation, (), (), may_break_glass=False)
+        return Practitioner(self.keys, reader)
 
     async def reader(self, caller: Bearer) -> Practitioner:
         """The owner."""
@@ -130,13 +130,13 @@ class WalletDirectory:
 
     def colleague(self, subject: str) -> Colleague:
         """Nobody, for whoever needs no leave. Raises DENIED."""
-        raise Ended(DENIED)
+        raise RequestError(DENIED)
 
     async def pid(self, patient: str) -> bytes | None:
         """Of the owner alone."""
-        return self.persona.did if patient == self.patient else None
+        return self.keys.did if patient == self.patient else None
 
-    async def pid_at(self, custodian: bytes, system: str, patient: str) -> bytes | None:
+    async def pid_at(self, holder: bytes, system: str, patient: str) -> bytes | None:
         """Of the owner alone."""
         return await self.pid(patient)
 
@@ -146,33 +146,33 @@ class WalletDirectory:
 
     async def chart(self, pid: bytes) -> Chart:
         """What decides about others' access to the owner's records."""
-        return deciding(await self.office.chart(pid), self.ledger, self.office)
+        return deciding(await self.custodian.chart(pid), self.ledger, self.custodian)
 
 
 @asynccontextmanager
 async def opened_own(own: OwnGateway, base: str) -> AsyncIterator[Starlette]:
     """The application while the block lasts, at this address. Raises Unavailable where a custodian does not answer."""
     async with trio.open_nursery() as nursery:
-        parts = [await nursery.start(_at, own, custodian, base + custodian.path) for custodian in own.custodians]
+        parts = [await nursery.start(_at, own, holder, base + holder.path) for holder in own.custodians]
         yield Starlette(routes=parts)
         nursery.cancel_scope.cancel()
 
 
-async def _at(own: OwnGateway, custodian: OwnCustodian, base: str, task_status: trio.TaskStatus[Mount]) -> None:
+async def _at(own: OwnGateway, holder: OwnCustodian, base: str, task_status: trio.TaskStatus[Mount]) -> None:
     """One custodian's part, until cancelled."""
-    founding, persona = own.epochs.charters.founding, custodian.persona
+    founding, keys = own.epochs.charters.founding, holder.keys
     async with (
-        open_ledger(founding, own.nodes, persona.signing, now_s=own.now_s, epochs=own.epochs) as ledger,
+        open_ledger(founding, own.nodes, keys.signing, now_s=own.now_s, epochs=own.epochs) as ledger,
         trio.open_nursery() as nursery,
     ):
-        office = CustodianClient(
-            VaultConnectionPool(nursery, founding.chain, persona.signing), custodian.office, persona.organisation
+        custodian = CustodianClient(
+            VaultConnectionPool(nursery, founding.chain, keys.signing), holder.address, keys.organisation
         )
-        directory = WalletDirectory(office, ledger, persona, await _name_of(office, persona))
-        ledgers, folder = Ledgers(ledger), own.folder / persona.organisation.hex()
+        directory = WalletDirectory(custodian, ledger, keys, await _name_of(custodian, keys))
+        ledgers, folder = Ledgers(ledger), own.folder / keys.organisation.hex()
         sessions = VaultSessions(founding.chain, ledgers, Decisions(ledgers, Journal(folder), None))
         records, writer = (
-            VaultReading([VaultCustodian(office, custodian.name, "")], directory, sessions),
+            VaultReading([VaultCustodian(custodian, holder.name, "")], directory, sessions),
             Writer(base, None),
         )
         exports = Exports(ExportFolder(folder / "exports", own.now_s), records, writer, nursery, own.now_s)
@@ -190,12 +190,12 @@ async def _at(own: OwnGateway, custodian: OwnCustodian, base: str, task_status: 
             now_s=own.now_s,
             beside=[ExportHandler(exports, interface, writer)],
         )
-        task_status.started(Mount(custodian.path, fhir.app("", Gate(LimitsSection(), CollectorRegistry()))))
+        task_status.started(Mount(holder.path, fhir.app("", Middleware(LimitsSection(), CollectorRegistry()))))
         await trio.sleep_forever()
 
 
-async def _name_of(office: CustodianClient, persona: Persona) -> str:
+async def _name_of(custodian: CustodianClient, keys: Persona) -> str:
     """By which id the custodian's records call the owner; where they do not say it, the one on the ledger."""
-    parts = await office.allowed(persona, persona.did, "PATRQT")
+    parts = await custodian.allowed(keys, keys.did, "PATRQT")
     names = (one.resource_id for part in parts for one in part.records if one.resource_type == "Patient")
-    return next(filter(None, names), persona.did.hex())
+    return next(filter(None, names), keys.did.hex())

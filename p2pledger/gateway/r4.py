@@ -83,7 +83,9 @@ class Interface:
     def without_updates(self) -> "Interface":
         """Return the interface for a chain whose protocol has no record versions. Consents can still be changed."""
         types = {
-            name: replace(one, interactions=tuple(deed for deed in one.interactions if deed != "update"))
+            name: replace(
+                one, interactions=tuple(interaction for interaction in one.interactions if interaction != "update")
+            )
             if one.source == "chart"
             else one
             for name, one in self.types.items()
@@ -241,8 +243,8 @@ def finds(statement: Mapping[str, Any], resource_type: str, parameter: str) -> b
 
 def _common(one: Type, stated: Mapping[str, Any], for_all_types: Iterable[Mapping[str, Any]]) -> Type:
     """Return what both the gateway and the upstream server support. A list that the server omits restricts nothing."""
-    deeds = {str(deed.get("code")) for deed in stated.get("interaction", ())} or {*one.interactions}
-    interactions = tuple(deed for deed in one.interactions if deed in deeds)
+    offered = {str(interaction.get("code")) for interaction in stated.get("interaction", ())} or {*one.interactions}
+    interactions = tuple(interaction for interaction in one.interactions if interaction in offered)
     if "searchParam" not in stated:
         return replace(one, interactions=interactions)
     listed = {str(each.get("name")): str(each.get("type")) for each in (*for_all_types, *stated["searchParam"])}

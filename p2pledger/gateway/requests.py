@@ -13,7 +13,7 @@ from p2pledger.gateway.errors import NEEDS_PATIENT, NO_METHOD, NOT_FOUND
 from p2pledger.gateway.r4 import Interaction, Interface
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.subsets import subset_in
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 
 _NAME = re.compile(r"[A-Za-z0-9.-]{1,64}")
 _THROUGH_OTHERS = frozenset({"_has", "_filter", "_text", "_content", "_query", "_list"})
@@ -74,22 +74,24 @@ class Search:
 def require(interface: Interface, resource_type: str, interaction: Interaction) -> None:
     """Raise NOT_FOUND if the type is not served, and NO_METHOD if it does not support the interaction."""
     if resource_type not in interface.types:
-        raise Ended(NOT_FOUND)
+        raise RequestError(NOT_FOUND)
     if interaction not in interface.types[resource_type].interactions:
-        raise Ended(NO_METHOD)
+        raise RequestError(NO_METHOD)
 
 
 def name_in(given: str) -> str:
     """Return an id or version from a URL. Raises NOT_FOUND for an invalid one, which could alter the upstream path."""
     if not _NAME.fullmatch(given) or not given.strip("."):
-        raise Ended(NOT_FOUND)
+        raise RequestError(NOT_FOUND)
     return given
 
 
-def unsupported(name: str) -> Ended:
+def unsupported(name: str) -> RequestError:
     """Return the refusal of a parameter. Its name is quoted only if it looks like one."""
     quoted = f"The parameter '{name}'" if re.fullmatch(r"[\w:-]{1,64}", name, re.ASCII) else "A parameter"
-    return Ended(Fault(400, "not-supported", f"{quoted} is not supported here. GET metadata lists those that are."))
+    return RequestError(
+        Fault(400, "not-supported", f"{quoted} is not supported here. GET metadata lists those that are.")
+    )
 
 
 def parse(
@@ -100,7 +102,7 @@ def parse(
     is_strict: bool,
     patient: str | None = None,
 ) -> Search:
-    """Parse a search. `patient` is the one in the token, who is meant if the search names nobody. Raises Ended."""
+    """Parse a search, or raise RequestError. If it names no patient, it is about `patient`, the one in the token."""
     require(interface, resource_type, "search-type")
     pairs = [(name, value) for name, value in given if value and name not in _HARMLESS]  # R4: ignore empty parameters.
     filters, includes, ignored = list[tuple[str, str]](), list[tuple[str, str]](), list[str]()
@@ -113,7 +115,7 @@ def parse(
         elif has_patient and identifier is None and _is_patients_identifier(interface, resource_type, name, value):
             identifier = value
         elif plain in _THROUGH_OTHERS or "." in name:
-            raise Ended(_CHAINED)
+            raise RequestError(_CHAINED)
         elif plain in ("_include", "_revinclude"):
             includes.append(_include(interface, resource_type, name, value))
         elif name == "_sort":
@@ -127,14 +129,14 @@ def parse(
                 raise unsupported(name)
             ignored.append(name)
     if len(patients) > 1:
-        raise Ended(_ONE_PATIENT)
+        raise RequestError(_ONE_PATIENT)
     if resource_type == "Provenance" and any(name == "target" for name, _ in filters):
         filters += [("patient", one) for one in patients]  # See `overlay_records.patient_records`.
     named = next(iter(patients), None)
     if has_patient and named is None and identifier is None:
         named = _patient_in(filters) or patient
         if named is None and not _is_selective(interface, resource_type, filters):
-            raise Ended(NEEDS_PATIENT)
+            raise RequestError(NEEDS_PATIENT)
     count = 0 if ("_summary", "count") in pairs else count_in(pairs)
     subset = subset_in(pair for pair in pairs if pair != ("_summary", "count"))
     return Search(resource_type, named, tuple(filters), count, identifier, tuple(includes), subset, tuple(ignored))
@@ -147,10 +149,10 @@ def types_of(given: Iterable[tuple[str, str]], every: Sequence[str]) -> tuple[st
 
 
 def count_in(given: Iterable[tuple[str, str]]) -> int:
-    """Return the page size that `_count` asks for, up to the largest that is served. Raises Ended."""
+    """Return the page size that `_count` asks for, up to the largest that is served. Raises RequestError."""
     text = dict(given).get("_count") or str(PAGE)
     if not text.isascii() or not text.isdigit():
-        raise Ended(Fault(400, "invalid", "_count is not a number."))
+        raise RequestError(Fault(400, "invalid", "_count is not a number."))
     return min(int(text.lstrip("0")[:6] or 0), PAGE_MAX)
 
 
@@ -161,7 +163,7 @@ def _names_patient(resource_type: str, name: str, value: str) -> bool:
 def _patient_id(value: str) -> str:
     found = value.removeprefix("Patient/")
     if "," in found or "/" in found:
-        raise Ended(_ONE_PATIENT)
+        raise RequestError(_ONE_PATIENT)
     return found
 
 
@@ -189,23 +191,23 @@ def _is_selective(interface: Interface, resource_type: str, filters: Sequence[tu
 def _sort(interface: Interface, resource_type: str, value: str) -> tuple[str, str]:
     known = interface.types[resource_type].parameters
     if any(key.removeprefix("-") not in known for key in value.split(",")):
-        raise Ended(_BAD_SORT)
+        raise RequestError(_BAD_SORT)
     if interface.sort_keys is not None and value.removeprefix("-") not in interface.sort_keys:
-        raise Ended(_BAD_SORT)
+        raise RequestError(_BAD_SORT)
     return "_sort", value
 
 
 def _include(interface: Interface, resource_type: str, name: str, value: str) -> tuple[str, str]:
     own = interface.types[resource_type].source
     if name not in ("_include", "_revinclude") or own == "ledger":
-        raise Ended(_BAD_INCLUDE)
+        raise RequestError(_BAD_INCLUDE)
     if name == "_include" and value in ("*", f"{resource_type}:*"):
         return name, f"{resource_type}:*"
     source, _, rest = value.partition(":")
     parameter, _, target = rest.partition(":")
     defined = PARAMETERS.get(source, {}).get(parameter)
     if defined is None or defined.kind != "reference" or not defined.paths:
-        raise Ended(_BAD_INCLUDE)
+        raise RequestError(_BAD_INCLUDE)
     if name == "_include":
         is_supported = source == resource_type and (not target or target in PARAMETERS)
     else:
@@ -213,5 +215,5 @@ def _include(interface: Interface, resource_type: str, name: str, value: str) ->
         is_supported = there is not None and there.source == own and parameter in there.parameters
         is_supported &= target in ("", resource_type)
     if not is_supported:
-        raise Ended(_BAD_INCLUDE)
+        raise RequestError(_BAD_INCLUDE)
     return name, value

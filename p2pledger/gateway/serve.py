@@ -12,7 +12,7 @@ from anycorn.config import Config as ServerConfig
 from p2pledger.client.node_watch import NodeWatch
 from p2pledger.gateway.api.affinity import Affinity
 from p2pledger.gateway.api.cors import CrossOrigin
-from p2pledger.gateway.api.middleware import Gate
+from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.api.portal_access import PortalAccess
 from p2pledger.gateway.config import GatewayConfig
 from p2pledger.gateway.disclosure.journal.late_reports import LateReports
@@ -52,7 +52,7 @@ async def run(
             running.directory, setup.staff_keys(), running.decisions, running.journal, config.tokens.issuer
         )
         nursery.start_soon(
-            send_always, running.directory.office, running.ledger, running.journal, running.decisions, reports
+            send_always, running.directory.custodian, running.ledger, running.journal, running.decisions, reports
         )
         nursery.start_soon(running.details.send_always)
         nursery.start_soon(NodeWatch(running.ledger, setup.own_node).watch_always)
@@ -129,7 +129,7 @@ def public_app(setup: GatewaySetup, running: Running, workers: Workers | None = 
     config, place = setup.config, None
     if workers is not None:
         place = Affinity(workers.number, config.workers, workers.forwarding, running.fhir.provider).placed
-    app = running.fhir.app(config.path, Gate(config.limits, running.registry, place))
+    app = running.fhir.app(config.path, Middleware(config.limits, running.registry, place))
     if config.relay:
         share = RelayLimits(RelayLimits().connections // config.workers)
         app.router.routes.append(BrowserRelay(setup.nodes, share).route())

@@ -73,7 +73,7 @@ from p2pledger.gateway.writes.overlay import OverlayWriting
 from p2pledger.gateway.writes.vault import ChainRules, VaultWriting
 from p2pledger.http.auth.tokens import Provider
 from p2pledger.http.client import client, get
-from p2pledger.http.errors import NO_PROVIDER, Ended
+from p2pledger.http.errors import NO_PROVIDER, RequestError
 from p2pledger.moved import names_of
 from p2pledger.node.home.home import load_seed
 from p2pledger.primitives.errors import P2PLedgerError
@@ -91,7 +91,7 @@ class Neighbour:
 
     name: str
     organisation: bytes
-    office: VaultAddress
+    custodian_address: VaultAddress
     people: str
 
 
@@ -105,9 +105,9 @@ class GatewaySetup:
     card: KeyedMember
     """The member's; from the directory where it joined later."""
     nodes: Sequence[Node]
-    office: VaultAddress
+    custodian_address: VaultAddress
     custodians: Sequence[Neighbour] = ()
-    houses: Sequence[RemoteGateway] = ()
+    remotes: Sequence[RemoteGateway] = ()
     welcome: frozenset[bytes] = frozenset()
     """Organisations whose people may ask here."""
     now_s: Callable[[], float] = time
@@ -127,7 +127,9 @@ class GatewaySetup:
     @property
     def own_node(self) -> Node | None:
         """Our own node, if it is listed. A vault service authenticates with the key of its organisation's node."""
-        return next((node for node in named(self.nodes, self.founding) if node.key == self.office.node), None)
+        return next(
+            (node for node in named(self.nodes, self.founding) if node.key == self.custodian_address.node), None
+        )
 
     def timeouts(self) -> ClientTimeouts:
         """Return the ledger client's timeouts, which leave time to try a second node."""
@@ -138,7 +140,7 @@ class GatewaySetup:
 
     def vault_links(self, nursery: trio.Nursery) -> FailoverLinks:
         """Return the gateway's connections to vault services."""
-        links = FailoverLinks(nursery, self.founding.chain, self.staff_keys().persona("", GATEWAY).signing)
+        links = FailoverLinks(nursery, self.founding.chain, self.staff_keys().of("", GATEWAY).signing)
         # However many workers it has, a gateway takes at most half of what a vault service accepts.
         links.connections_max = 2 * links.connections_max // max(self.config.workers, 2)
         for address, others in self.further_services.items():
@@ -153,12 +155,12 @@ class GatewaySetup:
             return self.config.vault.people
         return overlay.people or overlay.upstream.rstrip("/")
 
-    def patients(self, upstream: Upstream | None, office: CustodianClient) -> UpstreamPatients | None:
+    def patients(self, upstream: Upstream | None, custodian: CustodianClient) -> UpstreamPatients | None:
         """Return what enrols the upstream server's patients at first sight, or None if that is not wanted."""
         overlay, limits = self.config.overlay, self.config.limits
         if self.config.mode != "overlay" or overlay is None or upstream is None or not overlay.enrol:
             return None
-        return UpstreamPatients(upstream, office, self.people, min(limits.decision_s, limits.request_s / 3))
+        return UpstreamPatients(upstream, custodian, self.people, min(limits.decision_s, limits.request_s / 3))
 
     def staff_keys(self) -> StaffKeys:
         """Raises ConfigError."""
@@ -215,7 +217,7 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
     """Build all parts of a gateway and open their connections. Raises ConfigError."""
     config, limits = setup.config, setup.config.limits
     staff_keys, judges, journal = setup.staff_keys(), setup.judges(), Journal(setup.journal_folder)
-    own = staff_keys.persona("", GATEWAY)
+    own = staff_keys.of("", GATEWAY)
     epochs = Epochs(setup.founding, setup.folder / "passages")
     nodes = sorted(setup.nodes, key=lambda node: node != setup.own_node)
     async with (
@@ -225,11 +227,11 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
         trio.open_nursery() as nursery,
     ):
         links = setup.vault_links(nursery)
-        office = CachingCustodianClient(links, setup.office, setup.card.organisation)
-        marking = CompartmentHandles(office.organisation, office.handles, upstream)
-        enrolment = setup.patients(upstream, office)
-        directory = MemberDirectory(office, setup.card.account, ledger, staff_keys, marking, setup.people, enrolment)
-        tried, details = trio.Event(), DetailQueue(setup.journal_folder, staff_keys.details_key(), office)
+        custodian = CachingCustodianClient(links, setup.custodian_address, setup.card.organisation)
+        handles = CompartmentHandles(custodian.organisation, custodian.handles, upstream)
+        enrolment = setup.patients(upstream, custodian)
+        directory = MemberDirectory(custodian, setup.card.account, ledger, staff_keys, handles, setup.people, enrolment)
+        tried, details = trio.Event(), DetailQueue(setup.journal_folder, staff_keys.details_key(), custodian)
         decisions, sessions, leases = _deciders(setup, directory, journal, details)
         closer = LeaseCloser(leases, LeaseKeeper(leases, nursery), journal)
         nursery.start_soon(_enter, directory, staff_keys, closer.keeper, tried)
@@ -245,7 +247,7 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
             changes = OverlayWriting(upstream, directory, records, base)
             guests = _guest_handlers(setup, upstream, labeller, directory, writer, details)
         else:
-            records = VaultReading(list(_custodians(setup, links, office)), directory, sessions)
+            records = VaultReading(list(_custodians(setup, links, custodian)), directory, sessions)
             changes = VaultWriting(directory, records, ChainRules(ledger))
         chart, remotes = _sources(setup, records, _Parts(directory, decisions, sessions, links, http))
         interface = OVERLAY if config.mode == "overlay" else VAULT
@@ -273,7 +275,7 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
             details=details,
         )
         beside.append(SummaryHandler(directory, decisions, fhir=fhir, organisation=setup.card.name))
-        fhir = replace(fhir, beside=[*beside, *(_elsewhere(fhir, one.house, one) for one in remotes)])
+        fhir = replace(fhir, beside=[*beside, *(_elsewhere(fhir, one.remote, one) for one in remotes)])
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
         parts = fhir, directory, ledger, journal, decisions, upstream, registry, exports, sender
         with closing(details):
@@ -321,7 +323,7 @@ def _deciders(
     """Return what asks the chain about accesses, what keeps the accesses to vaults, and what keeps the leases."""
     ledgers = Ledgers(directory.ledger)
     decisions = Decisions(ledgers, journal, setup.own_node)
-    is_merged = setup.config.vault.merge or setup.custodians or any(one.is_merged for one in setup.houses)
+    is_merged = setup.config.vault.merge or setup.custodians or any(one.is_merged for one in setup.remotes)
     sessions = VaultSessions(
         setup.founding.chain, ledgers, decisions, DENIAL_EVERY_MS if is_merged else 0, setup.chart_changes
     )
@@ -349,20 +351,22 @@ def _sources(
         _OTHERS_SHARE * config.limits.request_s,
     )
     remotes = [
-        RemoteGatewayReader(one, directory, parts.decisions, parts.http, upstream=upstream) for one in setup.houses
+        RemoteGatewayReader(one, directory, parts.decisions, parts.http, upstream=upstream) for one in setup.remotes
     ]
     others = [
         ChartSource(one.member or one.name, one.organisation, reader, one.base, Aliases(one.name, one.base), patience_s)
-        for one, reader in zip(setup.houses, remotes, strict=True)
+        for one, reader in zip(setup.remotes, remotes, strict=True)
         if one.is_merged
     ]
     for vault in (
-        _custodians(setup, parts.links, directory.office) if upstream is not None and config.vault.merge else ()
+        _custodians(setup, parts.links, directory.custodian) if upstream is not None and config.vault.merge else ()
     ):
         if vault.people:
-            title, name = f"the vault of {vault.office.address.name}", vault.name if vault.is_foreign else OWN_VAULT
+            title, name = f"the vault of {vault.custodian.address.name}", vault.name if vault.is_foreign else OWN_VAULT
             reading = VaultReading([vault], directory, parts.sessions)
-            others.append(ChartSource(title, vault.office.organisation, reading, None, Aliases(name, None), patience_s))
+            others.append(
+                ChartSource(title, vault.custodian.organisation, reading, None, Aliases(name, None), patience_s)
+            )
     ours = ChartSource(setup.card.name, setup.card.organisation, own, config.base.rstrip("/"))
     return MergedReading(ours, others) if others else own, remotes
 
@@ -372,12 +376,12 @@ def _custodians(setup: GatewaySetup, links: FailoverLinks, own: CustodianClient)
     request_s = setup.config.limits.request_s
     found = [VaultCustodian(own, setup.card.name, setup.config.vault.people)]
     for other in setup.custodians:
-        office = CustodianClient(links, other.office, other.organisation)
+        custodian = CustodianClient(links, other.custodian_address, other.organisation)
         found.append(
-            VaultCustodian(office, other.name, other.people, patience_s=_OTHERS_SHARE * request_s, is_foreign=True)
+            VaultCustodian(custodian, other.name, other.people, patience_s=_OTHERS_SHARE * request_s, is_foreign=True)
         )
     for one in found:
-        whose, address = one.office.organisation, one.office.address
+        whose, address = one.custodian.organisation, one.custodian.address
         if whose in setup.stand_ins:
             links.failovers[address] = Failover(whose, setup.stand_ins[whose], patience_s=0.3 * request_s)
         yield replace(one, failover=links.failovers.get(address))
@@ -387,7 +391,7 @@ async def _fetched(http: httpx2.AsyncClient, url: str) -> bytes:
     """What the identity provider has there. Raises NO_PROVIDER."""
     status, body = await get(http, url, {"Accept": "application/json"}, NO_PROVIDER)
     if status != 200:
-        raise Ended(NO_PROVIDER, f"the provider answered {url} with status {status}")
+        raise RequestError(NO_PROVIDER, f"the provider answered {url} with status {status}")
     return body
 
 
@@ -405,7 +409,7 @@ async def open_custodian_client(setup: GatewaySetup) -> AsyncIterator[CustodianC
     failure: Exception | None = None
     async with trio.open_nursery() as nursery:
         try:
-            yield CustodianClient(setup.vault_links(nursery), setup.office, setup.card.organisation)
+            yield CustodianClient(setup.vault_links(nursery), setup.custodian_address, setup.card.organisation)
         except Exception as error:  # A nursery would wrap it in a group.
             failure = error
         nursery.cancel_scope.cancel()
@@ -419,22 +423,22 @@ async def upstream_patients(setup: GatewaySetup) -> AsyncIterator[UpstreamPatien
     async with (
         client(setup.config.limits.upstream_s) as http,
         setup.upstream(http) as upstream,
-        open_custodian_client(setup) as office,
+        open_custodian_client(setup) as custodian,
     ):
-        yield setup.patients(upstream, office)
+        yield setup.patients(upstream, custodian)
 
 
 async def hand_over(setup: GatewaySetup, cards: Sequence[ConsentCard]) -> None:
     """Send consent cards to the vault service. Raise Rejected for a card that matches no consent, or Unavailable."""
-    async with open_custodian_client(setup) as office:
+    async with open_custodian_client(setup) as custodian:
         for card in cards:
-            await office.keep_card(card)
+            await custodian.keep_card(card)
 
 
 async def _enter(directory: MemberDirectory, staff_keys: StaffKeys, keeper: LeaseKeeper, tried: trio.Event) -> None:
     """Register the gateway's own key on the chain, because it closes leases, and unknown keys have a low rate limit."""
     try:
-        await directory.enrol(staff_keys.persona("", GATEWAY), GATEWAY, staff_keys.attestation("", GATEWAY))
+        await directory.enrol(staff_keys.of("", GATEWAY), GATEWAY, staff_keys.attestation("", GATEWAY))
     except P2PLedgerError as error:
         _log.warning("gateway_not_enrolled", reason=str(error))
     await keeper.refresh()

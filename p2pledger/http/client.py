@@ -8,7 +8,7 @@ from typing import Protocol, runtime_checkable
 
 import httpx2
 
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.memory import hold
 from p2pledger.http.transport import PooledTransport, Reply
 
@@ -118,7 +118,7 @@ async def _asked(
         request = httpx2.Request(method, url, headers=headers, content=content or None, cookies=http.cookies)
         return await _read(await http.send(request, stream=True), failure)
     except (httpx2.HTTPError, httpx2.InvalidURL, OSError) as error:
-        raise Ended(failure) from error
+        raise RequestError(failure) from error
 
 
 async def _read(response: httpx2.Response, failure: Fault) -> _Answer:
@@ -135,4 +135,4 @@ def _append(body: bytearray, chunk: bytes, failure: Fault) -> None:
     hold(len(chunk))
     body += chunk
     if len(body) > ANSWER_BYTES_MAX:
-        raise Ended(failure)
+        raise RequestError(failure)

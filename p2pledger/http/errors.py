@@ -54,7 +54,7 @@ class Fault:
         return found
 
 
-class Ended(Exception):
+class RequestError(Exception):
     """Ends a request with this answer. `reason` is for the operator's log and is never sent to the caller."""
 
     def __init__(self, fault: Fault, reason: str = "") -> None:

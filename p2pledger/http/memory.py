@@ -13,7 +13,7 @@ from typing import Any
 import trio
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from p2pledger.http.errors import BUSY, TOO_MANY, Ended
+from p2pledger.http.errors import BUSY, TOO_MANY, RequestError
 
 UNWANTED_BYTES_MAX, UNWANTED_S = 128 * 1024 * 1024, 30.0
 _share: ContextVar["_Share | None"] = ContextVar("share", default=None)
@@ -58,9 +58,9 @@ def hold(size: int) -> None:
         return
     room = share.room
     if share.held + size > room.size // 2:
-        raise Ended(TOO_MANY)
+        raise RequestError(TOO_MANY)
     if room.held + size > room.size:
-        raise Ended(BUSY)
+        raise RequestError(BUSY)
     share.held += size
     room.held += size
 

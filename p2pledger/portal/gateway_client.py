@@ -9,7 +9,7 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
 from p2pledger.http import client as http
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.portal_wire import PORTAL_PATH, PORTAL_REQUEST_BYTES_MAX, SignedPortalRead, portal_body
 from p2pledger.portal.notices.rate_limit import WindowRateLimiter
 from p2pledger.portal.staff.sign_in import is_safe
@@ -40,7 +40,7 @@ class PortalGateway:
         try:
             async with http.client(_ANSWER_S) as client:
                 status, body = await http.post(client, self.base.rstrip("/") + PORTAL_PATH, {}, encode(signed), _SILENT)
-        except Ended as error:
+        except RequestError as error:
             raise Unavailable("the FHIR gateway does not answer; tell your operator") from error
         if status != 200:
             raise Unavailable(f"the FHIR gateway answered with status {status}: {body[:200].decode(errors='replace')}")

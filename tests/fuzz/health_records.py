@@ -23,7 +23,7 @@ from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.requests import parse
 from p2pledger.gateway.writes.overlay import parsed
 from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.json_text import read_json
 from p2pledger.wallet.keyring import Patient
@@ -123,12 +123,12 @@ def _value_sets() -> list[bytes]:
 
 def _requests() -> Iterator[Decoder]:
     yield Decoder(
-        "searches", _search, lambda: [b"patient=ann&date=ge2026&_count=20&_sort=-date&code=a|b"], "text", Ended
+        "searches", _search, lambda: [b"patient=ann&date=ge2026&_count=20&_sort=-date&code=a|b"], "text", RequestError
     )
     yield Decoder("scopes", _scopes, lambda: [b"openid patient/*.read user/Observation.rs?code=a|b"], "text", ())
-    yield Decoder("page-links", _page, lambda: [_sealed_page()], "text", Ended)
-    yield Decoder("written-consents", _written_consent, _consents, "json", Ended)
-    yield Decoder("written-resources", partial(parsed, resource_type="Observation"), _written, "json", Ended)
+    yield Decoder("page-links", _page, lambda: [_sealed_page()], "text", RequestError)
+    yield Decoder("written-consents", _written_consent, _consents, "json", RequestError)
+    yield Decoder("written-resources", partial(parsed, resource_type="Observation"), _written, "json", RequestError)
     yield Decoder("gateway-settings", _settings, lambda: [_dumped(_SETTINGS)], "json", ConfigError)
 
 

@@ -14,7 +14,14 @@ from p2pledger.primitives.codec import ByLength, Record, decode, decode_by_lengt
 from p2pledger.primitives.errors import InvalidInput
 
 LIMIT = 1 << 20
-_WITHOUT_RECORDS = ("p2pledger.__main__", "p2pledger.cli", "p2pledger.demo", "p2pledger.gateway", "p2pledger.sim")
+_WITHOUT_RECORDS = (
+    "p2pledger.__main__",
+    "p2pledger.cli",
+    "p2pledger.demo",
+    "p2pledger.gateway",
+    "p2pledger.http",
+    "p2pledger.sim",
+)
 
 
 @cache

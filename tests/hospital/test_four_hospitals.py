@@ -77,7 +77,7 @@ async def four_vaults(hospital: Hospital, stack: ExitStack) -> dict[str, DemoVau
                         break
                     except Unavailable:  # until the members have their joint key
                         await trio.sleep(0.5)
-        port = setup.office.port
+        port = setup.custodian_address.port
         if name == A:
             text = settings.read_text().replace(f":{hospital.vault.port}=", f":{port}=")
         else:

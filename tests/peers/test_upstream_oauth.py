@@ -10,7 +10,7 @@ from joserfc.jwk import ECKey, KeySet, RSAKey
 from msgspec.structs import replace
 
 from p2pledger.gateway.config import OAuthSection
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from tests.peers.test_peers import provided
 from tests.unit.gateway.place import Place
 
@@ -44,7 +44,7 @@ async def test_a_secret_gets_tokens_that_are_renewed(tmp_path: Path, method: str
         claims = await tokens_sent(place, 2, client_id=method, client_secret="secret", auth_method=method)
         assert [(one["client_id"], one["scope"]) for one in claims] == [(method, "system/*.rs")] * 2
         (place.folder / "secret").write_text("wrong")
-        with pytest.raises(Ended) as refused:
+        with pytest.raises(RequestError) as refused:
             await tokens_sent(place, 1, client_id=method, client_secret="secret", auth_method=method)
         assert "invalid_client" in refused.value.reason
 

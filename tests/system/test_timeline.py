@@ -27,7 +27,7 @@ from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.wiring import GatewaySetup, Neighbour, open_custodian_client, opened
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.connection import VaultAddress
@@ -61,7 +61,7 @@ async def test_a_chart_at_two_hospitals_is_one_timeline(tmp_path: Path) -> None:
             table = PeopleTable(Tables(cluster.member(A).layout.office_tables, cluster.wallet(A).custodian))
             table.enter({(name, "ann"): Person(Bytes16(patient.organisation), Bytes16(patient.did))})
         other = setups[B]
-        neighbour = Neighbour(B, other.card.organisation, other.office, B)
+        neighbour = Neighbour(B, other.card.organisation, other.custodian_address, B)
         async with opened(dataclasses.replace(setups[A], custodians=[neighbour])) as running:
             enquiry = RecordQuery(DOCTOR, None, time.time_ns() // 1_000_000)
             found = await running.fhir.records.search(enquiry, ["Observation"], "ann", [], WHOLE)
@@ -70,7 +70,7 @@ async def test_a_chart_at_two_hospitals_is_one_timeline(tmp_path: Path) -> None:
                 for name in ("ann", "ben")
             )
             one = await running.fhir.records.read(for_ann, "Observation", "on-2026-02-01")
-            with pytest.raises(Ended) as hidden:  # the chart is open, and this token is for another one
+            with pytest.raises(RequestError) as hidden:  # the chart is open, and this token is for another one
                 await running.fhir.records.read(for_ben, "Observation", "on-2026-02-01")
             at_home = await read_at_home(cluster, [await services[name].address() for name in (A, B)], wallet, tmp_path)
             services[B].process.kill()

@@ -71,7 +71,7 @@ class DeskOptions:
         import trio
 
         from p2pledger.gateway.wiring import upstream_patients
-        from p2pledger.http.errors import Ended
+        from p2pledger.http.errors import RequestError
 
         setup = self._setup(f"Patient/{patient}")
 
@@ -84,7 +84,7 @@ class DeskOptions:
 
         try:
             resource = trio.run(look)
-        except Ended as ended:
+        except RequestError as ended:
             raise Unavailable(f"cannot read Patient/{patient}: {ended.reason or ended.fault.text}") from ended
         pid = self.run(lambda desk: desk.find((setup.people, patient)))
         if pid is None:
@@ -107,7 +107,7 @@ class DeskOptions:
 
         setup = self._setup("--clerk")
         keys, named = setup.staff_keys(), (setup.config.tokens.issuer, subject)
-        persona = keys.persona(*named)
+        persona = keys.of(*named)
 
         async def register(desk: "PatientDesk") -> None:
             ledger = desk.ledger

@@ -12,7 +12,7 @@ from weakref import WeakValueDictionary
 import trio
 
 from p2pledger.gateway.config import LimitsSection
-from p2pledger.http.errors import BUSY, Ended
+from p2pledger.http.errors import BUSY, RequestError
 
 WAITING_OF_ONE_MAX = 100
 """A browser sends at most about this many requests at once over HTTP/2."""
@@ -36,7 +36,7 @@ class Admission:
         self._running += 1
         try:
             if self._running > self._limits.requests:
-                raise Ended(BUSY)
+                raise RequestError(BUSY)
             yield
         finally:
             self._running -= 1
@@ -51,12 +51,12 @@ class Admission:
             turns.acquire_nowait()
             return turns
         if self._waiting >= self._limits.requests or turns.statistics().tasks_waiting >= WAITING_OF_ONE_MAX:
-            raise Ended(BUSY)
+            raise RequestError(BUSY)
         self._waiting += 1
         try:
             with trio.move_on_after(self._limits.request_s):
                 await turns.acquire()
                 return turns
-            raise Ended(BUSY)
+            raise RequestError(BUSY)
         finally:
             self._waiting -= 1

@@ -16,7 +16,7 @@ from starlette.responses import Response
 
 from p2pledger.gateway.api.forwarding import NO_WORKER, Endpoint, Forwarding
 from p2pledger.http.auth.tokens import Bearer, TokenCheck
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.http.memory import hold
 from p2pledger.http.portal_wire import VERIFIED_CALLER
 
@@ -36,7 +36,7 @@ class Affinity:
     provider: TokenCheck
 
     def placed(self, endpoint: Endpoint, route: str, limit_s: float) -> Endpoint:
-        """Return an endpoint that has `endpoint` answer in the right worker. It may raise Ended."""
+        """Return an endpoint that has `endpoint` answer in the right worker. It may raise RequestError."""
         known_as = self.forwarding.register(partial(_answer_forwarded, endpoint))
         is_shared = "$export" in route or route.startswith("/Subscription")
 
@@ -49,7 +49,7 @@ class Affinity:
                 if request.method == "GET":  # A write has happened by now, so its response must not be refused.
                     hold(len(response.body))
                 return response
-            raise Ended(NO_WORKER)
+            raise RequestError(NO_WORKER)
 
         return answer
 
@@ -59,7 +59,7 @@ class Affinity:
         with trio.move_on_after(limit_s):
             try:
                 caller = await self.provider.caller(request.headers.get("authorization"))
-            except Ended:
+            except RequestError:
                 return 0
             return worker_of(caller.subject, self.workers)
         return 0

@@ -19,16 +19,16 @@ from p2pledger.gateway.api.export_request import (
     require_known,
     types_in,
 )
-from p2pledger.gateway.api.middleware import Gate, Handler, HttpReply
+from p2pledger.gateway.api.middleware import Handler, HttpReply, Middleware
 from p2pledger.gateway.api.responses.bundles import Writer
-from p2pledger.gateway.api.write import Enquire, body_of, preference
+from p2pledger.gateway.api.write import Authenticate, body_of, preference
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.operations.export_files import ExportFile, ExportManifest
 from p2pledger.gateway.operations.export_jobs import Exports, Order, owner_of
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import name_in
 from p2pledger.gateway.sources.export_source import OUTCOMES, PROOFS
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 
 _Level = Literal["Patient", "Group", ""]
 """The type in the URL of a kick-off request; empty for the whole server."""
@@ -56,23 +56,23 @@ class ExportHandler:
     interface: Interface
     writer: Writer
 
-    def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
+    def routes(self, path: str, middleware: Middleware, authenticate: Authenticate) -> list[Route]:
         """Return the routes below a path."""
 
         async def kick_off(level: _Level, request: Request) -> HttpReply:
-            job = await self.exports.start(await self._order(await enquire(request, None, "s"), request, level))
+            job = await self.exports.start(await self._order(await authenticate(request, None, "s"), request, level))
             return HttpReply(b"", {"Content-Location": self.writer.url(("$export", job))}, status=202)
 
         async def status(request: Request) -> HttpReply:
-            return await self._status(await enquire(request, None, "s"), request.path_params["job"])
+            return await self._status(await authenticate(request, None, "s"), request.path_params["job"])
 
         async def download(request: Request) -> HttpReply:
             job, name = request.path_params["job"], request.path_params["file"]
-            data, is_whole = await self.exports.download(await enquire(request, None, "s"), job, name)
+            data, is_whole = await self.exports.download(await authenticate(request, None, "s"), job, name)
             return HttpReply(data, {} if is_whole else _WITHHELD, media_type=NDJSON[0])
 
         async def delete(request: Request) -> HttpReply:
-            await self.exports.delete(owner_of(await enquire(request, None, "s")), request.path_params["job"])
+            await self.exports.delete(owner_of(await authenticate(request, None, "s")), request.path_params["job"])
             return HttpReply(b"", status=202)
 
         handlers: list[tuple[list[str], str, Handler]] = [
@@ -85,45 +85,48 @@ class ExportHandler:
         ]
         files = "/$export/{job}/{file}"
         return [
-            *(Route(path + at, door.to(handler, at, NDJSON), methods=methods) for methods, at, handler in handlers),
-            Route(path + files, door.to(download, files, NDJSON, at_least_s=_DOWNLOAD_S), methods=["GET"]),
+            *(
+                Route(path + at, middleware.wrap(handler, at, NDJSON), methods=methods)
+                for methods, at, handler in handlers
+            ),
+            Route(path + files, middleware.wrap(download, files, NDJSON, at_least_s=_DOWNLOAD_S), methods=["GET"]),
         ]
 
-    async def _order(self, enquiry: RecordQuery, request: Request, level: _Level) -> Order:
-        """Return what a kick-off request asks for. Raises Ended."""
-        query, is_lenient = request.query_params.multi_items(), preference(request, "handling") == "lenient"
-        given = [*query, *parameters_in(await body_of(request, _BODY_BYTES_MAX) if request.method == "POST" else b"")]
-        if enquiry.named_purpose == "BTG":
-            raise Ended(_NO_GLASS)
+    async def _order(self, query: RecordQuery, request: Request, level: _Level) -> Order:
+        """Return what a kick-off request asks for. Raises RequestError."""
+        in_url, is_lenient = request.query_params.multi_items(), preference(request, "handling") == "lenient"
+        given = [*in_url, *parameters_in(await body_of(request, _BODY_BYTES_MAX) if request.method == "POST" else b"")]
+        if query.named_purpose == "BTG":
+            raise RequestError(_NO_GLASS)
         if not is_lenient:
             require_known(given)
         named, patients = [*map(name_in, request.path_params.values())], patients_in(given)
         if level == "Patient" and named:
             if patients:
-                raise Ended(_NAMED_TWICE)
+                raise RequestError(_NAMED_TWICE)
             patients = tuple(named)
         chart = self.interface.chart_types
         every = (*chart, *(name for name, one in self.interface.types.items() if one.source == "directory"))
-        types = types_in(given, every, chart if level else every, enquiry.caller.scopes, is_lenient=is_lenient)
+        types = types_in(given, every, chart if level else every, query.caller.scopes, is_lenient=is_lenient)
         criteria = criteria_in(given, self.interface, named[0] if level == "Group" else None, types)
-        url = self.writer.url((*filter(None, [level]), *named, "$export"), query)
-        order = Order(enquiry, types, patients, url, criteria)
+        url = self.writer.url((*filter(None, [level]), *named, "$export"), in_url)
+        order = Order(query, types, patients, url, criteria)
         if order.is_for_cohort:
-            self._require_cohorts(enquiry, is_group=level == "Group")
+            self._require_cohorts(query, is_group=level == "Group")
         return order
 
-    def _require_cohorts(self, enquiry: RecordQuery, *, is_group: bool) -> None:
+    def _require_cohorts(self, query: RecordQuery, *, is_group: bool) -> None:
         if not self.interface.searches_across_charts:
-            raise Ended(_NO_COHORTS)
-        if enquiry.caller.patient is not None:
-            raise Ended(_ONE_CHART)
+            raise RequestError(_NO_COHORTS)
+        if query.caller.patient is not None:
+            raise RequestError(_ONE_CHART)
         # Under a default policy that allows treatment, any physician could otherwise copy the whole hospital.
-        if not is_group and not enquiry.caller.is_service:
-            raise Ended(_SERVICES_ONLY)
+        if not is_group and not query.caller.is_service:
+            raise RequestError(_SERVICES_ONLY)
 
-    async def _status(self, enquiry: RecordQuery, job: str) -> HttpReply:
-        await self.exports.resume(enquiry, job)
-        found = await self.exports.finished(owner_of(enquiry), job)
+    async def _status(self, query: RecordQuery, job: str) -> HttpReply:
+        await self.exports.resume(query, job)
+        found = await self.exports.finished(owner_of(query), job)
         if found is None:
             progress = f"{self.exports.charts_written(job)} charts written"
             return HttpReply(b"", {"Retry-After": str(_RETRY_S), "X-Progress": progress}, status=202)

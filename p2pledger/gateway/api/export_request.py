@@ -11,7 +11,7 @@ from p2pledger.gateway.requests import NOBODY, name_in, parse
 from p2pledger.gateway.search.matching import search_range
 from p2pledger.gateway.sources.export_source import ExportCriteria
 from p2pledger.http.auth.scopes import Scopes
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
 
@@ -34,14 +34,14 @@ _Given = Sequence[tuple[str, str]]
 
 
 def parameters_in(data: bytes) -> list[tuple[str, str]]:
-    """Return the names and values in a Parameters resource; none for an empty body. Raises Ended."""
+    """Return the names and values in a Parameters resource; none for an empty body. Raises RequestError."""
     try:
         found: Any = read_json(data.decode(), "Parameters") if data else {"resourceType": "Parameters"}
         if found["resourceType"] != "Parameters":
-            raise Ended(_NO_PARAMETERS)
+            raise RequestError(_NO_PARAMETERS)
         return [(str(one["name"]), _value(one)) for one in found.get("parameter", ())]
     except (UnicodeDecodeError, InvalidInput, KeyError, TypeError) as error:
-        raise Ended(_NO_PARAMETERS) from error
+        raise RequestError(_NO_PARAMETERS) from error
 
 
 def _value(parameter: dict[str, Any]) -> str:
@@ -53,7 +53,7 @@ def _value(parameter: dict[str, Any]) -> str:
 def require_known(given: _Given) -> None:
     """Refuse a parameter or an output format that is not supported."""
     if not _are_known(given):
-        raise Ended(_UNKNOWN)
+        raise RequestError(_UNKNOWN)
 
 
 def _are_known(given: _Given) -> bool:
@@ -69,7 +69,7 @@ def patients_in(given: _Given) -> tuple[str, ...]:
     """Return the ids of the patients that the request names."""
     named = dict.fromkeys(name_in(value.removeprefix("Patient/")) for name, value in given if name == "patient")
     if len(named) > PATIENTS_MAX:
-        raise Ended(_TOO_MANY)
+        raise RequestError(_TOO_MANY)
     return tuple(named)
 
 
@@ -80,10 +80,10 @@ def types_in(
     named = _named_types(given)
     asked = [one for one in exportable if one in named] if named else default
     if not asked or (len(asked) < len(named) and not is_lenient):
-        raise Ended(_UNKNOWN_TYPE)
+        raise RequestError(_UNKNOWN_TYPE)
     covered = tuple(one for one in asked if scopes.cover(one, "s"))
     if not covered or (len(covered) < len(named) and not is_lenient):
-        raise Ended(NO_SCOPE)
+        raise RequestError(NO_SCOPE)
     return covered
 
 
@@ -92,9 +92,9 @@ def criteria_in(given: _Given, interface: Interface, group: str | None, types: S
     # Clients often forget to escape the plus sign of a time zone.
     since = [value.replace(" ", "+") for name, value in given if name == "_since" and value]
     if len(since) > 1:
-        raise Ended(_BAD_SINCE)
+        raise RequestError(_BAD_SINCE)
     if since and "_lastUpdated" not in interface.types["Patient"].parameters:
-        raise Ended(_NO_TIMES)
+        raise RequestError(_NO_TIMES)
     for value in since:
         search_range(value)  # Refuses a malformed date.
     lists = (value for name, value in given if name == "_typeFilter" and value)
@@ -107,8 +107,8 @@ def _filter(interface: Interface, text: str) -> tuple[str, tuple[tuple[str, str]
     resource_type, _, query = text.partition("?")
     served, pairs = interface.types.get(resource_type), parse_qsl(query)
     if served is None or served.source not in ("chart", "directory") or not pairs:
-        raise Ended(_BAD_FILTER)
+        raise RequestError(_BAD_FILTER)
     search = parse(interface, resource_type, pairs, is_strict=True, patient=NOBODY)
     if search.parameters != tuple(pairs) or any(name == "_sort" for name, _ in pairs):
-        raise Ended(_BAD_FILTER)
+        raise RequestError(_BAD_FILTER)
     return resource_type, search.parameters

@@ -17,7 +17,7 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.types import Message
 
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.memory import Room
 from p2pledger.http.portal_wire import VERIFIED_CALLER
 from p2pledger.network.streams import TcpStream
@@ -68,7 +68,7 @@ class Forwarding:
                 idle.append(link)
                 link = None
         except _BROKEN as error:
-            raise Ended(NO_WORKER) from error
+            raise RequestError(NO_WORKER) from error
         finally:
             if link is not None:
                 link.close()

@@ -19,7 +19,7 @@ from p2pledger.gateway.api.admission import Admission
 from p2pledger.gateway.api.forwarding import Endpoint
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.gateway.errors import NO_FORMAT, NO_METHOD, NOT_FOUND, OURS, TOO_SLOW, fault_of
-from p2pledger.http.errors import FHIR_JSON, Ended, Fault
+from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
 from p2pledger.network.tracing import HEADER, record_http_status, request_span
 
 _TAKEN = ("application/fhir+json", "application/json", "application/*", "*/*", "json")
@@ -43,7 +43,7 @@ Placement: TypeAlias = Callable[[Endpoint, str, float], Endpoint]
 """Given an endpoint, its route and its time limit, returns one that runs it in the right worker process."""
 
 
-class Gate:
+class Middleware:
     """Lets in as much as the gateway can take."""
 
     def __init__(self, limits: LimitsSection, registry: CollectorRegistry, place: Placement | None = None) -> None:
@@ -53,7 +53,7 @@ class Gate:
             "p2pledger_gateway_request_seconds", "Time to answer a request.", ("route", "status"), registry=registry
         )
 
-    def to(self, handler: Handler, route: str, also: Sequence[str] = (), at_least_s: float = 0) -> Endpoint:
+    def wrap(self, handler: Handler, route: str, also: Sequence[str] = (), at_least_s: float = 0) -> Endpoint:
         """Wrap a handler for Starlette.
 
         `also` lists the formats that clients may ask for besides JSON, and `at_least_s` raises the time limit.
@@ -99,7 +99,7 @@ class Gate:
     def _told(error: Exception) -> Fault:
         """The answer to an error; what the caller is not told stands in the log."""
         fault = fault_of(error)
-        said = {"reason": error.reason} if isinstance(error, Ended) and error.reason else {}
+        said = {"reason": error.reason} if isinstance(error, RequestError) and error.reason else {}
         if fault is OURS:
             _log.error("request_failed", exc_info=error)
         elif fault.status >= 500:
@@ -115,7 +115,7 @@ def _require_json(request: Request, also: Sequence[str]) -> None:
     if "*/*" not in also and not any(
         part.split(";")[0].strip() in (*_TAKEN, *also) for part in asked.replace(" json", "+json").split(",")
     ):
-        raise Ended(NO_FORMAT)
+        raise RequestError(NO_FORMAT)
 
 
 def _refusal(fault: Fault) -> HttpReply:

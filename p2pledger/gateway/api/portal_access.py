@@ -20,7 +20,7 @@ from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.people.role_limits import RoleLimitTable
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.http.portal_wire import (
     PEOPLE_TARGET,
     PORTAL_BODY_S,
@@ -65,7 +65,7 @@ class PortalAccess:
                 response = Response(await self._answer(Request(scope, receive)), headers=_NOT_STORED)
         except InvalidInput as error:
             response = PlainTextResponse(str(error), 403 if isinstance(error, Rejected) else 400)
-        except (P2PLedgerError, Ended, trio.TooSlowError):
+        except (P2PLedgerError, RequestError, trio.TooSlowError):
             response = PlainTextResponse("the gateway cannot reach its vault service or upstream server", 503)
         await response(scope, receive, send)
 
@@ -76,7 +76,7 @@ class PortalAccess:
         if signed.read.staff is None:
             return await self._for_patient(request.scope, signed)
         async with self._lookups:
-            if signed.account != await self.directory.house():
+            if signed.account != await self.directory.organisation_key():
                 raise Rejected(Code.E_ROLE, "only the gateway's own organisation can vouch for staff")
         if signed.read.target == PEOPLE_TARGET:
             return encode(PortalAnswer(200, self.directory.people.encode()))
@@ -88,25 +88,27 @@ class PortalAccess:
         """Name the caller's key if only the chain's decisions can hide records from them."""
         try:
             member = await self.directory.member(caller)
-        except Ended:  # The searches that follow report the reason.
+        except RequestError:  # The searches that follow report the reason.
             return PortalAnswer(204, b"")
-        limits = RoleLimitTable.of(self.config).remit(caller.subject, member.reader.roles, int(self.now_s() * 1000))
+        limits = RoleLimitTable.of(self.config).for_reader(
+            caller.subject, member.reader.roles, int(self.now_s() * 1000)
+        )
         if limits.types or limits.first_month or member.is_waiting:
             return PortalAnswer(204, b"")
-        return PortalAnswer(200, member.persona.account)
+        return PortalAnswer(200, member.keys.account)
 
     def _verified(self, body: bytes) -> SignedPortalRead:
         signed = decode(SignedPortalRead, body, PORTAL_REQUEST_BYTES_MAX)
         if not verify(signed.account, signed.read.to_sign(self.directory.ledger.founding.chain), signed.signature):
             raise Rejected(Code.E_ROLE, "the request's signature is not valid")
-        if signed.read.organisation != self.directory.office.organisation:
+        if signed.read.organisation != self.directory.custodian.organisation:
             raise Rejected(Code.E_ROLE, "the request is for another organisation's gateway")
         if not 0 < signed.read.expires_ms - self.now_s() * 1000 <= _LIFETIME_MS_MAX:
             raise Rejected(Code.E_EXPIRED, "the request has expired or lasts too long; check the clocks")
         return signed
 
     async def _for_patient(self, scope: Scope, signed: SignedPortalRead) -> bytes:
-        service = self.directory.office
+        service = self.directory.custodian
         async with self._lookups:
             owner = await service.links.ask(service.address, IdentifyPatient(signed.account), PatientKeyReply)
         patient = await self.directory.patient(owner.pid)

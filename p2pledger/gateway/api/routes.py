@@ -13,11 +13,11 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from p2pledger.gateway.api.batch import Batches
-from p2pledger.gateway.api.middleware import Gate, Handler, HttpReply
+from p2pledger.gateway.api.middleware import Handler, HttpReply, Middleware
 from p2pledger.gateway.api.responses.bundles import CURSOR, Cursors, Writer
 from p2pledger.gateway.api.responses.resources import binary_reply, resource_reply
 from p2pledger.gateway.api.smart import configuration, security
-from p2pledger.gateway.api.write import Enquire, ReadOnly, Routed, Writing, body_of, preference
+from p2pledger.gateway.api.write import Authenticate, ReadOnly, Routed, Writing, body_of, preference
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.query import RecordQuery, RecordReading
 from p2pledger.gateway.disclosure.trail import Origin, Trail, cut
@@ -35,9 +35,9 @@ from p2pledger.gateway.sources.ledger import LedgerRecords, whose
 from p2pledger.gateway.writes.overlay import MALFORMED, OverlayWriting, parsed
 from p2pledger.gateway.writes.vault import VaultWriting
 from p2pledger.health.consent.evaluator import Reader
-from p2pledger.http.auth.scopes import Deed
+from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.auth.tokens import Bearer, TokenCheck
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.http.portal_wire import VERIFIED_CALLER
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.details_wire import Requestor
@@ -72,11 +72,13 @@ class Fhir:
     details: DetailQueue | None = None
     """Where requests are recorded. A patient's own gateway has none."""
 
-    def app(self, path: str, door: Gate) -> Starlette:
+    def app(self, path: str, middleware: Middleware) -> Starlette:
         """Return an application that serves all routes below a path."""
-        return Starlette(routes=self.routes(path, door), exception_handlers={404: door.unknown, 405: door.unknown})
+        return Starlette(
+            routes=self.routes(path, middleware), exception_handlers={404: middleware.unknown, 405: middleware.unknown}
+        )
 
-    def routes(self, path: str, door: Gate) -> list[Route]:
+    def routes(self, path: str, middleware: Middleware) -> list[Route]:
         """Return all routes below a path."""
         routes: dict[str, Handler] = {
             "/metadata": self.metadata,
@@ -88,26 +90,34 @@ class Fhir:
             "/{type}/{id}": self.read,
             "/{type}": self.search,
         }
-        found = [Route(path + where, door.to(handler, where), methods=["GET"]) for where, handler in routes.items()]
+        found = [
+            Route(path + where, middleware.wrap(handler, where), methods=["GET"]) for where, handler in routes.items()
+        ]
         posted = "/{type}/_search"
-        found.insert(0, Route(path + posted, door.to(self.search, posted), methods=["POST"]))
+        found.insert(0, Route(path + posted, middleware.wrap(self.search, posted), methods=["POST"]))
         docref = "/DocumentReference/$docref"
-        found.insert(0, Route(path + docref, door.to(self.docref, docref), methods=["GET", "POST"]))
-        found.insert(0, Route(path + "/Binary/{id}", door.to(self.binary, "/Binary/{id}", ["*/*"]), methods=["GET"]))
+        found.insert(0, Route(path + docref, middleware.wrap(self.docref, docref), methods=["GET", "POST"]))
+        found.insert(
+            0, Route(path + "/Binary/{id}", middleware.wrap(self.binary, "/Binary/{id}", ["*/*"]), methods=["GET"])
+        )
         batches = Batches(path, self.base)
         if self.changes is not None:
             upstream = self.changes.upstream if isinstance(self.changes, OverlayWriting) else None
             consents = ConsentHandler(self.directory, upstream)
-            writing = Writing(self.interface, self._enquiry, consents, self.writer, self.changes, batches, self.records)
-            found = [*writing.routes(path, door), *found]
-        batches.routes += [route for one in self.beside for route in one.routes(path, door, self._enquiry)] + found
+            writing = Writing(
+                self.interface, self._authenticate, consents, self.writer, self.changes, batches, self.records
+            )
+            found = [*writing.routes(path, middleware), *found]
+        batches.routes += [
+            route for one in self.beside for route in one.routes(path, middleware, self._authenticate)
+        ] + found
         return batches.routes
 
     # Without a token
 
     async def metadata(self, request: Request) -> HttpReply:
         described: Mapping[str, Any] = {}
-        with suppress(Ended), trio.move_on_after(_PROVIDER_S):
+        with suppress(RequestError), trio.move_on_after(_PROVIDER_S):
             described = await self.provider.described()
         interface = await self._offered()
         return HttpReply(interface.capability_statement(self.base, self.started, security(described, self.has_cors)))
@@ -138,22 +148,22 @@ class Fhir:
         """Return a Binary as a resource if the client asks for FHIR, and otherwise its content."""
         require(self.interface, "Binary", "read")
         identifier = name_in(request.path_params["id"])
-        enquiry = await self._enquiry(request, "Binary", "r")
-        shown = await self.records.read(enquiry, "Binary", identifier)
+        query = await self._authenticate(request, "Binary", "r")
+        shown = await self.records.read(query, "Binary", identifier)
         reply = binary_reply(request, shown, self.writer)
-        await enquiry.trail.shown("read", shown.items)
+        await query.trail.shown("read", shown.items)
         return reply
 
     async def _one(self, request: Request, *path: str) -> HttpReply:
-        enquiry, asked = await self._enquiry(request, path[0], "r"), subset_in(request.query_params.multi_items())
-        shown = await self.records.read(enquiry, *path)
-        await enquiry.trail.shown("vread" if "_history" in path else "read", shown.items[:1])
+        query, asked = await self._authenticate(request, path[0], "r"), subset_in(request.query_params.multi_items())
+        shown = await self.records.read(query, *path)
+        await query.trail.shown("vread" if "_history" in path else "read", shown.items[:1])
         return resource_reply(request, shown, self.writer.resource(subset(shown.items[0], asked)))
 
     async def history(self, request: Request) -> HttpReply:
         kind, identifier = request.path_params["type"], name_in(request.path_params["id"])
         require(self.interface, kind, "history-instance")
-        pages = await self._pages(await self._enquiry(request, kind, "r"))
+        pages = await self._pages(await self._authenticate(request, kind, "r"))
         if CURSOR in request.query_params:
             return await pages.next_page(request.query_params[CURSOR])
         return await pages.history(kind, identifier, request.query_params.multi_items())
@@ -161,76 +171,76 @@ class Fhir:
     async def search(self, request: Request) -> HttpReply:
         kind = request.path_params["type"]
         require(self.interface, kind, "search-type")
-        pages = await self._pages(await self._enquiry(request, kind, "s"))
+        pages = await self._pages(await self._authenticate(request, kind, "s"))
         if CURSOR in request.query_params:
             return await pages.next_page(request.query_params[CURSOR])
         form = await _form(request)
-        pages.enquiry.trail.request += f"\n\n{urlencode(form)}" if form else ""
+        pages.query.trail.request += f"\n\n{urlencode(form)}" if form else ""
         given = [*request.query_params.multi_items(), *form]
         return await pages.search(kind, given, is_strict=preference(request, "handling") != "lenient")
 
     async def everything(self, request: Request) -> HttpReply:
         """Return a patient's whole chart, as far as the reader may see it."""
-        pages = await self._pages(await self._enquiry(request, "Patient", "r"))
+        pages = await self._pages(await self._authenticate(request, "Patient", "r"))
         if CURSOR in request.query_params:
             return await pages.next_page(request.query_params[CURSOR])
         return await pages.everything(request.path_params["id"], request.query_params.multi_items())
 
     async def docref(self, request: Request) -> HttpReply:
         """Return a patient's documents. A POST brings its arguments in a Parameters resource."""
-        pages = await self._pages(await self._enquiry(request, "DocumentReference", "s"))
+        pages = await self._pages(await self._authenticate(request, "DocumentReference", "s"))
         posted = _arguments(await body_of(request, _FORM_BYTES_MAX)) if request.method == "POST" else []
         return await pages.docref([*request.query_params.multi_items(), *posted])
 
-    async def _pages(self, enquiry: RecordQuery) -> SearchPages:
+    async def _pages(self, query: RecordQuery) -> SearchPages:
         interface = await self._offered()
-        return SearchPages(interface, self.directory, self.records, self.writer, self.cursors, self.orders, enquiry)
+        return SearchPages(interface, self.directory, self.records, self.writer, self.cursors, self.orders, query)
 
     async def accounting(self, request: Request) -> HttpReply:
         """Return a document that lists who has accessed a patient's records."""
-        enquiry, patient = await self._enquiry(request, "AuditEvent", "s"), request.path_params["id"]
-        pid = await whose(self.directory, enquiry, patient)
-        ours = LedgerRecords(self.directory.office, self.directory.ledger)
-        return HttpReply(await ours.accounting(enquiry, pid, await self.directory.chart(pid)), media_type="text/html")
+        query, patient = await self._authenticate(request, "AuditEvent", "s"), request.path_params["id"]
+        pid = await whose(self.directory, query, patient)
+        ours = LedgerRecords(self.directory.custodian, self.directory.ledger)
+        return HttpReply(await ours.accounting(query, pid, await self.directory.chart(pid)), media_type="text/html")
 
-    async def _enquiry(self, request: Request, kind: str | None, deed: Deed) -> RecordQuery:
+    async def _authenticate(self, request: Request, kind: str | None, permission: Permission) -> RecordQuery:
         """Authenticate the caller and check the scope. Raises NO_TOKEN, BAD_TOKEN or NO_SCOPE."""
         now_ms = int(self.now_s() * 1000)
         caller: Bearer = request.scope.get(VERIFIED_CALLER) or await self.provider.caller(
             request.headers.get("authorization")
         )
-        _require_scope(caller, kind, deed)
+        _require_scope(caller, kind, permission)
         reader = None if caller.is_patient else await self._reader(caller)
         if not caller.is_patient:
             caller = caller.within(
-                self.role_limits.remit(caller.subject, () if reader is None else reader.roles, now_ms)
+                self.role_limits.for_reader(caller.subject, () if reader is None else reader.roles, now_ms)
             )
-            _require_scope(caller, kind, deed)
+            _require_scope(caller, kind, permission)
         purpose, reason = request.headers.get("purpose-of-use"), _header_text(request, "break-glass-reason")
         trail = self._trail(request, caller, reader)
-        return RecordQuery(caller, purpose, now_ms, reason, trail=trail, may_lease=deed in ("r", "s"))
+        return RecordQuery(caller, purpose, now_ms, reason, trail=trail, may_lease=permission in ("r", "s"))
 
     def _trail(self, request: Request, caller: Bearer, reader: Reader | None) -> Trail:
         if self.details is None:
             return Trail()
         who = Requestor(
-            organisation=Bytes16(self.directory.office.organisation),
+            organisation=Bytes16(self.directory.custodian.organisation),
             did=None if reader is None else Bytes16(reader.did),
             issuer=cut(caller.issuer),
             subject=cut(caller.subject),
             application=cut(caller.application or request.headers.get("user-agent", ""), _APPLICATION_MAX),
             address="" if request.client is None else request.client.host,
         )
-        query = request.scope["query_string"].decode(errors="replace")
-        sent = f"{request.method} {request.scope['path']}{'?' if query else ''}{query}"
+        parameters = request.scope["query_string"].decode(errors="replace")
+        sent = f"{request.method} {request.scope['path']}{'?' if parameters else ''}{parameters}"
         return Trail(Origin(self.details, self.now_s, self.base, who), sent)
 
     async def _reader(self, caller: Bearer) -> Reader | None:
         """Return who the caller is on the chain. Somebody who is not on the staff list is refused later."""
         try:
             return (await self.directory.member(caller)).reader
-        except Ended as ended:
-            if ended.fault is not NOT_ENROLLED:
+        except RequestError as failure:
+            if failure.fault is not NOT_ENROLLED:
                 raise
             return None
 
@@ -244,9 +254,9 @@ def _header_text(request: Request, name: str) -> str | None:
         return text
 
 
-def _require_scope(caller: Bearer, kind: str | None, deed: Deed) -> None:
-    if kind is not None and not caller.scopes.cover(kind, deed):
-        raise Ended(NO_SCOPE)
+def _require_scope(caller: Bearer, kind: str | None, permission: Permission) -> None:
+    if kind is not None and not caller.scopes.cover(kind, permission):
+        raise RequestError(NO_SCOPE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -256,9 +266,9 @@ class Elsewhere:
     name: str
     fhir: Fhir
 
-    def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
+    def routes(self, path: str, middleware: Middleware, authenticate: Authenticate) -> list[Route]:
         """Return the routes for that organisation."""
-        return self.fhir.routes(f"{path}/at/{self.name}", door)
+        return self.fhir.routes(f"{path}/at/{self.name}", middleware)
 
 
 async def _form(request: Request) -> list[tuple[str, str]]:
@@ -267,12 +277,12 @@ async def _form(request: Request) -> list[tuple[str, str]]:
 
 
 def _arguments(data: bytes) -> list[tuple[str, str]]:
-    """Return the arguments in a Parameters resource, written as they would be in a URL. Raises Ended."""
+    """Return the arguments in a Parameters resource, written as they would be in a URL. Raises RequestError."""
     found = []
     for one in values_at(parsed(data, "Parameters").resource, ["parameter"]):
         values = [value for name, value in one.items() if name.startswith("value")] if isinstance(one, dict) else []
         if len(values) != 1:
-            raise Ended(MALFORMED)
+            raise RequestError(MALFORMED)
         for value in [*values_at(values[0], ["coding"])] or values:
             if isinstance(value, dict):
                 token = "|".join(str(value[part]) for part in ("system", "code") if part in value)
@@ -280,6 +290,6 @@ def _arguments(data: bytes) -> list[tuple[str, str]]:
             else:
                 text = str(value).lower() if isinstance(value, bool) else value
             if not text:
-                raise Ended(MALFORMED)
+                raise RequestError(MALFORMED)
             found.append((str(one.get("name")), str(text)))
     return found

@@ -14,15 +14,15 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.api.middleware import Gate, Handler, HttpReply
+from p2pledger.gateway.api.middleware import Handler, HttpReply, Middleware
 from p2pledger.gateway.api.responses.bundles import Writer
-from p2pledger.gateway.api.write import Enquire, body_of
+from p2pledger.gateway.api.write import Authenticate, body_of
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NO_SCOPE
 from p2pledger.gateway.operations.subscription_sender import SubscriptionSender
 from p2pledger.gateway.operations.subscription_store import Subscription
 from p2pledger.gateway.requests import unsupported
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
 
@@ -39,31 +39,31 @@ class SubscriptionHandler:
     subscription_sender: SubscriptionSender
     writer: Writer
 
-    def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
+    def routes(self, path: str, middleware: Middleware, authenticate: Authenticate) -> list[Route]:
         """Beside those of the records."""
 
         async def create(request: Request) -> HttpReply:
-            enquiry = await enquire(request, "Subscription", "c")
-            made = await self._made(enquiry, await body_of(request, _BYTES_MAX))
+            query = await authenticate(request, "Subscription", "c")
+            made = await self._made(query, await body_of(request, _BYTES_MAX))
             where = {"Location": self.writer.url(("Subscription", made.id))}
             return HttpReply(self.writer.resource(_item(made)), where, status=201)
 
         async def read(request: Request) -> HttpReply:
             found = self.subscription_sender.folder.get(
-                await enquire(request, "Subscription", "r"), request.path_params["id"]
+                await authenticate(request, "Subscription", "r"), request.path_params["id"]
             )
             return HttpReply(self.writer.resource(_item(found)))
 
         async def search(request: Request) -> HttpReply:
-            enquiry = await enquire(request, "Subscription", "s")
+            query = await authenticate(request, "Subscription", "s")
             for name in request.query_params.keys() - {"_format", "_pretty", "_total"}:
                 raise unsupported(name)
-            own = [_item(one) for one in self.subscription_sender.folder.all() if one.is_of(enquiry)]
+            own = [_item(one) for one in self.subscription_sender.folder.all() if one.is_of(query)]
             return HttpReply(self.writer.searchset(own, len(own), self.writer.url(("Subscription",)), None))
 
         async def delete(request: Request) -> HttpReply:
             found = self.subscription_sender.folder.get(
-                await enquire(request, "Subscription", "d"), request.path_params["id"]
+                await authenticate(request, "Subscription", "d"), request.path_params["id"]
             )
             await self.subscription_sender.folder.delete(found.id)
             return HttpReply(b"", status=204)
@@ -75,24 +75,24 @@ class SubscriptionHandler:
             ("GET", "/Subscription/{id}", read),
             ("DELETE", "/Subscription/{id}", delete),
         ]
-        return [Route(path + at, door.to(handler, at), methods=[method]) for method, at, handler in handlers]
+        return [Route(path + at, middleware.wrap(handler, at), methods=[method]) for method, at, handler in handlers]
 
-    async def _made(self, enquiry: RecordQuery, data: bytes) -> Subscription:
-        """What has happened before is no news. Raises Ended, DENIED for who may not see what it is about."""
-        wanted = self._wanted(enquiry, data)
-        if not enquiry.caller.scopes.cover(wanted.type, "s"):
-            raise Ended(NO_SCOPE)
+    async def _made(self, query: RecordQuery, data: bytes) -> Subscription:
+        """What has happened before is no news. Raises RequestError, DENIED for who may not see what it is about."""
+        wanted = self._wanted(query, data)
+        if not query.caller.scopes.cover(wanted.type, "s"):
+            raise RequestError(NO_SCOPE)
         made = replace(wanted, told=await self.subscription_sender.news(wanted))
         await self.subscription_sender.folder.add(made)
         return made
 
-    def _wanted(self, enquiry: RecordQuery, data: bytes) -> Subscription:
+    def _wanted(self, query: RecordQuery, data: bytes) -> Subscription:
         try:
             given = read_json(data.decode(), "a Subscription")
         except (UnicodeDecodeError, InvalidInput) as error:
-            raise Ended(_NONE) from error
+            raise RequestError(_NONE) from error
         if not isinstance(given, dict) or given.get("resourceType") != "Subscription":
-            raise Ended(_NONE)
+            raise RequestError(_NONE)
         channel = given.get("channel")
         if not isinstance(channel, dict) or channel.get("type") != "rest-hook":
             raise _refusal("channel.type", "Only the channel type rest-hook is supported.")
@@ -101,15 +101,15 @@ class SubscriptionHandler:
         if "end" in given:
             raise _refusal("end", "A subscription lasts until it is deleted.")
         criteria, endpoint = _CRITERIA.fullmatch(str(given.get("criteria"))), str(channel.get("endpoint"))
-        if criteria is None or not enquiry.is_about(criteria[2]):
+        if criteria is None or not query.is_about(criteria[2]):
             raise _refusal("criteria", "The criteria must be AuditEvent?patient=ID or Consent?patient=ID.")
         if len(endpoint) > _TEXT_MAX or not self.subscription_sender.may_reach(endpoint):
             raise _refusal("channel.endpoint", "The gateway's settings do not allow this host.")
-        return _subscription(enquiry, criteria, endpoint, str(given.get("reason", ""))[:_TEXT_MAX])
+        return _subscription(query, criteria, endpoint, str(given.get("reason", ""))[:_TEXT_MAX])
 
 
-def _subscription(enquiry: RecordQuery, criteria: re.Match[str], endpoint: str, reason: str) -> Subscription:
-    caller = enquiry.caller
+def _subscription(query: RecordQuery, criteria: re.Match[str], endpoint: str, reason: str) -> Subscription:
+    caller = query.caller
     return Subscription(
         id=token_hex(16),
         issuer=caller.issuer,
@@ -127,5 +127,5 @@ def _item(one: Subscription) -> ExtractedResource:
     return ExtractedResource(0, json.dumps(resource, ensure_ascii=False).encode(), resource)
 
 
-def _refusal(element: str, text: str) -> Ended:
-    return Ended(Fault(422, "not-supported", text, element=f"Subscription.{element}"))
+def _refusal(element: str, text: str) -> RequestError:
+    return RequestError(Fault(422, "not-supported", text, element=f"Subscription.{element}"))

@@ -14,7 +14,7 @@ from starlette.routing import Route
 
 from p2pledger.fhir.pcf import BYTES_MAX
 from p2pledger.gateway.api.batch import Batches
-from p2pledger.gateway.api.middleware import Gate, Handler, HttpReply
+from p2pledger.gateway.api.middleware import Handler, HttpReply, Middleware
 from p2pledger.gateway.api.responses.bundles import Writer
 from p2pledger.gateway.disclosure.query import RecordQuery, RecordReading
 from p2pledger.gateway.errors import NO_METHOD
@@ -24,8 +24,8 @@ from p2pledger.gateway.requests import name_in, require, unsupported
 from p2pledger.gateway.writes.overlay import RESOURCE_BYTES_MAX, OverlayWriting, Stored
 from p2pledger.gateway.writes.sent_bundles import NO_CONDITIONS, SentBundle, kind_of
 from p2pledger.gateway.writes.vault import VaultWriting
-from p2pledger.http.auth.scopes import Deed
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.auth.scopes import Permission
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.memory import hold
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.primitives.json_text import read_members
@@ -38,14 +38,14 @@ _STORED = json.dumps(
         "issue": [{"severity": "information", "code": "informational", "details": {"text": "The record is stored."}}],
     }
 ).encode()
-Enquire = Callable[[Request, str | None, Deed], Awaitable[RecordQuery]]
-"""Authenticates a request and checks its scope; without a type, each record's scope is checked later. Raises Ended."""
+Authenticate = Callable[[Request, str | None, Permission], Awaitable[RecordQuery]]
+"""Authenticates a request and checks its scope. Without a type, the scope is checked later, for each record."""
 
 
 class Routed(Protocol):
     """A part of the interface that has routes of its own."""
 
-    def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
+    def routes(self, path: str, middleware: Middleware, authenticate: Authenticate) -> list[Route]:
         """Return the routes below a path."""
 
 
@@ -56,16 +56,16 @@ class ReadOnly:
         """Return the interface unchanged."""
         return interface
 
-    async def create(self, enquiry: RecordQuery, resource_type: str, data: bytes) -> Stored:
-        raise Ended(NO_METHOD)
+    async def create(self, query: RecordQuery, resource_type: str, data: bytes) -> Stored:
+        raise RequestError(NO_METHOD)
 
     async def update(
-        self, enquiry: RecordQuery, resource_type: str, identifier: str, data: bytes, match: str | None
+        self, query: RecordQuery, resource_type: str, identifier: str, data: bytes, match: str | None
     ) -> Stored:
-        raise Ended(NO_METHOD)
+        raise RequestError(NO_METHOD)
 
-    async def transact(self, enquiry: RecordQuery, data: bytes) -> bytes:
-        raise Ended(NO_METHOD)
+    async def transact(self, query: RecordQuery, data: bytes) -> bytes:
+        raise RequestError(NO_METHOD)
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,14 +73,14 @@ class Writing:
     """Handles the requests that change something."""
 
     interface: Interface
-    enquire: Enquire
+    authenticate: Authenticate
     consents: ConsentHandler
     writer: Writer
     records: OverlayWriting | VaultWriting | ReadOnly
     batches: Batches
     reading: RecordReading
 
-    def routes(self, path: str, door: Gate) -> list[Route]:
+    def routes(self, path: str, middleware: Middleware) -> list[Route]:
         """Return the routes below a path."""
         handlers: list[tuple[str, str, Handler]] = [
             ("GET", "/Consent/{id}/$draft", self.draft),
@@ -92,16 +92,19 @@ class Writing:
         ]
         if path:
             handlers.append(("POST", "", self.transact))
-        return [Route(path + where, door.to(handler, where), methods=[method]) for method, where, handler in handlers]
+        return [
+            Route(path + where, middleware.wrap(handler, where), methods=[method])
+            for method, where, handler in handlers
+        ]
 
     async def consent(self, request: Request) -> HttpReply:
-        enquiry = await self.enquire(request, "Consent", "r")
-        return HttpReply(self.writer.resource(await self.consents.read(enquiry, request.path_params["id"])))
+        query = await self.authenticate(request, "Consent", "r")
+        return HttpReply(self.writer.resource(await self.consents.read(query, request.path_params["id"])))
 
     async def draft(self, request: Request) -> HttpReply:
         """Return a proposed consent as a draft for `p2pledger tx sign`."""
-        enquiry = await self.enquire(request, "Consent", "r")
-        text = await self.consents.draft(enquiry, request.path_params["id"])
+        query = await self.authenticate(request, "Consent", "r")
+        text = await self.consents.draft(query, request.path_params["id"])
         return HttpReply(text.encode(), media_type="application/json")
 
     async def create(self, request: Request) -> HttpReply:
@@ -110,19 +113,19 @@ class Writing:
         _refuse_headers(request, "If-None-Match", "If-Unmodified-Since", *(["If-None-Exist"] * (kind == "Consent")))
         if kind == "Consent":
             return await self._proposed(request, None)
-        enquiry = await self.enquire(request, kind, "c")
-        data, query = await body_of(request, RESOURCE_BYTES_MAX), request.headers.get("if-none-exist")
-        if query is None:
-            stored = await self.records.create(enquiry, kind, data)
+        query = await self.authenticate(request, kind, "c")
+        data, condition = await body_of(request, RESOURCE_BYTES_MAX), request.headers.get("if-none-exist")
+        if condition is None:
+            stored = await self.records.create(query, kind, data)
         elif isinstance(self.records, OverlayWriting):
-            stored = await self.records.create_unless_exists(enquiry, kind, data, query)
+            stored = await self.records.create_unless_exists(query, kind, data, condition)
         else:
-            raise Ended(NO_CONDITIONS)
+            raise RequestError(NO_CONDITIONS)
         where = {} if stored.identifier is None else {"Location": self.writer.url((kind, stored.identifier))}
-        body = await self._preferred(request, enquiry, kind, data, stored)
+        body = await self._preferred(request, query, kind, data, stored)
         return HttpReply(body, {**where, **_tag(stored)}, status=201 if stored.is_new else 200)
 
-    async def _preferred(self, request: Request, enquiry: RecordQuery, kind: str, sent: bytes, stored: Stored) -> bytes:
+    async def _preferred(self, request: Request, query: RecordQuery, kind: str, sent: bytes, stored: Stored) -> bytes:
         """Return the body that `Prefer: return=` asks for.
 
         A representation is an ordinary, logged read. Client libraries expect a resource without asking for one, and
@@ -131,21 +134,21 @@ class Writing:
         wanted = preference(request, "return")
         if wanted in ("minimal", "operationoutcome") or stored.identifier is None:
             return _STORED if wanted == "operationoutcome" else b""
-        if (wanted == "representation" or not stored.is_new) and enquiry.caller.scopes.cover(kind, "r"):
+        if (wanted == "representation" or not stored.is_new) and query.caller.scopes.cover(kind, "r"):
             # The record is stored, so a read that fails or is slow must not make the client send it again.
-            with suppress(Ended, P2PLedgerError), trio.move_on_after(_READ_BACK_S):
-                item = (await self.reading.read(enquiry, kind, stored.identifier)).items[0]
-                await enquiry.trail.shown("read", [item])
+            with suppress(RequestError, P2PLedgerError), trio.move_on_after(_READ_BACK_S):
+                item = (await self.reading.read(query, kind, stored.identifier)).items[0]
+                await query.trail.shown("read", [item])
                 return self.writer.resource(item)
         return _as_sent(sent, stored) if stored.is_new and wanted != "representation" else b""
 
     async def transact(self, request: Request) -> HttpReply:
         """Carry out a transaction as a whole, or a batch request by request."""
-        enquiry = await self.enquire(request, None, "c")
+        query = await self.authenticate(request, None, "c")
         data = await body_of(request, RESOURCE_BYTES_MAX)
         if kind_of(data) == "batch":
             return HttpReply(await self.batches.answer(request, SentBundle.parse(data).entry))
-        return HttpReply(await self.records.transact(enquiry, data))
+        return HttpReply(await self.records.transact(query, data))
 
     async def update(self, request: Request) -> HttpReply:
         kind, identifier = request.path_params["type"], name_in(request.path_params["id"])
@@ -153,23 +156,23 @@ class Writing:
         _refuse_headers(request, "If-None-Match", "If-Unmodified-Since", "If-None-Exist")
         if kind == "Consent":
             return await self._proposed(request, identifier)
-        enquiry, match = await self.enquire(request, kind, "u"), request.headers.get("if-match")
+        query, match = await self.authenticate(request, kind, "u"), request.headers.get("if-match")
         data = await body_of(request, RESOURCE_BYTES_MAX)
-        stored = await self.records.update(enquiry, kind, identifier, data, match)
-        body = await self._preferred(request, enquiry, kind, data, replace(stored, identifier=identifier))
+        stored = await self.records.update(query, kind, identifier, data, match)
+        body = await self._preferred(request, query, kind, data, replace(stored, identifier=identifier))
         if stored.is_created_by_put:
             return HttpReply(body, {"Location": self.writer.url((kind, identifier)), **_tag(stored)}, status=201)
         return HttpReply(body, _tag(stored))
 
     async def delete(self, request: Request) -> HttpReply:
         require(self.interface, request.path_params["type"], "delete")
-        await self.consents.end(await self.enquire(request, "Consent", "d"), request.path_params["id"])
+        await self.consents.end(await self.authenticate(request, "Consent", "d"), request.path_params["id"])
         return HttpReply(waits(), status=202)
 
     async def _proposed(self, request: Request, replaced: str | None) -> HttpReply:
         """Propose a consent. A changed consent gets a new id, because what was signed must not change."""
-        enquiry = await self.enquire(request, "Consent", "c" if replaced is None else "u")
-        made = await self.consents.propose(enquiry, await body_of(request, BYTES_MAX), replaced)
+        query = await self.authenticate(request, "Consent", "c" if replaced is None else "u")
+        made = await self.consents.propose(query, await body_of(request, BYTES_MAX), replaced)
         if made is None:
             return HttpReply(waits(), status=202)
         where = self.writer.url(("Consent", str(made.resource["id"])))
@@ -206,11 +209,11 @@ def _tag(stored: Stored) -> dict[str, str]:
 
 
 async def body_of(request: Request, most: int) -> bytes:
-    """Read the request body. Raises Ended if it is longer than `most` bytes, or if `hold` does."""
+    """Read the request body. Raises RequestError if it is longer than `most` bytes, or if `hold` does."""
     body = bytearray()
     async for chunk in request.stream():
         hold(len(chunk))
         body += chunk
         if len(body) > most:
-            raise Ended(_TOO_LONG)
+            raise RequestError(_TOO_LONG)
     return bytes(body)

@@ -12,7 +12,7 @@ from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.people.member_directory import Practitioner
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.http.auth.tokens import FRESH_S
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 
 _REASON_MAX = 1_000
 _BREAKABLE = Fault(
@@ -30,10 +30,10 @@ _NO_FACTOR = Fault(
 )
 
 
-def refusal(enquiry: RecordQuery, member: Practitioner | None) -> Ended:
+def refusal(query: RecordQuery, member: Practitioner | None) -> RequestError:
     """For who may see nothing of a patient."""
-    may_break = member is not None and member.reader.may_break_glass and enquiry.named_purpose != "BTG"
-    return Ended(_BREAKABLE if may_break else DENIED)
+    may_break = member is not None and member.reader.may_break_glass and query.named_purpose != "BTG"
+    return RequestError(_BREAKABLE if may_break else DENIED)
 
 
 def is_refusal(fault: Fault) -> bool:
@@ -41,22 +41,22 @@ def is_refusal(fault: Fault) -> bool:
     return fault in (DENIED, _BREAKABLE)
 
 
-def requester(enquiry: RecordQuery, member: Practitioner, directory: PeopleDirectory, for_ms: int) -> Requester:
-    """Who asks the chain, with a colleague where the glass is to be broken. Raises Ended."""
-    if enquiry.named_purpose != "BTG" or not member.reader.may_break_glass:
-        return enquiry.requester(member, for_ms)
-    if not enquiry.reason or len(enquiry.reason) > _REASON_MAX:
-        raise Ended(_NO_REASON)
-    shown_s = enquiry.caller.second_factor_s
-    if shown_s is None or enquiry.now_ms / 1000 - shown_s > FRESH_S:
-        raise Ended(_NO_FACTOR)
+def requester_for(query: RecordQuery, member: Practitioner, directory: PeopleDirectory, for_ms: int) -> Requester:
+    """Who asks the chain, with a colleague where the glass is to be broken. Raises RequestError."""
+    if query.named_purpose != "BTG" or not member.reader.may_break_glass:
+        return query.as_requester(member, for_ms)
+    if not query.reason or len(query.reason) > _REASON_MAX:
+        raise RequestError(_NO_REASON)
+    shown_s = query.caller.second_factor_s
+    if shown_s is None or query.now_ms / 1000 - shown_s > FRESH_S:
+        raise RequestError(_NO_FACTOR)
     return Requester(
-        member.persona,
+        member.keys,
         replace(member.reader, has_second_factor=True),
         "BTG",
-        enquiry.ends_ms(for_ms),
-        enquiry.reason.encode(),
-        directory.colleague(enquiry.caller.subject),
+        query.ends_ms(for_ms),
+        query.reason.encode(),
+        directory.colleague(query.caller.subject),
         is_waiting=member.is_waiting,
-        caller=enquiry.caller,
+        caller=query.caller,
     )

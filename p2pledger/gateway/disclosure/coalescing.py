@@ -20,8 +20,8 @@ SHARE_S = 0.03
 _Key = tuple[bytes, str, bytes | None, bytes]
 
 
-def _key(asker: Requester, pid: bytes) -> _Key:
-    return asker.persona.account, asker.purpose, asker.reason, pid
+def _key(requester: Requester, pid: bytes) -> _Key:
+    return requester.keys.account, requester.purpose, requester.reason, pid
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,9 +54,9 @@ class SharedAccesses:
         self._rounds: dict[_Key, _Round] = {}
 
     @contextmanager
-    def coming(self, asker: Requester, pid: bytes) -> Iterator[None]:
+    def coming(self, requester: Requester, pid: bytes) -> Iterator[None]:
         """While somebody finds out what to ask for; `on` follows."""
-        key = _key(asker, pid)
+        key = _key(requester, pid)
         self._coming[key] += 1
         try:
             yield
@@ -66,15 +66,15 @@ class SharedAccesses:
                 del self._coming[key]
                 self._here.pop(key, trio.Event()).set()
 
-    async def on(self, asker: Requester, chart: Chart, asked: Asked, *, may_wait: bool = True) -> AccessOutcome:
+    async def on(self, requester: Requester, chart: Chart, asked: Asked, *, may_wait: bool = True) -> AccessOutcome:
         """Which of these records the chain allows, by their places. Raises what `Decisions.on` does."""
         if not may_wait:
-            return await self._decisions.on(asker, asked.requests, may_wait=False)
-        key = _key(asker, asked.index.pid)
+            return await self._decisions.on(requester, asked.requests, may_wait=False)
+        key = _key(requester, asked.index.pid)
         found = self._rounds.get(key)
         if found is None:
             found = self._rounds[key] = _Round(list(asked.index.entries))
-            await self._decide(key, found, asker, chart, asked)
+            await self._decide(key, found, requester, chart, asked)
             first = 0
         else:
             first = len(found.entries)
@@ -83,12 +83,12 @@ class SharedAccesses:
         if found.failure is not None:
             raise found.failure
         if found.outcome is None:  # whoever has asked for all of us was cancelled
-            return await self.on(asker, chart, asked)
+            return await self.on(requester, chart, asked)
         own = range(first, first + len(asked.index.entries))
         places = frozenset(place - first for place in found.outcome.places if place in own)
         return replace(found.outcome, places=places)
 
-    async def _decide(self, key: _Key, found: _Round, asker: Requester, chart: Chart, asked: Asked) -> None:
+    async def _decide(self, key: _Key, found: _Round, requester: Requester, chart: Chart, asked: Asked) -> None:
         """For whoever has come by then."""
         try:
             if key in self._coming:
@@ -98,8 +98,8 @@ class SharedAccesses:
             requests = asked.requests
             if len(found.entries) > len(asked.index.entries):
                 index = ChartIndex(asked.index.pid, asked.index.custodian, tuple(found.entries))
-                requests = await trio.to_thread.run_sync(chart.plan, asker, index)
-            found.outcome = await self._decisions.on(asker, requests)
+                requests = await trio.to_thread.run_sync(chart.plan, requester, index)
+            found.outcome = await self._decisions.on(requester, requests)
         except Exception as error:
             found.failure = error
         finally:

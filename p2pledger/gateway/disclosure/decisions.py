@@ -28,7 +28,7 @@ from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.precheck.chart import Request
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent.contracts import AccessRequest, sign_pop
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.network.api import AccountReply, GetAccount
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId, Nonce
@@ -73,36 +73,36 @@ class Decisions:
         self.is_degraded = False
         """The chain did not decide in time, and journalled accesses still wait for it."""
 
-    async def on(self, asker: Requester, requests: Sequence[Request], *, may_wait: bool = True) -> AccessOutcome:
+    async def on(self, requester: Requester, requests: Sequence[Request], *, may_wait: bool = True) -> AccessOutcome:
         """Have the chain decide all these requests in one block. Raise NO_LEDGER or Rejected.
 
         With `may_wait`, journalling them is enough if there is no quorum. That is for records that this organisation
         holds unencrypted.
         """
-        ledger = self._ledgers.of(asker.persona.signing)
+        ledger = self._ledgers.of(requester.keys.signing)
         if self.is_degraded and may_wait:
             await self._catch_up(ledger)
-        is_outage = self.is_degraded or asker.is_waiting or any(one.is_early for one in requests)
+        is_outage = self.is_degraded or requester.is_waiting or any(one.is_early for one in requests)
         if is_outage:
-            requests = [await _without_quorum(one, asker) for one in requests]
-            requests = [_shown_in_outage(one, asker, ledger) if one.is_foreseen else one for one in requests]
-        signed = await self._signed(ledger, asker, requests)
+            requests = [await _without_quorum(one, requester) for one in requests]
+            requests = [_shown_in_outage(one, requester, ledger) if one.should_allow else one for one in requests]
+        signed = await self._signed(ledger, requester, requests)
         if not is_outage:
             outcomes = await self._send(ledger, signed)
             if any(isinstance(outcome, Rejected) and outcome.code is Code.E_NONCE for outcome in outcomes):
                 self._collided(ledger)
-                signed = await self._signed(ledger, asker, requests)
+                signed = await self._signed(ledger, requester, requests)
                 outcomes = await self._send(ledger, signed)
             if not any(isinstance(outcome, Unavailable) for outcome in outcomes):
                 self._caught_up.clear()
                 return _outcome(requests, [self._is_allowed(outcome) for outcome in outcomes])
             self.is_degraded = True
             _log.warning("decisions_missing")
-            requests = [await _without_quorum(one, asker) for one in requests]
+            requests = [await _without_quorum(one, requester) for one in requests]
         if not may_wait:
-            raise Ended(NO_LEDGER)
-        await self._keep(asker, signed, requests)
-        return _outcome(requests, [request.is_foreseen for request in requests], is_journalled=True)
+            raise RequestError(NO_LEDGER)
+        await self._keep(requester, signed, requests)
+        return _outcome(requests, [request.should_allow for request in requests], is_journalled=True)
 
     async def _send(self, ledger: LedgerClient, signed: Sequence[bytes]) -> list[Outcome]:
         """Submit transactions, and return outcomes that either come from our own node or are proven."""
@@ -125,29 +125,29 @@ class Decisions:
                 pass
         self._caught_up.add(ledger.account)
 
-    async def later(self, asker: Requester, requests: Sequence[Request]) -> None:
+    async def later(self, requester: Requester, requests: Sequence[Request]) -> None:
         """Have denials written down after the answer, which looks like that about nothing: it must not wait for them.
 
         They are in the journal when this returns; without any node, which would say how to number them, they are not.
         Equal ones are written down once a minute: a program that follows all links of a chart would soon be shut out.
         """
-        await self._defer(asker, [one for one in requests if self._is_new(asker, one.operation)])
+        await self._defer(requester, [one for one in requests if self._is_new(requester, one.operation)])
 
-    async def journal(self, asker: Requester, request: Request, nonce: Nonce | None = None) -> None:
+    async def journal(self, requester: Requester, request: Request, nonce: Nonce | None = None) -> None:
         """Sign a request, by default with the next nonce, and journal it without waiting. Raises NO_LEDGER."""
-        ledger = self._ledgers.of(asker.persona.signing)
+        ledger = self._ledgers.of(requester.keys.signing)
         if nonce is None:
-            await self._keep(asker, await self._signed(ledger, asker, [request]), [request])
+            await self._keep(requester, await self._signed(ledger, requester, [request]), [request])
         else:
-            await self._keep(asker, [await _sign_with(nonce, ledger, asker, request)], [request])
+            await self._keep(requester, [await _sign_with(nonce, ledger, requester, request)], [request])
 
     async def renumber(self, transaction: Transaction) -> bool:
         """Put a denial whose nonce another gateway has used into the journal again; whether it was one."""
         if transaction.id not in self._deferred:
             return False
-        asker, request = self._deferred.pop(transaction.id)
-        self._collided(self._ledgers.of(asker.persona.signing))
-        await self._defer(asker, [request])
+        requester, request = self._deferred.pop(transaction.id)
+        self._collided(self._ledgers.of(requester.keys.signing))
+        await self._defer(requester, [request])
         return True
 
     def _collided(self, ledger: LedgerClient) -> None:
@@ -155,39 +155,41 @@ class Decisions:
         ledger.collided()
         self._resumed.discard(ledger.account)
 
-    async def _defer(self, asker: Requester, denials: Sequence[Request]) -> None:
+    async def _defer(self, requester: Requester, denials: Sequence[Request]) -> None:
         try:
-            signed = await self._signed(self._ledgers.of(asker.persona.signing), asker, denials)
-            self._deferred.update((parse(data).id, (asker, one)) for data, one in zip(signed, denials, strict=True))
+            signed = await self._signed(self._ledgers.of(requester.keys.signing), requester, denials)
+            self._deferred.update((parse(data).id, (requester, one)) for data, one in zip(signed, denials, strict=True))
             while len(self._deferred) > _DEFERRED_MAX:
                 self._deferred.popitem(last=False)
-            await self._keep(asker, signed, denials)
-        except Ended:
+            await self._keep(requester, signed, denials)
+        except RequestError:
             _log.warning("denials_not_logged", requests=len(denials))
 
-    def _is_new(self, asker: Requester, operation: AccessRequest) -> bool:
+    def _is_new(self, requester: Requester, operation: AccessRequest) -> bool:
         """Whether such a denial was not written down within the last minute."""
         now_s, about = trio.current_time(), (operation.pid, operation.compartments, operation.labels)
         while self._denied and next(iter(self._denied.values())) <= now_s:
             self._denied.popitem(last=False)
-        name = (asker.persona.account, asker.purpose, about)
+        name = (requester.keys.account, requester.purpose, about)
         is_new = name not in self._denied
         self._denied.setdefault(name, now_s + _DENIED_S)
         return is_new
 
-    async def _keep(self, asker: Requester, signed: Sequence[bytes], requests: Sequence[Request]) -> None:
+    async def _keep(self, requester: Requester, signed: Sequence[bytes], requests: Sequence[Request]) -> None:
         try:
-            if asker.caller is not None and signed:
-                reader = JournalledReader(asker.caller.issuer, asker.caller.subject, asker.caller.is_service)
-                await trio.to_thread.run_sync(self._journal.keep_reader, asker.persona.account, reader)
+            if requester.caller is not None and signed:
+                reader = JournalledReader(
+                    requester.caller.issuer, requester.caller.subject, requester.caller.is_service
+                )
+                await trio.to_thread.run_sync(self._journal.keep_reader, requester.keys.account, reader)
             for data, request in zip(signed, requests, strict=True):
-                await trio.to_thread.run_sync(partial(self._journal.keep, data, is_shown=request.is_foreseen))
+                await trio.to_thread.run_sync(partial(self._journal.keep, data, is_shown=request.should_allow))
                 if not request.is_early:
                     self.sendable.add(parse(data).id)
         except InvalidInput as error:  # a full disk: what cannot be logged is not shown
-            raise Ended(NO_LEDGER) from error
+            raise RequestError(NO_LEDGER) from error
 
-    async def _signed(self, ledger: LedgerClient, asker: Requester, requests: Sequence[Request]) -> list[bytes]:
+    async def _signed(self, ledger: LedgerClient, requester: Requester, requests: Sequence[Request]) -> list[bytes]:
         """Raises NO_LEDGER where nobody says which numbers are free."""
         try:
             if ledger.account not in self._resumed:
@@ -195,9 +197,9 @@ class Decisions:
                 while await ledger.next_nonce() < max(after, _AFTER_REGISTRATION):
                     pass
                 self._resumed.add(ledger.account)
-            return [await _sign(ledger, asker, request) for request in requests]
+            return [await _sign(ledger, requester, request) for request in requests]
         except Unavailable as error:
-            raise Ended(NO_LEDGER) from error
+            raise RequestError(NO_LEDGER) from error
 
     def _is_allowed(self, outcome: Outcome) -> bool:
         if isinstance(outcome, Rejected | Unavailable):
@@ -205,43 +207,47 @@ class Decisions:
         return outcome.code == Code.OK and decision_of(outcome.executed).is_allowed
 
 
-def with_access_id(request: Request, access_id: bytes, asker: Requester, chain: ChainId) -> Request:
+def with_access_id(request: Request, access_id: bytes, requester: Requester, chain: ChainId) -> Request:
     """Return the same request under another id, with this reader's proof of possession."""
     old = request.operation
-    pop = sign_pop(asker.persona.signing, chain, old.reader_eph_x25519, access_id, old.scope_commit)
+    pop = sign_pop(requester.keys.signing, chain, old.reader_eph_x25519, access_id, old.scope_commit)
     slip = None if request.slip is None else replace(request.slip, access_id=access_id)
     return replace(request, operation=structs.replace(old, access_id=access_id, pop=pop), slip=slip)
 
 
-async def _without_quorum(request: Request, asker: Requester) -> Request:
+async def _without_quorum(request: Request, requester: Requester) -> Request:
     """Have the node judge exactly this request if policies apply. Raise NO_LEDGER if one of them needs the chain."""
-    if request.governed_by is None or not request.is_foreseen:
+    if request.governed_by is None or not request.should_allow:
         return request
-    (check,) = await request.governed_by.check(asker, [request.operation])
+    (check,) = await request.governed_by.check(requester, [request.operation])
     if check.needs_quorum:
-        raise Ended(NO_LEDGER)
-    return replace(request, is_foreseen=check.code == Code.OK)
+        raise RequestError(NO_LEDGER)
+    return replace(request, should_allow=check.code == Code.OK)
 
 
-def _shown_in_outage(request: Request, asker: Requester, ledger: LedgerClient) -> Request:
+def _shown_in_outage(request: Request, requester: Requester, ledger: LedgerClient) -> Request:
     """Make a request say that its records are shown now, so that the log has this whatever the chain decides."""
     access_id = outage_access_id(request.operation.access_id, ledger.time.now_ms())
-    return with_access_id(request, access_id, asker, ledger.founding.chain)
+    return with_access_id(request, access_id, requester, ledger.founding.chain)
 
 
-async def _sign(ledger: LedgerClient, asker: Requester, request: Request) -> bytes:
+async def _sign(ledger: LedgerClient, requester: Requester, request: Request) -> bytes:
     """Sign a request with the reader's next nonce."""
-    if asker.colleague is None:
+    if requester.colleague is None:
         return await ledger.sign(request.operation)
-    return await _sign_with(await ledger.next_nonce(), ledger, asker, request)
+    return await _sign_with(await ledger.next_nonce(), ledger, requester, request)
 
 
-async def _sign_with(nonce: Nonce, ledger: LedgerClient, asker: Requester, request: Request) -> bytes:
+async def _sign_with(nonce: Nonce, ledger: LedgerClient, requester: Requester, request: Request) -> bytes:
     """Sign a request with this nonce, and have the colleague cosign it if there is one."""
-    cosigners = [] if asker.colleague is None else [await asker.colleague.account()]
+    cosigners = [] if requester.colleague is None else [await requester.colleague.account()]
     draft = Draft.new(ledger.founding.chain, ledger.account, nonce, ledger.expiry(), [request.operation], cosigners)
-    draft = draft.signed(asker.persona.signing)
-    return (draft if asker.colleague is None else await asker.colleague.sign(draft, request.slip)).transaction().data
+    draft = draft.signed(requester.keys.signing)
+    return (
+        (draft if requester.colleague is None else await requester.colleague.sign(draft, request.slip))
+        .transaction()
+        .data
+    )
 
 
 def _outcome(requests: Sequence[Request], allowed: Sequence[bool], *, is_journalled: bool = False) -> AccessOutcome:

@@ -45,8 +45,8 @@ class _Batch:
 class DetailQueue:
     """The access details that one gateway has not yet delivered. All methods may raise StoreError."""
 
-    def __init__(self, folder: Path, key: bytes, office: CustodianClient) -> None:
-        self._path, self._box, self._office = folder / FILE, SecretBox(key), office
+    def __init__(self, folder: Path, key: bytes, custodian: CustodianClient) -> None:
+        self._path, self._box, self._custodian = folder / FILE, SecretBox(key), custodian
         self._store: sqlite3.Connection | None = None
         self._store_lock, self._writing, self._sending = Lock(), trio.Lock(), trio.Lock()
         self._next, self._key = _Batch(), key
@@ -83,7 +83,7 @@ class DetailQueue:
         async with self._sending:
             newest, rows = await trio.to_thread.run_sync(lambda: (last := self._newest(), self._oldest(last)))
             while rows:
-                await self._office.keep_details(list(rows.values()))
+                await self._custodian.keep_details(list(rows.values()))
                 await in_a_thread(partial(self._delete, max(rows)))
                 rows = {} if max(rows) == newest else await trio.to_thread.run_sync(self._oldest, newest)
 

@@ -12,7 +12,7 @@ from p2pledger.gateway.search.ranking import Ranking
 from p2pledger.health.consent.evaluator import CLINICAL_ROLES
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 
 T = TypeVar("T")
 _PURPOSES: dict[str, Purpose] = {purpose: purpose for purpose in get_args(Purpose)}
@@ -49,16 +49,16 @@ class RecordQuery:
         """Return whether the token allows requests about this patient."""
         return self.caller.patient in (None, patient)
 
-    def requester(self, member: Practitioner, for_ms: int) -> Requester:
-        """Return who asks the chain and why. Raises Ended for a purpose that is unknown or not allowed."""
-        remit, is_clinical = self.caller.scopes.remit, not CLINICAL_ROLES.isdisjoint(member.reader.roles)
-        unsaid = remit.purposes[0] if remit.purposes else "TREAT" if is_clinical else ""
+    def as_requester(self, member: Practitioner, for_ms: int) -> Requester:
+        """Return who asks the chain and why. Raises RequestError for a purpose that is unknown or not allowed."""
+        role_limits, is_clinical = self.caller.scopes.role_limits, not CLINICAL_ROLES.isdisjoint(member.reader.roles)
+        unsaid = role_limits.purposes[0] if role_limits.purposes else "TREAT" if is_clinical else ""
         purpose = _PURPOSES.get(self.named_purpose or unsaid)
-        if purpose is None or purpose == "BTG" or not remit.serves(purpose):
-            raise Ended(_NO_PURPOSE)
+        if purpose is None or purpose == "BTG" or not role_limits.serves(purpose):
+            raise RequestError(_NO_PURPOSE)
         ends_ms, waits = self.ends_ms(for_ms), member.is_waiting
         return Requester(
-            member.persona, member.reader, purpose, ends_ms, remit=remit, is_waiting=waits, caller=self.caller
+            member.keys, member.reader, purpose, ends_ms, role_limits=role_limits, is_waiting=waits, caller=self.caller
         )
 
 
@@ -136,20 +136,20 @@ class Visible:
 
 
 class RecordReading(Protocol):
-    """A source of records: the upstream server, vaults, or another organisation. All methods raise Ended."""
+    """A source of records: the upstream server, vaults, or another organisation. All methods raise RequestError."""
 
-    async def read(self, enquiry: RecordQuery, *path: str) -> Visible:
+    async def read(self, query: RecordQuery, *path: str) -> Visible:
         """Return a resource, or one version of it."""
 
-    async def history(self, enquiry: RecordQuery, *path: str) -> Visible:
+    async def history(self, query: RecordQuery, *path: str) -> Visible:
         """Return all versions of a resource."""
 
-    async def named(self, enquiry: RecordQuery, identifier: str) -> str | None:
+    async def named(self, query: RecordQuery, identifier: str) -> str | None:
         """Return the id of the patient with this identifier, or None. The reader must not be told which it was."""
 
     async def search(
         self,
-        enquiry: RecordQuery,
+        query: RecordQuery,
         resource_types: Sequence[str],
         patient: str,
         parameters: Sequence[tuple[str, str]],
@@ -158,11 +158,11 @@ class RecordReading(Protocol):
         """Search one patient's records."""
 
     async def across_charts(
-        self, enquiry: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+        self, query: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
     ) -> Visible:
         """Search the records of whichever patients match."""
 
     async def shared(
-        self, enquiry: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+        self, query: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
     ) -> Visible:
         """Search the directory, whose records belong to no patient."""

@@ -33,7 +33,7 @@ class ChartSelection:
     """Before the chain has decided."""
 
     rules: Chart
-    asker: Requester
+    requester: Requester
     index: ChartIndex
     """The records to ask the chain about."""
     items: Sequence[ExtractedResource] = ()
@@ -50,7 +50,7 @@ class ChartSelection:
     @property
     def asked(self) -> Asked:
         """Newly signed requests for the records."""
-        return Asked(self.index, self.rules.plan(self.asker, self.index))
+        return Asked(self.index, self.rules.plan(self.requester, self.index))
 
     def shown(self, decided: Collection[int]) -> list[ExtractedResource]:
         """What may leave, by the numbers that the chain has allowed."""
@@ -85,31 +85,35 @@ class PatientChart:
             return PatientChart(directory, pid, rules, await directory.ordinary(pid, resource_type))
         return PatientChart(directory, pid, rules, await directory.handles.plain_of_type(pid, resource_type), True)
 
-    def is_open_to(self, asker: Requester) -> bool:
+    def is_open_to(self, requester: Requester) -> bool:
         """Whether there may be anything to see; depends on no record."""
-        return self.rules.is_open_to(asker, self.ordinary)
+        return self.rules.is_open_to(requester, self.ordinary)
 
-    async def is_open_by_policies(self, asker: Requester) -> bool:
+    async def is_open_by_policies(self, requester: Requester) -> bool:
         """Like `is_open_to`, but False if policies refuse everything that the consents allow."""
-        return self.is_open_to(asker) and not await self.rules.is_closed_by_policies(asker, self.ordinary)
+        return self.is_open_to(requester) and not await self.rules.is_closed_by_policies(requester, self.ordinary)
 
-    def nothing(self, asker: Requester) -> ChartSelection:
+    def nothing(self, requester: Requester) -> ChartSelection:
         """For an answer without records."""
-        return ChartSelection(self.rules, asker, self.ordinary)
+        return ChartSelection(self.rules, requester, self.ordinary)
 
-    async def select(self, asker: Requester, lookup: LabelLookup, part: Slice) -> ChartSelection:
+    async def select(self, requester: Requester, lookup: LabelLookup, part: Slice) -> ChartSelection:
         """Return a page of the lookup's records that the reader should be allowed to see."""
-        places = await self._candidates(asker, lookup)
+        places = await self._candidates(requester, lookup)
         items, labels = [lookup.items[place] for place in places], await lookup.complete(places)
-        index = await self._index(items, deciding_consents(self.rules, asker), labels)
-        rules = await self.rules.judged(asker, index)
-        foreseen = rules.foresee(asker, index)
-        withheld = [places[number] for number, own in enumerate(labels) if UNRESOLVED in own and number not in foreseen]
+        index = await self._index(items, deciding_consents(self.rules, requester), labels)
+        rules = await self.rules.judged(requester, index)
+        predicted = rules.predict(requester, index)
+        withheld = [
+            places[number] for number, own in enumerate(labels) if UNRESOLVED in own and number not in predicted
+        ]
         # A warning about a record that is hidden whatever it inherits, for example by its class, would reveal it.
-        is_incomplete = lookup.has_failed and bool(await self._allowed_by_own_labels(asker, lookup, withheld))
-        remarks, allowed = (_WITHHELD,) if is_incomplete else (), sorted(foreseen)
+        is_incomplete = lookup.has_failed and bool(await self._allowed_by_own_labels(requester, lookup, withheld))
+        remarks, allowed = (_WITHHELD,) if is_incomplete else (), sorted(predicted)
         if not allowed:
-            return ChartSelection(await rules.judged(asker, self.ordinary), asker, self.ordinary, remarks=remarks)
+            return ChartSelection(
+                await rules.judged(requester, self.ordinary), requester, self.ordinary, remarks=remarks
+            )
         page = part.of(allowed, lambda place: name_of(items[place]))
         asked = page if 0 < len(page) < len(allowed) else allowed  # A bare total is logged as an access to all.
         shown, index = [items[place] for place in asked], index.at(asked)
@@ -118,7 +122,7 @@ class PatientChart:
             index = await self.directory.handles.plain_index(self.pid, shown, self.rules.consents, own)
         order = tuple(name_of(items[place]) for place in allowed)
         on_page = frozenset(range(len(page)))
-        return ChartSelection(rules, asker, index, shown, on_page, len(allowed), remarks, order)
+        return ChartSelection(rules, requester, index, shown, on_page, len(allowed), remarks, order)
 
     async def _index(
         self, items: Sequence[ExtractedResource], consents: Sequence[Consent], labels: Sequence[Sequence[str]]
@@ -128,33 +132,35 @@ class PatientChart:
         await self.directory.handles.prefetch(self.pid)
         return self.directory.handles.draft_index(self.pid, items, consents, labels)
 
-    async def _candidates(self, asker: Requester, lookup: LabelLookup) -> list[int]:
+    async def _candidates(self, requester: Requester, lookup: LabelLookup) -> list[int]:
         """Return the places of the records that their own content does not hide.
 
         Nothing is looked up for the others, so the time that an answer takes does not reveal them.
         """
         sensitive = [place for place, labels in enumerate(lookup.own) if labels != ("N",)]
-        hidden = set(sensitive) - await self._allowed_by_own_labels(asker, lookup, sensitive)
-        return [place for place in decidable(self.rules, asker, lookup.items) if place not in hidden]
+        hidden = set(sensitive) - await self._allowed_by_own_labels(requester, lookup, sensitive)
+        return [place for place in decidable(self.rules, requester, lookup.items) if place not in hidden]
 
-    async def _allowed_by_own_labels(self, asker: Requester, lookup: LabelLookup, places: Sequence[int]) -> set[int]:
+    async def _allowed_by_own_labels(
+        self, requester: Requester, lookup: LabelLookup, places: Sequence[int]
+    ) -> set[int]:
         """Return those of these places whose records would be allowed if they inherited no label."""
         if self.is_plain and not places:
             return set()
         own = lookup.own
         items, labels = [lookup.items[place] for place in places], [own[place] for place in places]
         index = await self._index(items, self.rules.consents, labels)
-        return {places[number] for number in self.rules.foresee(asker, index)}
+        return {places[number] for number in self.rules.predict(requester, index)}
 
 
-def deciding_consents(chart: Chart, asker: Requester) -> Sequence[Consent]:
+def deciding_consents(chart: Chart, requester: Requester) -> Sequence[Consent]:
     """Return the consents whose scopes apply to this reader's request. None do when the glass is broken."""
-    return () if asker.purpose == "BTG" else chart.consents
+    return () if requester.purpose == "BTG" else chart.consents
 
 
-def decidable(chart: Chart, asker: Requester, items: Sequence[ExtractedResource]) -> list[int]:
+def decidable(chart: Chart, requester: Requester, items: Sequence[ExtractedResource]) -> list[int]:
     """Return the places of all records, except those with an unreadable date if a consent depends on dates."""
-    consents = () if asker.purpose == "BTG" else chart.all_consents
+    consents = () if requester.purpose == "BTG" else chart.all_consents
     terms = [one.terms for one in consents if one.revoked is None]
     needs_dates = any(one.months or any(part.months for part in one.exceptions) for one in terms)
     return [place for place, item in enumerate(items) if not needs_dates or has_readable_date(item)]

@@ -18,7 +18,7 @@ from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.leases.lease import Lease
 from p2pledger.gateway.errors import DENIED
 from p2pledger.gateway.search.definitions import values_at
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Bytes16, Millis
 from p2pledger.vault.details_wire import RECORDS_MAX, TEXT_MAX, AccessDetail, Action, Requestor, Result
@@ -107,7 +107,7 @@ class Trail:
         """
         for lease in list(self.leases):
             if lease.trust_s and not await lease.confirm() and lease.is_denied:
-                raise Ended(DENIED)
+                raise RequestError(DENIED)
         names = list(dict.fromkeys(map(_name, items)))
         details = [
             replace(self._detail(pid, action, part), search=cut(search), may_name_others=may_name_others)
@@ -128,12 +128,12 @@ class Trail:
         try:
             yield
             result = "done"
-        except Ended as ended:
-            result = "refused" if ended.fault.status < 500 else "unknown"
+        except RequestError as failure:
+            result = "refused" if failure.fault.status < 500 else "unknown"
             raise
         finally:
             if result != "unknown":
-                with suppress(Ended):  # An error now would make the client repeat a write that has succeeded.
+                with suppress(RequestError):  # An error now would make the client repeat a write that has succeeded.
                     await self._changed(changes, result)
             self._opened = {}
 
@@ -170,7 +170,7 @@ class Trail:
                 _log.error("access_details_not_kept", reason=str(error))
                 for lease in self.leases:  # Its chain may be sealed, so the next request must not use it.
                     lease.is_over = True
-                raise Ended(NOT_RECORDED) from error
+                raise RequestError(NOT_RECORDED) from error
 
 
 def cut(text: str, most: int = TEXT_MAX) -> str:

@@ -15,7 +15,7 @@ from p2pledger.fhir.subjects import subjects_of
 from p2pledger.gateway.editing import editable, edited, objects_in
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.references import target_of
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 
 _ID_MAX, _HASH_LENGTH = 64, 24
 _HASHED = re.compile(rf"-\.[0-9a-f]{{{_HASH_LENGTH}}}")
@@ -45,12 +45,12 @@ class Aliases:
         return self.prefix + hashed
 
     def original(self, alias: str) -> str | None:
-        """Return the source's id for one of ours, or None if it is not this source's. Raises Ended."""
+        """Return the source's id for one of ours, or None if it is not this source's. Raises RequestError."""
         if not alias.startswith(self.prefix):
             return None
         identifier = alias.removeprefix(self.prefix)
         if _HASHED.fullmatch(identifier) and identifier not in self._long:
-            raise Ended(_FORGOTTEN)
+            raise RequestError(_FORGOTTEN)
         return self._long.get(identifier, identifier)
 
     def record(self, item: ExtractedResource, patient: str) -> ExtractedResource:

@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.trail import Origin, Trail
-from p2pledger.gateway.federation.wire import AskHouse
+from p2pledger.gateway.federation.wire import AskRecords
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.primitives.ids import Bytes16
@@ -23,12 +23,16 @@ class Disclosures:
     base: str
 
     async def record(
-        self, question: AskHouse, asker: Requester, items: Sequence[ExtractedResource], access_ids: Iterable[bytes]
+        self,
+        question: AskRecords,
+        requester: Requester,
+        items: Sequence[ExtractedResource],
+        access_ids: Iterable[bytes],
     ) -> None:
         """Durably record one page before it leaves. Raises NOT_RECORDED."""
-        reader = asker.reader
+        reader = requester.reader
         who = Requestor(Bytes16(reader.organisation), Bytes16(reader.did), "", "", "p2pledger gateway", "")
         search = f"{','.join(question.types)}?{urlencode(question.parameters)}".rstrip("?")
-        trail = Trail(Origin(self.queue, self.directory.ledger.time.now_s, self.base, who), search, asker.purpose)
+        trail = Trail(Origin(self.queue, self.directory.ledger.time.now_s, self.base, who), search, requester.purpose)
         trail.opened(question.pid, items, access_ids)
         await trail.shown("search-type", items, search)

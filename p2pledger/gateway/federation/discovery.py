@@ -13,8 +13,8 @@ from starlette.requests import Request as HttpRequest
 from starlette.routing import Route
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.api.middleware import Gate, HttpReply
-from p2pledger.gateway.api.write import Enquire, body_of
+from p2pledger.gateway.api.middleware import HttpReply, Middleware
+from p2pledger.gateway.api.write import Authenticate, body_of
 from p2pledger.gateway.disclosure.selection import PatientChart
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.federation.guests import Guests
@@ -34,7 +34,7 @@ from p2pledger.gateway.r4 import finds
 from p2pledger.gateway.requests import NOBODY, name_in
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.upstream.client import Upstream
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Bytes16
 
@@ -51,7 +51,7 @@ class Demographics:
     """None in vault mode, where the patient index has the identifiers."""
 
     async def of(self, patient: str, systems: Collection[str]) -> tuple[tuple[_Identifier, ...], str]:
-        """Return the patient's identifiers in these systems, and the birth date if it is known. Raises Ended."""
+        """Return the patient's identifiers in these systems, and the birth date if it is known. Raises RequestError."""
         if self.upstream is None:
             known, birth_date = await self.directory.identifiers(f"{self.directory.people}|{patient}"), ""
         else:
@@ -69,20 +69,20 @@ class DiscoveryHandler:
     directory: MemberDirectory
     guests: Guests
 
-    def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
+    def routes(self, path: str, middleware: Middleware, authenticate: Authenticate) -> list[Route]:
         """Return the route, which needs no token because the reader signs the request."""
-        return [Route(path + FIND_PATH, door.to(self._answer, FIND_PATH), methods=["POST"])]
+        return [Route(path + FIND_PATH, middleware.wrap(self._answer, FIND_PATH), methods=["POST"])]
 
     async def _answer(self, request: HttpRequest) -> HttpReply:
         data = await body_of(request, QUESTION_BYTES_MAX)
         question = read_signed(FindPatient, data, self.directory.ledger.founding.chain)
         return HttpReply(encode(await self._find(question, await self.guests.requester(question))), media_type=OCTETS)
 
-    async def _find(self, question: FindPatient, asker: Requester) -> PatientFound:
+    async def _find(self, question: FindPatient, requester: Requester) -> PatientFound:
         matches = sorted(await self._matches(question.identifiers), key=_is_replaced)
         ids = [str(one.resource.get("id")) for one in matches]
         # Without a match, make the same requests as for a closed chart, so that the answer takes as long.
-        pids = [await self._open_pid(patient, asker) for patient in ids or [NOBODY]]
+        pids = [await self._open_pid(patient, requester) for patient in ids or [NOBODY]]
         pid = next(filter(None, pids), None)
         if pid is None or not matches:
             return PatientFound(None)
@@ -107,29 +107,29 @@ class DiscoveryHandler:
             one for one in found if one.resource_type == "Patient" and not set(usable).isdisjoint(_identifiers(one))
         ]
 
-    async def _open_pid(self, patient: str, asker: Requester) -> bytes | None:
+    async def _open_pid(self, patient: str, requester: Requester) -> bytes | None:
         """Return a patient's pid if the chart is open to the reader.
 
         A patient who is not enrolled yet is enrolled only if that would open the chart, because the reader's
         organisation could see the enrolment on the chain.
         """
-        pid = await self.directory.pid_at(self.directory.office.organisation, self.directory.people, patient)
-        if not await self._is_open(pid or _NO_PID, asker):
+        pid = await self.directory.pid_at(self.directory.custodian.organisation, self.directory.people, patient)
+        if not await self._is_open(pid or _NO_PID, requester):
             return None
         if pid is not None:
             return pid
         pid = await self.directory.pid(patient)
-        return pid if pid is not None and await self._is_open(pid, asker) else None
+        return pid if pid is not None and await self._is_open(pid, requester) else None
 
-    async def _is_open(self, pid: bytes, asker: Requester) -> bool:
-        return await (await PatientChart.of(self.directory, pid, "Patient")).is_open_by_policies(asker)
+    async def _is_open(self, pid: bytes, requester: Requester) -> bool:
+        return await (await PatientChart.of(self.directory, pid, "Patient")).is_open_by_policies(requester)
 
 
 async def _patient(upstream: Upstream, patient: str) -> ExtractedResource | None:
     try:
         item = await upstream.read("Patient", name_in(patient))
-    except Ended as ended:
-        if ended.fault is not NOT_FOUND:
+    except RequestError as failure:
+        if failure.fault is not NOT_FOUND:
             raise
         return None
     return item if item.resource_type == "Patient" else None

@@ -17,18 +17,18 @@ from p2pledger.gateway.federation.wire import (
     CHART_PATH,
     CHART_REPLY,
     FIND_PATH,
-    HOUSE_REPLY,
     OCTETS,
     PATH,
+    RECORDS_REPLY,
     REPLY_BYTES_MAX,
     AskChart,
-    AskHouse,
+    AskRecords,
     ChartOffer,
     ChartPage,
     FindPatient,
-    HousePage,
     Offer,
     PatientFound,
+    RecordsPage,
     SealedPage,
     signed_question,
 )
@@ -37,14 +37,14 @@ from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent.contracts import AccessRequest, sign_pop
 from p2pledger.health.records.commitments import SALT_BYTES, commit
 from p2pledger.http.client import post
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import ChainId, Millis
 
 T = TypeVar("T")
-NO_HOUSE = Fault(503, "transient", "The other organisation's gateway does not answer as it should.", retry_s=10)
+NO_MEMBER = Fault(503, "transient", "The other organisation's gateway does not answer as it should.", retry_s=10)
 NOT_SUPPORTED = Fault(
     400, "not-supported", "The other organisation does not support this search. Use fewer or simpler parameters."
 )
@@ -60,32 +60,32 @@ class OldRelease(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Exchange:
-    """One reader's requests to one gateway. All methods raise Ended, and OldRelease unless they send an `AskHouse`."""
+    """One reader's requests to one gateway. Methods raise RequestError, and OldRelease except for `AskRecords`."""
 
     http: httpx2.AsyncClient
     base: str
     chain: ChainId
     decisions: Decisions
-    asker: Requester
+    requester: Requester
 
     async def find(self, question: FindPatient) -> PatientFound:
         """Ask for a patient's pid."""
         body = await self._post(FIND_PATH, question)
         return _decoded(lambda: decode(PatientFound, body, REPLY_BYTES_MAX))
 
-    async def offer(self, question: AskChart | AskHouse) -> ChartOffer:
+    async def offer(self, question: AskChart | AskRecords) -> ChartOffer:
         """Send the first request. It discloses no record, and leaves nothing on the chain."""
         reply = await self._ask(question)
         if isinstance(reply, SealedPage):
-            raise Ended(NO_HOUSE)
+            raise RequestError(NO_MEMBER)
         return reply
 
-    async def accept(self, question: AskChart | AskHouse, offer: Offer) -> ChartPage | None:
+    async def accept(self, question: AskChart | AskRecords, offer: Offer) -> ChartPage | None:
         """Have the chain decide on an offer, and fetch the records. Return None if the chain denies the access."""
         search, secret = question.search if isinstance(question, AskChart) else question, BoxKey(token_bytes(32))
         for _ in range(_OFFERS_MAX):
             requests = [self._own(search, one, secret, place) for place, one in enumerate(offer.requests)]
-            if not (await self.decisions.on(self.asker, requests, may_wait=False)).places:
+            if not (await self.decisions.on(self.requester, requests, may_wait=False)).places:
                 return None
             slips = tuple((one.operation.access_id, one.slip.dump()) for one in requests if one.slip is not None)
             again = replace(search, note=offer.note, slips=slips)
@@ -93,53 +93,53 @@ class Exchange:
             if isinstance(reply, SealedPage):
                 return _opened(question, reply, secret)
             offer = reply.offer
-        raise Ended(NO_HOUSE)
+        raise RequestError(NO_MEMBER)
 
-    def _own(self, search: AskHouse, offered: AccessRequest, secret: BoxKey, place: int) -> Request:
+    def _own(self, search: AskRecords, offered: AccessRequest, secret: BoxKey, place: int) -> Request:
         """Return what our reader signs. Only the description of the records comes from the other gateway."""
-        asker, access_id = self.asker, offered.access_id
-        salt, reason = token_bytes(SALT_BYTES), asker.reason
+        requester, access_id = self.requester, offered.access_id
+        salt, reason = token_bytes(SALT_BYTES), requester.reason
         slip = None if reason is None else AccessStatement(access_id, salt, (), reason.decode())
         operation = replace(
             offered,
-            organisation=asker.persona.organisation,
+            organisation=requester.keys.organisation,
             pid=search.pid,
-            purpose=asker.purpose,
-            not_after_ms=Millis(asker.not_after_ms),
+            purpose=requester.purpose,
+            not_after_ms=Millis(requester.not_after_ms),
             reader_eph_x25519=secret.public,
-            pop=sign_pop(asker.persona.signing, self.chain, secret.public, access_id, offered.scope_commit),
+            pop=sign_pop(requester.keys.signing, self.chain, secret.public, access_id, offered.scope_commit),
             reason_commit=None if reason is None else commit(salt, "text/plain", reason),
         )
-        return Request(operation, frozenset({place}), is_foreseen=True, slip=slip)
+        return Request(operation, frozenset({place}), should_allow=True, slip=slip)
 
-    async def _ask(self, question: AskChart | AskHouse) -> ChartOffer | SealedPage:
+    async def _ask(self, question: AskChart | AskRecords) -> ChartOffer | SealedPage:
         if isinstance(question, AskChart):
             body = await self._post(CHART_PATH, question)
             return _decoded(lambda: decode(CHART_REPLY, body, REPLY_BYTES_MAX))
         body = await self._post(PATH, question)
-        reply = _decoded(lambda: decode(HOUSE_REPLY, body, REPLY_BYTES_MAX))
-        return ChartOffer(reply, is_foreseen=True) if isinstance(reply, Offer) else reply
+        reply = _decoded(lambda: decode(RECORDS_REPLY, body, REPLY_BYTES_MAX))
+        return ChartOffer(reply, should_allow=True) if isinstance(reply, Offer) else reply
 
-    async def _post(self, path: str, question: AskChart | AskHouse | FindPatient) -> bytes:
-        persona = self.asker.persona
-        headers = {"Content-Type": OCTETS, "Authorization": f"Reader {persona.account.hex()}"}
-        data = signed_question(question, persona.signing, self.chain)
-        status, body = await post(self.http, self.base + path, headers, data, NO_HOUSE)
+    async def _post(self, path: str, question: AskChart | AskRecords | FindPatient) -> bytes:
+        keys = self.requester.keys
+        headers = {"Content-Type": OCTETS, "Authorization": f"Reader {keys.account.hex()}"}
+        data = signed_question(question, keys.signing, self.chain)
+        status, body = await post(self.http, self.base + path, headers, data, NO_MEMBER)
         if status in (404, 405) and path != PATH:
             raise OldRelease
         if status != 200:
-            raise Ended({400: NOT_SUPPORTED, 403: TURNED_AWAY, 405: TURNED_AWAY}.get(status, NO_HOUSE))
+            raise RequestError({400: NOT_SUPPORTED, 403: TURNED_AWAY, 405: TURNED_AWAY}.get(status, NO_MEMBER))
         return body
 
 
-def _opened(question: AskChart | AskHouse, sealed: SealedPage, secret: BoxKey) -> ChartPage:
+def _opened(question: AskChart | AskRecords, sealed: SealedPage, secret: BoxKey) -> ChartPage:
     if isinstance(question, AskChart):
         return _decoded(lambda: decode(ChartPage, secret.open(sealed.data), REPLY_BYTES_MAX))
-    return ChartPage(_decoded(lambda: decode(HousePage, secret.open(sealed.data), REPLY_BYTES_MAX)), (), ())
+    return ChartPage(_decoded(lambda: decode(RecordsPage, secret.open(sealed.data), REPLY_BYTES_MAX)), (), ())
 
 
 def _decoded(read: Callable[[], T]) -> T:
     try:
         return read()
     except InvalidInput as error:
-        raise Ended(NO_HOUSE) from error
+        raise RequestError(NO_MEMBER) from error

@@ -3,11 +3,11 @@
 from dataclasses import dataclass
 
 from p2pledger.gateway.errors import DENIED
-from p2pledger.gateway.federation.wire import AskHouse, FindPatient
+from p2pledger.gateway.federation.wire import AskRecords, FindPatient
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent.evaluator import Reader
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.errors import Rejected
 from p2pledger.wallet.keyring import Persona
@@ -26,23 +26,23 @@ class Guests:
     directory: MemberDirectory
     welcome: frozenset[bytes]
 
-    async def requester(self, question: AskHouse | FindPatient) -> Requester:
+    async def requester(self, question: AskRecords | FindPatient) -> Requester:
         """Return the reader as the chain knows them. Raises the same DENIED for everybody who may not ask."""
         now_ms = self.directory.ledger.time.now_ms()
-        is_ours = question.custodian == self.directory.office.organisation
+        is_ours = question.custodian == self.directory.custodian.organisation
         if not is_ours or abs(now_ms - question.asked_ms) > _CLOCKS_MS:
-            raise Ended(DENIED)
+            raise RequestError(DENIED)
         try:
-            found = await self.directory.office.reader(question.reader)
+            found = await self.directory.custodian.reader(question.reader)
         except Rejected as error:
-            raise Ended(DENIED) from error
+            raise RequestError(DENIED) from error
         if found.organisation not in self.welcome:
-            raise Ended(DENIED)
+            raise RequestError(DENIED)
         is_btg = question.purpose == "BTG"  # The reader's organisation checks the second factor, and cosigns.
         reader = Reader(found.did, found.organisation, found.roles, found.groups, found.may_break_glass, is_btg)
-        persona = Persona(found.organisation, found.did, _NOBODY, BoxKey(bytes(32)))
+        keys = Persona(found.organisation, found.did, _NOBODY, BoxKey(bytes(32)))
         return Requester(
-            persona,
+            keys,
             reader,
             question.purpose,
             now_ms + _OFFER_MS,

@@ -7,8 +7,8 @@
 
 So no record leaves before the patient's log has the access, and nobody on the way can read it.
 
-Release 0.2.0 has only `PATH`, where the same steps use `AskHouse`, `Offer` and `HousePage`. It pages by position, which
-can lose or repeat a record, so newer gateways ask it for all results at once. Those messages must never change.
+Release 0.2.0 has only `PATH`, where the same steps use `AskRecords`, `Offer` and `RecordsPage`. It pages by position,
+which can lose or repeat a record, so newer gateways ask it for all results at once. Those messages must never change.
 """
 
 from typing import Annotated, TypeAlias, TypeVar
@@ -33,7 +33,7 @@ THE_PATIENT = "Patient/$this"
 _Text = Annotated[str, Meta(max_length=TEXT_MAX)]
 
 
-class AskHouse(Record, frozen=True, tag=1):
+class AskRecords(Record, frozen=True, tag=1):
     """Ask for records of one patient, for a reader at another organisation."""
 
     custodian: Bytes16
@@ -62,12 +62,12 @@ class Offer(Record, frozen=True, tag=2):
 
 
 class SealedPage(Record, frozen=True, tag=3):
-    """A `ChartPage` or `HousePage` that only the reader can decrypt."""
+    """A `ChartPage` or `RecordsPage` that only the reader can decrypt."""
 
     data: bytes
 
 
-class HousePage(Record, frozen=True):
+class RecordsPage(Record, frozen=True):
     """Records as the custodian's server has them."""
 
     items: tuple[bytes, ...]
@@ -79,7 +79,7 @@ class HousePage(Record, frozen=True):
 class AskChart(Record, frozen=True, tag=4):
     """Ask for a page of records in a way that lets later pages neither lose nor repeat one."""
 
-    search: AskHouse
+    search: AskRecords
     sort: _Text | None = None
     """For a merged chart: the order in which to rank the results (see `Ranking`)."""
     names: tuple[_Text, ...] | None = None
@@ -94,14 +94,14 @@ class ChartOffer(Record, frozen=True, tag=5):
     """The reply to an `AskChart` without a note."""
 
     offer: Offer
-    is_foreseen: bool
+    should_allow: bool
     """Whether the custodian expects the chain to allow anything."""
 
 
 class ChartPage(Record, frozen=True):
     """The reply to an `AskChart` once the chain has allowed it."""
 
-    page: HousePage
+    page: RecordsPage
     listing: tuple[tuple[str, tuple[str, ...]], ...]
     """On the first page, the name and the rank of every result. Ranks are empty unless `sort` was given."""
     directory: tuple[bytes, ...]
@@ -129,8 +129,8 @@ class PatientFound(Record, frozen=True, tag=7):
     """A chart is open to the reader, but its birth date differs, or the identifiers also match somebody else."""
 
 
-HouseReply: TypeAlias = Offer | SealedPage
-HOUSE_REPLY: Shape[HouseReply] = Shape(HouseReply)
+RecordsReply: TypeAlias = Offer | SealedPage
+RECORDS_REPLY: Shape[RecordsReply] = Shape(RecordsReply)
 CHART_REPLY: Shape[ChartOffer | SealedPage] = Shape(ChartOffer | SealedPage)
 
 
@@ -159,7 +159,7 @@ class ChartNote(Record, frozen=True):
     """The `name_hash` of each result in the listing."""
 
 
-Q = TypeVar("Q", AskHouse, AskChart, FindPatient)
+Q = TypeVar("Q", AskRecords, AskChart, FindPatient)
 
 
 def name_hash(pid: bytes, name: str) -> bytes:
@@ -172,15 +172,15 @@ def listed_name(pid: bytes, name: str) -> str:
     return f"{name.partition('/')[0]}/{name_hash(pid, name).hex()}"
 
 
-def signed_question(question: AskHouse | AskChart | FindPatient, reader: SigningKey, chain: ChainId) -> bytes:
+def signed_question(question: AskRecords | AskChart | FindPatient, reader: SigningKey, chain: ChainId) -> bytes:
     """Encode a request, with the reader's signature in front."""
     data = encode(question)
     return reader.sign(signed_bytes(Domain.HOUSE_QUESTION, chain, data)) + data
 
 
-def read_question(data: bytes, chain: ChainId) -> AskHouse:
+def read_question(data: bytes, chain: ChainId) -> AskRecords:
     """Decode a request of release 0.2.0. Raises as `read_signed` does."""
-    return read_signed(AskHouse, data, chain)
+    return read_signed(AskRecords, data, chain)
 
 
 def read_signed(kind: type[Q], data: bytes, chain: ChainId) -> Q:

@@ -28,7 +28,7 @@ from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.upstream.client import SEARCH_REFUSED, Upstream
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.http.turns import Turn
 from p2pledger.primitives.errors import InvalidInput
 
@@ -266,8 +266,8 @@ class _Fetcher:
         async def read() -> list[ExtractedResource]:
             try:
                 item = await self._upstream.read(kind, name)
-            except Ended as ended:
-                if ended.fault is not NOT_FOUND:
+            except RequestError as failure:
+                if failure.fault is not NOT_FOUND:
                     raise
                 return []
             return [item] if _key(item) == (kind, name) else []
@@ -356,10 +356,10 @@ class _Fetcher:
         async def search() -> list[ExtractedResource]:
             try:
                 return await upstream.search((kind,), [patient_filter(kind, self._patient), *parameters])
-            except Ended as ended:
-                if ended.fault is NOT_FOUND and not _lists_type(await upstream.stated(), kind):
+            except RequestError as failure:
+                if failure.fault is NOT_FOUND and not _lists_type(await upstream.stated(), kind):
                     return []
-                if ended.fault is not SEARCH_REFUSED or kind != "Observation":
+                if failure.fault is not SEARCH_REFUSED or kind != "Observation":
                     raise
             # US Core lets a server insist on a category when observations are searched.
             category = ("category", _any_of(sorted(self._categories)))
@@ -375,7 +375,7 @@ class _Fetcher:
     async def attempt(self, call: Callable[[], Awaitable[T]]) -> T | None:
         """Return the call's result, or None if it fails or the time for this answer's lookups is up."""
         if trio.current_time() < self._deadline:
-            with trio.move_on_at(self._deadline), suppress(Ended, InvalidInput):
+            with trio.move_on_at(self._deadline), suppress(RequestError, InvalidInput):
                 return await call()
         return None
 

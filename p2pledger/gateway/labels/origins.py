@@ -15,7 +15,7 @@ from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.search.references import comma_lists
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream
 from p2pledger.health.records.commitments import AUTHORS_MAX
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 
 _ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
 _DEPTH_MAX = 8
@@ -74,6 +74,6 @@ async def _fetched(upstream: Upstream, kind: str, ids: Iterable[str]) -> list[Re
 def _unless_missing() -> Iterator[None]:
     try:
         yield
-    except Ended as ended:
-        if ended.fault not in (NOT_FOUND, FORBIDDEN_UPSTREAM, SEARCH_REFUSED):
+    except RequestError as failure:
+        if failure.fault not in (NOT_FOUND, FORBIDDEN_UPSTREAM, SEARCH_REFUSED):
             raise

@@ -18,8 +18,8 @@ from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.sources.ledger import LedgerRecords
 from p2pledger.gateway.upstream.charts import in_charts
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream
-from p2pledger.http.auth.scopes import Deed
-from p2pledger.http.errors import Ended, Fault, IssueType
+from p2pledger.http.auth.scopes import Permission
+from p2pledger.http.errors import Fault, IssueType, RequestError
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.json_text import read_json
 from p2pledger.records.consent_names import data_of
@@ -48,7 +48,7 @@ class WrittenConsent:
 
     @staticmethod
     def parse(data: bytes) -> "WrittenConsent":
-        """Raises Ended."""
+        """Raises RequestError."""
         try:
             text = data.decode()
             resource = read_json(text, "a Consent")
@@ -60,7 +60,7 @@ class WrittenConsent:
 
     @property
     def patient(self) -> str:
-        """The id of whom it is about. Raises Ended."""
+        """The id of whom it is about. Raises RequestError."""
         about = self.resource.get("patient")
         found = _PATIENT.fullmatch(str(about.get("reference"))) if isinstance(about, dict) else None
         if found is None:
@@ -82,85 +82,85 @@ class WrittenConsent:
 
 @dataclass(frozen=True, slots=True)
 class ConsentHandler:
-    """Takes consents down. All calls raise Ended."""
+    """Takes consents down. All calls raise RequestError."""
 
     directory: PeopleDirectory
     upstream: Upstream | None = None
     """The server that has the records, unless they are in a vault."""
 
-    async def propose(self, enquiry: RecordQuery, data: bytes, replaced: str | None = None) -> ExtractedResource | None:
+    async def propose(self, query: RecordQuery, data: bytes, replaced: str | None = None) -> ExtractedResource | None:
         """The Consent as it waits now. None where it says that the one it replaces has ended."""
         written = WrittenConsent.parse(data)
-        deed: Deed = "c" if replaced is None else "u"
-        if not enquiry.caller.scopes.let(deed, written.resource):
-            raise Ended(NO_SCOPE)
-        pid = await self._pid(enquiry, written.patient)
-        if not enquiry.caller.is_patient and (element := written.names_records) is not None:
+        permission: Permission = "c" if replaced is None else "u"
+        if not query.caller.scopes.let(permission, written.resource):
+            raise RequestError(NO_SCOPE)
+        pid = await self._pid(query, written.patient)
+        if not query.caller.is_patient and (element := written.names_records) is not None:
             raise _refusal(Code.E_UNENFORCEABLE, element)
         if replaced is not None and written.resource.get("status") in _ENDED:
             await self._end(pid, replaced)
             return None
         earlier = None if replaced is None else _id_in(replaced)
         try:
-            propose = self.directory.office.propose
+            propose = self.directory.custodian.propose
             if self.upstream is not None and written.names_records is not None:
                 await _require_named(self.upstream, written)
-                propose = self.directory.office.propose_upstream
+                propose = self.directory.custodian.propose_upstream
             made = await propose(pid, f"Patient/{written.patient}", written.text, earlier)
         except Rejected as error:
             raise _told(error) from error
-        return await self._one(enquiry, written.patient, made.hex())
+        return await self._one(query, written.patient, made.hex())
 
-    async def end(self, enquiry: RecordQuery, identifier: str) -> None:
+    async def end(self, query: RecordQuery, identifier: str) -> None:
         """Have the patient of the token asked to end a consent."""
-        await self._end(await self._own(enquiry), identifier)
+        await self._end(await self._own(query), identifier)
 
-    async def read(self, enquiry: RecordQuery, identifier: str) -> ExtractedResource:
+    async def read(self, query: RecordQuery, identifier: str) -> ExtractedResource:
         """One of the consents of the patient whom the token names."""
-        await self._own(enquiry)
-        return await self._one(enquiry, str(enquiry.caller.patient), identifier)
+        await self._own(query)
+        return await self._one(query, str(query.caller.patient), identifier)
 
-    async def draft(self, enquiry: RecordQuery, identifier: str) -> str:
+    async def draft(self, query: RecordQuery, identifier: str) -> str:
         """What the wallet of the patient whom the token names has to sign for it."""
-        return (await self._waiting(await self._own(enquiry), identifier)).draft
+        return (await self._waiting(await self._own(query), identifier)).draft
 
-    async def _one(self, enquiry: RecordQuery, patient: str, identifier: str) -> ExtractedResource:
-        pid = await self._pid(enquiry, patient)
-        records = LedgerRecords(self.directory.office, self.directory.ledger)
-        every = await records.of_type(enquiry, "Consent", patient, pid, await self.directory.chart(pid))
+    async def _one(self, query: RecordQuery, patient: str, identifier: str) -> ExtractedResource:
+        pid = await self._pid(query, patient)
+        records = LedgerRecords(self.directory.custodian, self.directory.ledger)
+        every = await records.of_type(query, "Consent", patient, pid, await self.directory.chart(pid))
         found = next((one for one in every if one.resource["id"] == identifier), None)
         if found is None:
-            raise Ended(NOT_FOUND)
+            raise RequestError(NOT_FOUND)
         return found
 
     async def _waiting(self, pid: bytes, identifier: str) -> ProposedConsent:
         wanted = _id_in(identifier)
-        found = next((one for one in await self.directory.office.proposed(pid) if one.consent_id == wanted), None)
+        found = next((one for one in await self.directory.custodian.proposed(pid) if one.consent_id == wanted), None)
         if found is None:
-            raise Ended(NOT_FOUND)
+            raise RequestError(NOT_FOUND)
         return found
 
     async def _end(self, pid: bytes, identifier: str) -> None:
         try:
-            await self.directory.office.propose_end(pid, _id_in(identifier))
+            await self.directory.custodian.propose_end(pid, _id_in(identifier))
         except Rejected as error:
             raise _told(error) from error
 
-    async def _own(self, enquiry: RecordQuery) -> bytes:
+    async def _own(self, query: RecordQuery) -> bytes:
         """Of the patient whom the token names: an id of a consent says nothing about whose it is."""
-        if enquiry.caller.patient is None:
-            raise Ended(NOT_FOUND)
+        if query.caller.patient is None:
+            raise RequestError(NOT_FOUND)
         try:
-            return await self._pid(enquiry, enquiry.caller.patient)
-        except Ended as ended:
-            raise Ended(NOT_FOUND if ended.fault is DENIED else ended.fault) from ended
+            return await self._pid(query, query.caller.patient)
+        except RequestError as failure:
+            raise RequestError(NOT_FOUND if failure.fault is DENIED else failure.fault) from failure
 
-    async def _pid(self, enquiry: RecordQuery, patient: str) -> bytes:
+    async def _pid(self, query: RecordQuery, patient: str) -> bytes:
         """Raises DENIED for everybody but the patient and clerks, and alike for nobody's id."""
-        is_theirs = enquiry.caller.is_patient or "clerk" in (await self.directory.member(enquiry.caller)).reader.roles
-        pid = await self.directory.pid(patient) if is_theirs and enquiry.is_about(patient) else None
+        is_theirs = query.caller.is_patient or "clerk" in (await self.directory.member(query.caller)).reader.roles
+        pid = await self.directory.pid(patient) if is_theirs and query.is_about(patient) else None
         if pid is None:
-            raise Ended(DENIED)
+            raise RequestError(DENIED)
         return pid
 
 
@@ -174,14 +174,14 @@ async def _require_named(upstream: Upstream, written: WrittenConsent) -> None:
         served = None if target is None else OVERLAY.types.get(target[1])
         try:
             item = None if target is None or served is None else await upstream.read(target[1], target[2])
-        except Ended as ended:
-            if ended.fault not in (NOT_FOUND, FORBIDDEN_UPSTREAM):
+        except RequestError as failure:
+            if failure.fault not in (NOT_FOUND, FORBIDDEN_UPSTREAM):
                 raise
             item = None
         owners = [] if item is None else [one.patient for one in await in_charts(upstream, [item])]
         is_shared = item is not None and named.kind == "author" and not upstream.owners(item)
         if owners != [written.patient] and not is_shared:
-            raise Ended(Fault(422, "not-found", _NOT_IN_CHART, element=named.element))
+            raise RequestError(Fault(422, "not-found", _NOT_IN_CHART, element=named.element))
 
 
 def waits() -> bytes:
@@ -197,20 +197,20 @@ def _list(value: Any) -> list[Any]:
 
 def _id_in(identifier: str) -> bytes:
     if not _ID.fullmatch(identifier):
-        raise Ended(NOT_FOUND)
+        raise RequestError(NOT_FOUND)
     return bytes.fromhex(identifier)
 
 
 def _told(error: Rejected) -> Exception:
     """By its element: the words beside it may be about the chart."""
     if error.code is Code.E_NOT_FOUND:
-        return Ended(NOT_FOUND)
+        return RequestError(NOT_FOUND)
     if error.code not in _REFUSED:
         return error
     element = _ELEMENT.search(error.detail)
     return _refusal(error.code, element and element[0])
 
 
-def _refusal(code: Code, element: str | None = None) -> Ended:
+def _refusal(code: Code, element: str | None = None) -> RequestError:
     status, issue, text = _REFUSED[code]
-    return Ended(Fault(status, issue, text, element=element))
+    return RequestError(Fault(status, issue, text, element=element))

@@ -20,7 +20,7 @@ from nacl.secret import SecretBox
 
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.sources.export_source import OUTCOMES, ExportLine
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.node.home.home import read_bounded, write_new
 from p2pledger.primitives.codec import prepared
 from p2pledger.primitives.errors import InvalidInput
@@ -88,37 +88,37 @@ class ExportFolder:
         """The bytes in all files; None if they have to be counted again."""
 
     def begin(self, owner: str, order: bytes = b"") -> str:
-        """Create a job and return its name. Raises Ended if there are too many, or if there is no room."""
+        """Create a job and return its name. Raises RequestError if there are too many, or if there is no room."""
         with self._lock:
             self.sweep()
             whose = _hash("owner", owner)
             kept = [path.name.split("-")[1] for path in self._jobs()]
             if len(kept) >= self._bounds.exports or kept.count(whose) >= self._bounds.of_one:
-                raise Ended(_TOO_MANY)
+                raise RequestError(_TOO_MANY)
             job = token_hex(32)
             path = self._folder / f"{int(self._now_s()) + KEPT_S}-{whose}-{_hash('job', job)}"
             path.mkdir(mode=0o700, parents=True)
             try:
                 if order:
                     self.write(owner, job, ORDER, order)
-            except Ended:
+            except RequestError:
                 path.rmdir()
                 raise
             return job
 
     def write(self, owner: str, job: str, name: str, data: bytes) -> None:
-        """Write a new file durably. Raises Ended if there is no room, or if the job was deleted."""
+        """Write a new file durably. Raises RequestError if there is no room, or if the job was deleted."""
         sealed = bytes(SecretBox(_key(job, name)).encrypt(data))
         with self._lock:
             place = self._place(owner, job)
             used = (sum(_sizes(self._folder)) if self._used is None else self._used) + len(sealed)
             free = shutil.disk_usage(self._folder).free - len(sealed)
             if used > self._bounds.size or len(data) > _FILE_BYTES_MAX or free < self._bounds.left_free:
-                raise Ended(FULL)
+                raise RequestError(FULL)
             try:
                 write_new(place / name, sealed, 0o600)
             except InvalidInput as error:
-                raise Ended(FULL) from error
+                raise RequestError(FULL) from error
             self._used = used
 
     def finish(self, owner: str, job: str, manifest: ExportManifest) -> None:
@@ -131,7 +131,7 @@ class ExportFolder:
             sealed = read_bounded(self._place(owner, job) / name, _FILE_BYTES_MAX + 64)
             return bytes(SecretBox(_key(job, name)).decrypt(sealed))
         except (OSError, InvalidInput, CryptoError) as error:
-            raise Ended(NOT_FOUND) from error
+            raise RequestError(NOT_FOUND) from error
 
     def manifest(self, owner: str, job: str) -> tuple[ExportManifest, int]:
         """Return the manifest and the second at which the export expires. Raises NOT_FOUND until it is finished."""
@@ -165,7 +165,7 @@ class ExportFolder:
         ending = f"-{_hash('owner', owner)}-{_hash('job', job)}"
         found = next((path for path in self._jobs() if path.name.endswith(ending)), None)
         if found is None or _end(found) <= self._now_s():
-            raise Ended(NOT_FOUND)
+            raise RequestError(NOT_FOUND)
         return found
 
     def _jobs(self) -> Sequence[Path]:

@@ -41,7 +41,7 @@ from p2pledger.gateway.sources.overlay import OverlayReading
 from p2pledger.gateway.sources.overlay_export import OverlayExport
 from p2pledger.gateway.sources.vault import VaultReading
 from p2pledger.gateway.sources.vault_export import VaultExport
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.memory import apart
 from p2pledger.primitives.codec import prepared
 
@@ -69,7 +69,7 @@ _log = structlog.get_logger()
 class Order:
     """A request for an export."""
 
-    enquiry: RecordQuery
+    query: RecordQuery
     types: tuple[str, ...]
     patients: tuple[str, ...]
     """The patients whom the request names. If there are none, all patients, or all in the group, are meant."""
@@ -79,7 +79,7 @@ class Order:
 
     @property
     def owner(self) -> str:
-        return owner_of(self.enquiry)
+        return owner_of(self.query)
 
     @property
     def is_for_cohort(self) -> bool:
@@ -97,15 +97,15 @@ class _SavedOrder(msgspec.Struct, frozen=True):
     criteria: ExportCriteria
 
 
-def owner_of(enquiry: RecordQuery) -> str:
+def owner_of(query: RecordQuery) -> str:
     """Return whose exports a caller may see. A token with other scopes, or for another patient, does not open them."""
-    caller = enquiry.caller
+    caller = query.caller
     return json.dumps([caller.issuer, caller.subject, caller.patient, sorted(map(str, caller.scopes.granted))])
 
 
-def _for_purpose(enquiry: RecordQuery, purpose: str | None) -> RecordQuery:
+def _for_purpose(query: RecordQuery, purpose: str | None) -> RecordQuery:
     """Return a later request with the purpose for which the export was ordered."""
-    return replace(enquiry, caller=replace(enquiry.caller, purpose=None), purpose=purpose)
+    return replace(query, caller=replace(query.caller, purpose=None), purpose=purpose)
 
 
 @dataclass(slots=True)
@@ -126,7 +126,7 @@ class _Job:
     _transaction_ms: int = 0
 
     async def run(self) -> None:
-        """Write the export. Raises Ended if no chart could be read."""
+        """Write the export. Raises RequestError if no chart could be read."""
         order, self._transaction_ms = self.order, int(self.now_s() * 1000)
         # A few named patients are quickly ordered again, but a cohort takes long, so it waits for an outage to end.
         retried = (429, 502, 503) if order.is_for_cohort else (429,)
@@ -139,12 +139,12 @@ class _Job:
                 nursery.start_soon(self._write_charts, task, cohort, waiting)
         failures = [(one, self._failures[one]) for one in self._patients if one in self._failures]
         if not self.charts_written:
-            raise Ended(failures[0][1] if failures else _NOBODY)
+            raise RequestError(failures[0][1] if failures else _NOBODY)
         await self.source.write_directory(task)
         await self.output.add(NO_PATIENT, [ExportLine(OUTCOMES, _outcome(*one)) for one in failures])
         await self.output.add(NO_PATIENT, [_IGNORED] if order.criteria.has_ignored else [])
         await self.output.add(NO_PATIENT, [_CLOSED_DUPLICATE] if self._has_closed_duplicate else [])
-        purpose, groups = order.enquiry.named_purpose, cohort.sensitive_groups
+        purpose, groups = order.query.named_purpose, cohort.sensitive_groups
         await self.output.finish(ExportManifest(order.request, self._transaction_ms, (), purpose, groups))
 
     def _note_search_time(self, time_ms: int) -> None:
@@ -153,9 +153,9 @@ class _Job:
 
     def _query(self, trail: Trail | None = None) -> RecordQuery:
         """Return the reader's request as of now. Unlike care, an export never goes on without the chain."""
-        enquiry, now_s = self.order.enquiry, self.now_s()
-        caller = replace(enquiry.caller, ends_s=now_s + _ACCESS_S)
-        return replace(enquiry, caller=caller, now_ms=int(now_s * 1000), may_wait=False, trail=trail or Trail())
+        query, now_s = self.order.query, self.now_s()
+        caller = replace(query.caller, ends_s=now_s + _ACCESS_S)
+        return replace(query, caller=caller, now_ms=int(now_s * 1000), may_wait=False, trail=trail or Trail())
 
     async def _write_charts(self, task: ExportTask, cohort: Cohort, waiting: Iterator[str]) -> None:
         for patient in waiting:
@@ -173,7 +173,7 @@ class _Job:
 
     async def _write_chart(self, task: ExportTask, patient: str) -> Sequence[str]:
         """Write a chart and return the ids that it is merged with, or note why it has failed."""
-        query = partial(self._query, self.order.enquiry.trail.fork())  # Several charts are written at once.
+        query = partial(self._query, self.order.query.trail.fork())  # Several charts are written at once.
         try:
             merged = await self.source.write_chart(replace(task, query=query), patient)
         except Exception as error:
@@ -208,8 +208,8 @@ class Exports:
         self._resuming = trio.Lock()
 
     async def start(self, order: Order) -> str:
-        """Start a job and return its name. Raises Ended if too many exports are kept."""
-        saved = _SavedOrder(order.enquiry.named_purpose, order.types, order.patients, order.request, order.criteria)
+        """Start a job and return its name. Raises RequestError if too many exports are kept."""
+        saved = _SavedOrder(order.query.named_purpose, order.types, order.patients, order.request, order.criteria)
         name = await trio.to_thread.run_sync(self.files.begin, order.owner, msgspec.json.encode(saved))
         self._launch(name, order)
         return name
@@ -218,51 +218,51 @@ class Exports:
         self._running[name] = _Job(order, self._source, ExportOutput(self.files, order.owner, name), self._now_s)
         self._nursery.start_soon(self._run, name)
 
-    async def resume(self, enquiry: RecordQuery, job: str) -> None:
+    async def resume(self, query: RecordQuery, job: str) -> None:
         """Run a job again from its beginning if a restart has interrupted it.
 
         This cannot happen before its owner asks for it, because only the owner has the key to the saved order.
         """
         async with self._resuming:
-            owner = owner_of(enquiry)
+            owner = owner_of(query)
             if job in self._running or job in self._failed:
                 return
             if await trio.to_thread.run_sync(self.files.is_unfinished, owner, job):
                 data = await trio.to_thread.run_sync(self.files.read, owner, job, ORDER)
                 saved = msgspec.json.decode(data, type=prepared(_SavedOrder))
-                enquiry = _for_purpose(enquiry, saved.purpose)
-                self._launch(job, Order(enquiry, saved.types, saved.patients, saved.request, saved.criteria))
+                query = _for_purpose(query, saved.purpose)
+                self._launch(job, Order(query, saved.types, saved.patients, saved.request, saved.criteria))
 
     async def finished(self, owner: str, job: str) -> tuple[ExportManifest, int] | None:
-        """Return a job's manifest and when it expires, or None while it runs. Raises Ended if it has failed."""
+        """Return a job's manifest and when it expires, or None while it runs. Raises RequestError if it has failed."""
         if job in self._running and self._running[job].order.owner == owner:
             return None
         whose, fault = self._failed.get(job, ("", OURS))
         if whose == owner:
-            raise Ended(fault)
+            raise RequestError(fault)
         return await trio.to_thread.run_sync(self.files.manifest, owner, job)
 
     def charts_written(self, job: str) -> int:
         """Return the progress of a running job."""
         return self._running[job].charts_written
 
-    async def download(self, enquiry: RecordQuery, job: str, name: str) -> tuple[bytes, bool]:
-        """Return the lines of a file that the reader may see now, and whether those are all. Raises Ended."""
-        owner = owner_of(enquiry)
+    async def download(self, query: RecordQuery, job: str, name: str) -> tuple[bytes, bool]:
+        """Return the lines of a file that the reader may see now, and whether those are all. Raises RequestError."""
+        owner = owner_of(query)
         found = await self.finished(owner, job)
         file = None if found is None else next((one for one in found[0].files if one.name == name), None)
         if found is None or file is None:
-            raise Ended(NOT_FOUND)
+            raise RequestError(NOT_FOUND)
         if not file.has_index:  # An earlier release wrote this file, and did not record whose lines these are.
             return await trio.to_thread.run_sync(self.files.read, owner, job, name), True
         charts = await trio.to_thread.run_sync(read_lines, self.files, owner, job, file)
         allowed, limit = defaultdict[str, list[ExportLine]](list), trio.Semaphore(_CHARTS_AT_ONCE)
-        enquiry, groups = _for_purpose(enquiry, found[0].purpose), found[0].sensitive_groups
+        query, groups = _for_purpose(query, found[0].purpose), found[0].sensitive_groups
 
         async def check(patient: str, lines: Sequence[ExportLine]) -> None:
             async with limit:
                 with apart():
-                    verdicts = await self._source.still_allowed(enquiry, patient, lines, groups)
+                    verdicts = await self._source.still_allowed(query, patient, lines, groups)
             allowed[patient] += (line for line, is_allowed in zip(lines, verdicts, strict=True) if is_allowed)
 
         async with trio.open_nursery() as nursery:
@@ -270,7 +270,7 @@ class Exports:
                 nursery.start_soon(check, patient, lines)
         shown = [line.data for patient in charts for line in allowed[patient]]
         if not shown:
-            raise Ended(_WITHDRAWN)
+            raise RequestError(_WITHDRAWN)
         return self._writer.resource(ExtractedResource(0, b"\n".join((*shown, b"")), {})), len(shown) == file.count
 
     async def delete(self, owner: str, job: str) -> None:
@@ -308,7 +308,7 @@ class Exports:
             fault = fault_of(error)
             if fault is OURS:
                 _log.error("export_failed", exc_info=error)
-            with suppress(Ended):
+            with suppress(RequestError):
                 await trio.to_thread.run_sync(self.files.delete, job.order.owner, name)
                 self._failed[name] = job.order.owner, fault
             if len(self._failed) > _FAILED_MAX:

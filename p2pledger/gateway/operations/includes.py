@@ -14,7 +14,7 @@ from p2pledger.gateway.disclosure.query import WHOLE, RecordQuery, RecordReading
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.references import addresses_in, comma_lists, target_of
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 
 
 @dataclass(slots=True)
@@ -23,7 +23,7 @@ class IncludedRecords:
 
     interface: Interface
     records: RecordReading
-    enquiry: RecordQuery
+    query: RecordQuery
     base: str | None
     """The base URL of the records' absolute references."""
     items: dict[str, ExtractedResource] = field(default_factory=dict)
@@ -39,7 +39,7 @@ class IncludedRecords:
         await self._add_by_id(wanted, patient)
         for value in dict.fromkeys(value for name, value in includes if name == "_revinclude"):
             source, parameter, *_ = value.split(":")
-            if matches and not self.enquiry.caller.scopes.cover(source, "s"):  # A read scope does not allow listing.
+            if matches and not self.query.caller.scopes.cover(source, "s"):  # A read scope does not allow listing.
                 self.remarks.append(_not_included(source))
                 continue
             for some in comma_lists(map(name_of, matches)):
@@ -80,8 +80,8 @@ class IncludedRecords:
         """Add the results of one search, or a warning if it is not possible. An empty type means any chart type."""
         try:
             shown = await self._found(resource_type, patient, parameters)
-        except Ended as ended:
-            if ended.fault.status not in (403, 404):
+        except RequestError as failure:
+            if failure.fault.status not in (403, 404):
                 raise
             shown = None
         if shown is None:
@@ -94,13 +94,13 @@ class IncludedRecords:
     async def _found(
         self, resource_type: str, patient: str | None, parameters: Sequence[tuple[str, str]]
     ) -> Visible | None:
-        scopes, served = self.enquiry.caller.scopes, self.interface.types.get(resource_type)
+        scopes, served = self.query.caller.scopes, self.interface.types.get(resource_type)
         named = (resource_type,) if resource_type else self.interface.chart_types
         types = [one for one in named if scopes.cover(one, "r") or scopes.cover(one, "s")]
         if types and served is not None and served.source == "directory":
-            return await self.records.shared(self.enquiry, resource_type, parameters, WHOLE)
+            return await self.records.shared(self.query, resource_type, parameters, WHOLE)
         if types and patient is not None and types[0] in self.interface.chart_types:
-            return await self.records.search(self.enquiry, types, patient, parameters, WHOLE)
+            return await self.records.search(self.query, types, patient, parameters, WHOLE)
         return None
 
 

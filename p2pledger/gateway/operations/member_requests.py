@@ -19,9 +19,9 @@ from starlette.routing import Route
 
 from p2pledger.client.encryption import seal_to
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.api.middleware import Gate, HttpReply
+from p2pledger.gateway.api.middleware import HttpReply, Middleware
 from p2pledger.gateway.api.responses.bundles import Writer, remarks_of
-from p2pledger.gateway.api.write import Enquire, body_of
+from p2pledger.gateway.api.write import Authenticate, body_of
 from p2pledger.gateway.disclosure.query import WHOLE, Slice, name_of
 from p2pledger.gateway.disclosure.selection import ChartSelection, PatientChart
 from p2pledger.gateway.errors import DENIED, NO_UPSTREAM, NOT_FOUND
@@ -34,14 +34,14 @@ from p2pledger.gateway.federation.wire import (
     QUESTION_BYTES_MAX,
     THE_PATIENT,
     AskChart,
-    AskHouse,
+    AskRecords,
     ChartNote,
     ChartOffer,
     ChartPage,
-    HousePage,
     Offer,
     OfferedPart,
     OfferNote,
+    RecordsPage,
     SealedPage,
     listed_name,
     name_hash,
@@ -58,7 +58,7 @@ from p2pledger.gateway.search.references import addresses_in, comma_lists, targe
 from p2pledger.gateway.upstream.charts import patient_records
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.health.consent.contracts import AccessRequest
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
@@ -108,54 +108,57 @@ class FederationHandler:
     """Encrypts the notes of offers. All of an organisation's gateways share it."""
     disclosures: Disclosures
 
-    def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
+    def routes(self, path: str, middleware: Middleware, authenticate: Authenticate) -> list[Route]:
         """Return the routes, which need no token because the reader signs each request."""
         handlers = {CHART_PATH: self._answer, PATH: self._answer_old_release}
-        return [Route(path + where, door.to(handler, where), methods=["POST"]) for where, handler in handlers.items()]
+        return [
+            Route(path + where, middleware.wrap(handler, where), methods=["POST"])
+            for where, handler in handlers.items()
+        ]
 
     async def _answer(self, request: HttpRequest) -> HttpReply:
         ask = read_signed(AskChart, await body_of(request, QUESTION_BYTES_MAX), self.directory.ledger.founding.chain)
-        asker = await Guests(self.directory, self.welcome).requester(ask.search)
+        requester = await Guests(self.directory, self.welcome).requester(ask.search)
         asked = _hashed(replace(ask, search=_first(ask.search)))
         if ask.search.note:
             note = self._opened(ChartNote, ask.search.note)
             allowed = await self._allowed(ask, note.offer, asked)
             if allowed is not None and allowed.total == note.offer.total:
-                return await self._disclose(ask, asker, allowed, await self._chart_page(ask, allowed, note.listed))
-        selection = await self._select(ask, asker)
+                return await self._disclose(ask, requester, allowed, await self._chart_page(ask, allowed, note.listed))
+        selection = await self._select(ask, requester)
         listed = () if ask.names is not None else tuple(name_hash(ask.search.pid, one) for one in selection.order)
         offered = _note(asked, ask, selection)
         offer = self._offer(offered, ChartNote(offered, listed))
-        is_foreseen = any(one.is_foreseen for one in selection.asked.requests)
-        return HttpReply(encode(ChartOffer(offer, is_foreseen)), media_type=OCTETS)
+        should_allow = any(one.should_allow for one in selection.asked.requests)
+        return HttpReply(encode(ChartOffer(offer, should_allow)), media_type=OCTETS)
 
     async def _answer_old_release(self, request: HttpRequest) -> HttpReply:
         ask = AskChart(read_question(await body_of(request, QUESTION_BYTES_MAX), self.directory.ledger.founding.chain))
-        asker = await Guests(self.directory, self.welcome).requester(ask.search)
+        requester = await Guests(self.directory, self.welcome).requester(ask.search)
         asked = _hashed(_first(ask.search))
         if ask.search.note:
             allowed = await self._allowed(ask, self._opened(OfferNote, ask.search.note), asked)
             if allowed is not None:
-                return await self._disclose(ask, asker, allowed, self._page(allowed, ()))
-        offered = _note(asked, ask, await self._select(ask, asker))
+                return await self._disclose(ask, requester, allowed, self._page(allowed, ()))
+        offered = _note(asked, ask, await self._select(ask, requester))
         return HttpReply(encode(self._offer(offered, offered)), media_type=OCTETS)
 
     # Before the chain has decided
 
-    async def _select(self, ask: AskChart, asker: Requester) -> ChartSelection:
+    async def _select(self, ask: AskChart, requester: Requester) -> ChartSelection:
         """Choose the records to offer."""
         if any(kind not in SHARED_TYPES for kind in ask.search.types):
             raise unsupported("_type")
         patient = await self.directory.patient(ask.search.pid)
         await self.directory.merged(patient or NOBODY)  # A new link brings the duplicate's objections.
         chart = await PatientChart.of(self.directory, ask.search.pid, ask.search.types[0])
-        if not chart.is_open_to(asker):
-            return chart.nothing(asker)
+        if not chart.is_open_to(requester):
+            return chart.nothing(requester)
         results = await self._results(ask)
-        lookup = await self.labeller.begin(results.patient, results.items, asker.purpose)
-        selection = await chart.select(asker, lookup, WHOLE if _discloses_ranks(ask) else _part(ask))
+        lookup = await self.labeller.begin(results.patient, results.items, requester.purpose)
+        selection = await chart.select(requester, lookup, WHOLE if _discloses_ranks(ask) else _part(ask))
         if selection.remarks:  # An offer cannot say that it is incomplete.
-            raise Ended(NO_UPSTREAM)
+            raise RequestError(NO_UPSTREAM)
         return selection
 
     def _offer(self, offered: OfferNote, note: OfferNote | ChartNote) -> Offer:
@@ -184,8 +187,8 @@ class FederationHandler:
     ) -> tuple[list[ExtractedResource], Sequence[str]]:
         try:
             records, warnings = await patient_records(self.upstream, types, patient, parameters)
-        except Ended as ended:
-            if ended.fault is not NOT_FOUND:  # The server does not have this type.
+        except RequestError as failure:
+            if failure.fault is not NOT_FOUND:  # The server does not have this type.
                 raise
             return [], ()
         return [one.item for one in records], warnings
@@ -197,12 +200,12 @@ class FederationHandler:
         try:
             return decode(kind, SecretBox(self.key).decrypt(note), QUESTION_BYTES_MAX)
         except (CryptoError, ValueError, InvalidInput) as error:
-            raise Ended(DENIED) from error
+            raise RequestError(DENIED) from error
 
     async def _allowed(self, ask: AskChart, note: OfferNote, asked: bytes) -> _Disclosure | None:
         """Return what the chain has allowed, or None if those records have changed since. Raises DENIED for nothing."""
         if note.question != asked:
-            raise Ended(DENIED)
+            raise RequestError(DENIED)
         allowed, keys, access_ids = set[bytes](), set[bytes](), list[bytes]()
         for part in note.parts:
             request = await self._standing(ask.search, part)
@@ -211,10 +214,10 @@ class FederationHandler:
                 allowed.update(part.items)
                 keys.add(request.reader_eph_x25519)
         if len(keys) != 1:
-            raise Ended(DENIED)
+            raise RequestError(DENIED)
         for access_id, slip in ask.search.slips:
             with suppress(Rejected):  # The reason does not match its commitment on the chain.
-                await self.directory.office.keep_slip(access_id, slip)
+                await self.directory.custodian.keep_slip(access_id, slip)
         results = await self._results(ask)
         items = [item for item in results.items if _hash(item) in allowed]
         if len(items) < len(allowed) or (len(access_ids) < len(note.parts) and _discloses_ranks(ask)):
@@ -222,28 +225,28 @@ class FederationHandler:
         missing = sum(len(part.items) for part in note.parts) - len(allowed)
         return _Disclosure(results, items, note.total - missing, keys.pop(), access_ids)
 
-    async def _standing(self, question: AskHouse, part: OfferedPart) -> AccessRequest | None:
+    async def _standing(self, question: AskRecords, part: OfferedPart) -> AccessRequest | None:
         """Return the reader's request on the chain, if it is the one that was offered and the chain allows it."""
-        found = await self.directory.office.access(part.request.access_id, question.reader)
+        found = await self.directory.custodian.access(part.request.access_id, question.reader)
         for pause_s in _PAUSES_S:
             if found.code != Code.E_NOT_FOUND:
                 break
             await trio.sleep(pause_s)
-            found = await self.directory.office.access(part.request.access_id, question.reader)
+            found = await self.directory.custodian.access(part.request.access_id, question.reader)
         if found.code != Code.OK or found.request is None or _said(found.request) != _said(part.request):
             return None
         return found.request
 
     async def _disclose(
-        self, ask: AskChart, asker: Requester, allowed: _Disclosure, page: HousePage | ChartPage
+        self, ask: AskChart, requester: Requester, allowed: _Disclosure, page: RecordsPage | ChartPage
     ) -> HttpReply:
         """Record the page in the patient's log, and then encrypt it to the reader."""
-        await self.disclosures.record(ask.search, asker, allowed.items, allowed.access_ids)
+        await self.disclosures.record(ask.search, requester, allowed.items, allowed.access_ids)
         return HttpReply(encode(SealedPage(seal_to(allowed.reader_key, encode(page)))), media_type=OCTETS)
 
-    def _page(self, allowed: _Disclosure, warnings: Sequence[str]) -> HousePage:
+    def _page(self, allowed: _Disclosure, warnings: Sequence[str]) -> RecordsPage:
         remarks = remarks_of([*allowed.results.warnings, *warnings])
-        return HousePage(tuple(map(self.writer.resource, (*allowed.items, *remarks))), allowed.total)
+        return RecordsPage(tuple(map(self.writer.resource, (*allowed.items, *remarks))), allowed.total)
 
     async def _chart_page(self, ask: AskChart, allowed: _Disclosure, listed: Sequence[bytes]) -> ChartPage:
         pid, ranking, wanted = ask.search.pid, allowed.results.ranking, set(listed)
@@ -252,7 +255,7 @@ class FederationHandler:
         warnings = [_DUPLICATE] if await self.directory.merged(allowed.results.patient) else []
         try:
             directory = [] if ranking is None else await self._directory(allowed.items)
-        except Ended:
+        except RequestError:
             return ChartPage(self._page(allowed, [*warnings, _NO_DIRECTORY]), listing, ())
         return ChartPage(self._page(allowed, warnings), listing, tuple(map(self.writer.resource, directory)))
 
@@ -291,7 +294,7 @@ def _note(asked: Bytes32, ask: AskChart, selection: ChartSelection) -> OfferNote
 
 
 def _checked(interface: Interface, types: Sequence[str], given: Sequence[tuple[str, str]]) -> Sequence[tuple[str, str]]:
-    """Return the parameters for the upstream server. Raises Ended unless all are plain filters or a sort order."""
+    """Return the parameters for the upstream server. Refuse any that is not a plain filter or a sort order."""
     for kind in types if given else ():
         if "search-type" not in interface.types[kind].interactions:
             raise unsupported("_type")
@@ -302,12 +305,12 @@ def _checked(interface: Interface, types: Sequence[str], given: Sequence[tuple[s
     return [(name, value) for name, value in given if value]
 
 
-def _first(question: AskHouse) -> AskHouse:
+def _first(question: AskRecords) -> AskRecords:
     """Return the part of a request that is the same before and after the chain has decided."""
     return replace(question, note=b"", slips=(), asked_ms=Millis(0))
 
 
-def _hashed(question: AskHouse | AskChart) -> Bytes32:
+def _hashed(question: AskRecords | AskChart) -> Bytes32:
     return Bytes32(sha256(encode(question)))
 
 

@@ -21,7 +21,7 @@ from p2pledger.gateway.search.matching import LocalSearch, search_range
 from p2pledger.gateway.search.page_orders import PageOrders, fingerprint
 from p2pledger.gateway.search.subsets import subset, subset_in
 from p2pledger.gateway.sources.ledger import LedgerRecords, whose
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.vault.details_wire import Action
 
 _Given = Sequence[tuple[str, str]]
@@ -41,7 +41,7 @@ _IGNORED = "Unknown search parameters were ignored, as you asked. The self link 
 
 @dataclass(frozen=True, slots=True)
 class SearchPages:
-    """Builds the pages for one request. All methods raise Ended."""
+    """Builds the pages for one request. All methods raise RequestError."""
 
     interface: Interface
     """What works at the moment."""
@@ -50,17 +50,15 @@ class SearchPages:
     writer: Writer
     cursors: Cursors
     orders: PageOrders
-    enquiry: RecordQuery
+    query: RecordQuery
 
     async def search(self, resource_type: str, given: _Given, *, is_strict: bool) -> HttpReply:
         """Return the first page of a search."""
         relative = [(name, self._relative(resource_type, name, value)) for name, value in given]
-        search = parse(
-            self.interface, resource_type, relative, is_strict=is_strict, patient=self.enquiry.caller.patient
-        )
+        search = parse(self.interface, resource_type, relative, is_strict=is_strict, patient=self.query.caller.patient)
         patient = search.patient
         if search.identifier is not None:
-            named = await self.records.named(self.enquiry, search.identifier)
+            named = await self.records.named(self.query, search.identifier)
             patient = named if named is not None and patient in (None, named) else NOBODY
         first = self._first((resource_type,), (resource_type,), patient, search.parameters, search.count)
         first = replace(first, includes=search.includes, subset=search.subset)
@@ -72,12 +70,12 @@ class SearchPages:
         directory = [name for name, one in self.interface.types.items() if one.source == "directory"]
         named = {one for name, value in given if name == "_type" for one in value.split(",")}
         if not named <= {*self.interface.chart_types, *directory}:
-            raise Ended(_UNKNOWN_TYPE)
+            raise RequestError(_UNKNOWN_TYPE)
         # A Group is a list of people, and no part of a member's medical record unless the client asks for it.
         chart = [name for name in self.interface.chart_types if name != "Group" or name in named]
         types, shared = (self._covered(types_of(given, some)) for some in (chart, directory))
         if not types:
-            raise Ended(NO_SCOPE)
+            raise RequestError(NO_SCOPE)
         since = tuple(("_lastUpdated", f"ge{value.replace(' ', '+')}") for value in _since(given))
         first = self._first(("Patient", patient, "$everything"), types, patient, since, count_in(given))
         return await self._page(replace(first, subset=subset_in(given), directory=shared))
@@ -102,10 +100,10 @@ class SearchPages:
 
     async def next_page(self, sealed: str) -> HttpReply:
         """Return the page that a `next` link names."""
-        caller = self.enquiry.caller
-        cursor = self.cursors.open(sealed, caller.subject, self.enquiry.now_ms / 1000)
+        caller = self.query.caller
+        cursor = self.cursors.open(sealed, caller.subject, self.query.now_ms / 1000)
         if any(not caller.scopes.cover(one, "r" if cursor.path[-1] == "_history" else "s") for one in cursor.types):
-            raise Ended(NO_SCOPE)
+            raise RequestError(NO_SCOPE)
         return await self._page(cursor)
 
     def _relative(self, resource_type: str, name: str, value: str) -> str:
@@ -115,13 +113,13 @@ class SearchPages:
         return value.replace(f"{self.writer.base}/", "") if is_reference else value
 
     def _covered(self, types: Sequence[str]) -> tuple[str, ...]:
-        return tuple(one for one in types if self.enquiry.caller.scopes.cover(one, "s"))
+        return tuple(one for one in types if self.query.caller.scopes.cover(one, "s"))
 
     def _first(
         self, path: tuple[str, ...], types: tuple[str, ...], patient: str | None, parameters: _Given, count: int
     ) -> PageCursor:
-        ends_s = self.enquiry.now_ms // 1000 + _PAGE_S
-        return PageCursor(path, types, patient, tuple(parameters), count, self.enquiry.caller.subject, ends_s)
+        ends_s = self.query.now_ms // 1000 + _PAGE_S
+        return PageCursor(path, types, patient, tuple(parameters), count, self.query.caller.subject, ends_s)
 
     async def _page(self, cursor: PageCursor, remarks: Sequence[ExtractedResource] = ()) -> HttpReply:
         order = self.orders.get(cursor.order)
@@ -131,7 +129,7 @@ class SearchPages:
         if order is None:
             key = fingerprint(shown.order, shown.total)
             if cursor.order not in (b"", key):
-                raise Ended(_CHANGED)
+                raise RequestError(_CHANGED)
             self.orders.keep(key, shown.order if has_more else ())
             cursor = replace(cursor, order=key)
         matches = shown.items if cursor.count else ()
@@ -142,15 +140,13 @@ class SearchPages:
         following = self.writer.url(cursor.path, [(CURSOR, sealed)]) if has_more else None
         own, items = self.writer.url(cursor.path, cursor.own), [subset(item, cursor.subset) for item in matches]
         headers = LATER if shown.is_journalled or included.is_journalled else {}
-        await self.enquiry.trail.shown(
-            _action(cursor), (*matches, *new), own, may_name_others=_is_across_charts(cursor)
-        )
+        await self.query.trail.shown(_action(cursor), (*matches, *new), own, may_name_others=_is_across_charts(cursor))
         if cursor.path[-1] == "_history":
             return HttpReply(self.writer.history(items, total, own, following), headers)
         provenance = shown.provenance if cursor.count and (shown.is_merged or cursor.path[-1] == "$everything") else ()
         beside = (*_merged([*remarks, *shown.remarks, *included.remarks]), *provenance, *new)
         if not shown.may_tell_total and not cursor.count:
-            raise Ended(_TOO_MANY_TO_COUNT)
+            raise RequestError(_TOO_MANY_TO_COUNT)
         return HttpReply(
             self.writer.searchset(items, total if shown.may_tell_total else None, own, following, beside), headers
         )
@@ -167,16 +163,16 @@ class SearchPages:
             types = [one for one in cursor.types if one in on_page or one == resource_type] if on_page else cursor.types
             if list(types) == ["Patient"]:  # That would be a search for one Patient, which leaves out merged ones.
                 types = cursor.types[:2]
-            return await self.records.search(self.enquiry, types, cursor.patient, cursor.parameters, part)
+            return await self.records.search(self.query, types, cursor.patient, cursor.parameters, part)
         if served is not None and served.source == "directory":
-            return await self.records.shared(self.enquiry, resource_type, cursor.parameters, part)
+            return await self.records.shared(self.query, resource_type, cursor.parameters, part)
         page = part if cursor.count else Slice(0, 0)  # A bare total shows no record.
-        return await self.records.across_charts(self.enquiry, resource_type, cursor.parameters, page)
+        return await self.records.across_charts(self.query, resource_type, cursor.parameters, page)
 
     async def _versions(self, cursor: PageCursor, part: Slice) -> Visible:
-        shown = await self.records.history(self.enquiry, *cursor.path[:2])
+        shown = await self.records.history(self.query, *cursor.path[:2])
         if cursor.parameters and not all([*values_at(one.resource, ["meta", "lastUpdated"])] for one in shown.items):
-            raise Ended(_NO_TIMES)
+            raise RequestError(_NO_TIMES)
         since = LocalSearch.of(cursor.types[0], [("_lastUpdated", f"ge{value}") for _, value in cursor.parameters])
         page = part.page(
             since.results(shown.items, lambda item: item.resource), lambda one: sha256(one.data).hexdigest()
@@ -186,19 +182,17 @@ class SearchPages:
     async def _from_ledger(self, cursor: PageCursor, part: Slice) -> Visible:
         """Return a page of the patient's audit events or consents. Raises what `whose` raises."""
         if cursor.patient is None:
-            raise Ended(NEEDS_PATIENT)
+            raise RequestError(NEEDS_PATIENT)
         search = LocalSearch.of(cursor.types[0], cursor.parameters)
-        pid = await whose(self.directory, self.enquiry, cursor.patient)
-        ledger = LedgerRecords(self.directory.office, self.directory.ledger)
-        items = await ledger.of_type(
-            self.enquiry, cursor.types[0], cursor.patient, pid, await self.directory.chart(pid)
-        )
+        pid = await whose(self.directory, self.query, cursor.patient)
+        ledger = LedgerRecords(self.directory.custodian, self.directory.ledger)
+        items = await ledger.of_type(self.query, cursor.types[0], cursor.patient, pid, await self.directory.chart(pid))
         return part.page(search.results(items, lambda item: item.resource))
 
     async def _included(
         self, cursor: PageCursor, matches: Sequence[ExtractedResource], patients: Sequence[str]
     ) -> IncludedRecords:
-        included = IncludedRecords(self.interface, self.records, self.enquiry, self.writer.upstream)
+        included = IncludedRecords(self.interface, self.records, self.query, self.writer.upstream)
         by_patient = defaultdict[str | None, list[ExtractedResource]](list)
         for place, item in enumerate(matches if cursor.includes else ()):
             by_patient[patients[place] if patients else cursor.patient].append(item)

@@ -21,7 +21,7 @@ from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.sources.ledger import whose
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.network.api import ConsentsReply, GetConsents, GetLog, LogReply
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Unavailable
@@ -49,7 +49,7 @@ class SubscriptionSender:
         now_s: Callable[[], float],
     ) -> None:
         self.folder, self.may_reach = folder, may_reach
-        self._desk, self._http, self._now_s = directory, http, now_s
+        self._directory, self._http, self._now_s = directory, http, now_s
 
     async def tell_always(self) -> None:
         """For as long as the gateway runs."""
@@ -84,7 +84,7 @@ class SubscriptionSender:
             purpose=None,
             ends_s=self._now_s(),
         )
-        pid = Bytes16(await whose(self._desk, RecordQuery(subscriber, None, self._now_ms), subscription.about))
+        pid = Bytes16(await whose(self._directory, RecordQuery(subscriber, None, self._now_ms), subscription.about))
         if subscription.type == "Consent":
             return await self._consents(pid)
         return str(await self._lines(pid, int(subscription.told or "0")))
@@ -92,7 +92,7 @@ class SubscriptionSender:
     async def _lines(self, pid: Bytes16, known: int) -> int:
         """How many the log has, up to the last checkpoint: what a search for AuditEvents finds."""
         while True:
-            reply = await self._desk.office.ask_node(GetLog(0, pid, known + 1, _NO_RELEASES))
+            reply = await self._directory.custodian.ask_node(GetLog(0, pid, known + 1, _NO_RELEASES))
             if not isinstance(reply, LogReply):
                 raise Unavailable("this organisation's node did not return the access log")
             if not reply.lines:
@@ -101,17 +101,17 @@ class SubscriptionSender:
 
     async def _consents(self, pid: Bytes16) -> str:
         """Granted ones, and those that wait for a signature."""
-        reply = await self._desk.office.ask_node(GetConsents(0, pid))
+        reply = await self._directory.custodian.ask_node(GetConsents(0, pid))
         if not isinstance(reply, ConsentsReply):
             raise Unavailable("this organisation's node did not return the list of consents")
-        waiting = tuple(one.consent_id for one in await self._desk.office.proposed(pid))
+        waiting = tuple(one.consent_id for one in await self._directory.custodian.proposed(pid))
         return blake2b(encode((reply.consents, waiting)), digest_size=16).hexdigest()
 
     async def _tell(self, subscription: Subscription) -> None:
         try:
             news = await self.news(subscription)
-        except Ended as ended:
-            if ended.fault not in (DENIED, NOT_ENROLLED):
+        except RequestError as failure:
+            if failure.fault not in (DENIED, NOT_ENROLLED):
                 raise
             await self.folder.change(replace(subscription, is_over=True))
             return

@@ -17,7 +17,7 @@ import trio
 
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NOT_FOUND
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.node.home.home import read_bounded, write_new
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_members
@@ -49,10 +49,10 @@ class Subscription(msgspec.Struct, frozen=True):
     """Before it nothing is tried."""
     is_over: bool = False
 
-    def is_of(self, enquiry: RecordQuery) -> bool:
+    def is_of(self, query: RecordQuery) -> bool:
         """Whether its subscriber asks, with a token that lets them ask about this patient."""
-        caller = enquiry.caller
-        return (caller.issuer, caller.subject) == (self.issuer, self.subject) and enquiry.is_about(self.about)
+        caller = query.caller
+        return (caller.issuer, caller.subject) == (self.issuer, self.subject) and query.is_about(self.about)
 
     def resource(self) -> dict[str, Any]:
         """As FHIR has it."""
@@ -89,11 +89,11 @@ class SubscriptionFolder:
         return list(self._found.values())
 
     async def add(self, one: Subscription) -> None:
-        """Raises Ended where there are too many."""
+        """Raises RequestError where there are too many."""
         async with self._lock:
             same = [known for known in self.all() if (known.issuer, known.subject) == (one.issuer, one.subject)]
             if len(self._found) >= SUBSCRIPTIONS_MAX or len(same) >= OF_ONE_MAX:
-                raise Ended(_TOO_MANY)
+                raise RequestError(_TOO_MANY)
             await self._write(one)
 
     async def change(self, one: Subscription) -> None:
@@ -108,11 +108,11 @@ class SubscriptionFolder:
             self._found.pop(identifier, None)
             await trio.to_thread.run_sync(partial(self._path(identifier).unlink, missing_ok=True))
 
-    def get(self, enquiry: RecordQuery, identifier: str) -> Subscription:
+    def get(self, query: RecordQuery, identifier: str) -> Subscription:
         """Raises NOT_FOUND alike for one that is not there and for somebody else's."""
         found = self._found.get(identifier)
-        if found is None or not found.is_of(enquiry):
-            raise Ended(NOT_FOUND)
+        if found is None or not found.is_of(query):
+            raise RequestError(NOT_FOUND)
         return found
 
     async def _write(self, one: Subscription) -> None:

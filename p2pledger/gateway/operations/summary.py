@@ -14,7 +14,7 @@ from p2pledger.gateway.api.responses.ips import SECTIONS, Section, SectionConten
 from p2pledger.gateway.disclosure.query import WHOLE, RecordQuery, RecordReading, Slice, Visible
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.search.references import comma_lists, target_of
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 
 _ESSENTIAL = tuple(one for one in SECTIONS if one.most is None)
 """These sections are fetched together, in one access. A failure of the longer ones must not cost them."""
@@ -30,15 +30,15 @@ class SummaryRecords:
 
     interface: Interface
     records: RecordReading
-    enquiry: RecordQuery
+    query: RecordQuery
     patient: str
     base: str | None
     """The base URL of the records' absolute references."""
 
     async def collect(self, author: Mapping[str, object]) -> tuple[Summary, bool]:
-        """Return the summary, and whether an access is only journalled so far. Raises Ended as a search does."""
+        """Return the summary, and whether an access is only journalled so far. Raises RequestError as a search does."""
         types = ["Patient", *(kind for section in _ESSENTIAL for kind in self._allowed(section))]
-        essential = await self.records.search(self.enquiry, types, self.patient, (), WHOLE)
+        essential = await self.records.search(self.query, types, self.patient, (), WHOLE)
         referenced = await self._referenced([item for one in _ESSENTIAL for item in one.select(essential.items)])
         found = dict.fromkeys(SECTIONS, essential)
         for section in (one for one in SECTIONS if one not in _ESSENTIAL):
@@ -51,7 +51,7 @@ class SummaryRecords:
             [item for one in referenced for item in one.items],
             [item for one in results for item in one.provenance],
             author,
-            self.enquiry.now_ms,
+            self.query.now_ms,
         )
         return summary, any(one.is_journalled for one in results)
 
@@ -61,7 +61,7 @@ class SummaryRecords:
         return min(patients, key=lambda one: one.resource.get("id") != self.patient, default=None)
 
     def _allowed(self, section: Section) -> list[str]:
-        return [one for one in section.types if self.enquiry.caller.scopes.cover(one, "s")]
+        return [one for one in section.types if self.query.caller.scopes.cover(one, "s")]
 
     def _content(self, section: Section, shown: Visible) -> SectionContent:
         items = section.select(shown.items)
@@ -76,15 +76,15 @@ class SummaryRecords:
         """Search for records that the summary can do without. A failure becomes a warning."""
         if not types:
             return Visible((), 0)
-        with trio.move_on_at(trio.current_effective_deadline() - _SPARE_S), suppress(Ended):
+        with trio.move_on_at(trio.current_effective_deadline() - _SPARE_S), suppress(RequestError):
             if self.interface.types[types[0]].source == "directory":
-                return await self.records.shared(self.enquiry, types[0], filters, part)
-            return await self.records.search(self.enquiry, types, self.patient, filters, part)
+                return await self.records.shared(self.query, types[0], filters, part)
+            return await self.records.search(self.query, types, self.patient, filters, part)
         return Visible((), 0, remarks=remarks_of([_FAILED]))
 
     async def _referenced(self, items: Sequence[ExtractedResource]) -> list[Visible]:
         """Fetch the medications and devices that these records refer to."""
-        ids, scopes = defaultdict[str, list[str]](list), self.enquiry.caller.scopes
+        ids, scopes = defaultdict[str, list[str]](list), self.query.caller.scopes
         for item in items:
             kind = "Device" if item.resource_type == "DeviceUseStatement" else "Medication"
             for address in references_of(item.resource):

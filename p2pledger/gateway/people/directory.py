@@ -14,7 +14,7 @@ class PeopleDirectory(Protocol):
     """Who asks, who patients are, and what decides about their charts."""
 
     @property
-    def office(self) -> CustodianClient:
+    def custodian(self) -> CustodianClient:
         """Of the custodian."""
 
     @property
@@ -26,13 +26,13 @@ class PeopleDirectory(Protocol):
         """The system of the patients' ids."""
 
     async def member(self, caller: Bearer) -> Practitioner:
-        """Who of the staff it is. Raises Ended."""
+        """Who of the staff it is. Raises RequestError."""
 
     async def reader(self, caller: Bearer) -> Practitioner:
-        """With whose keys a vault is read for a caller. Raises Ended."""
+        """With whose keys a vault is read for a caller. Raises RequestError."""
 
     def colleague(self, subject: str) -> Colleague:
-        """Who signs as well when one of the staff breaks the glass. Raises Ended."""
+        """Who signs as well when one of the staff breaks the glass. Raises RequestError."""
 
     async def pid(self, patient: str) -> bytes | None:
         """Of a patient by id; None for nobody."""

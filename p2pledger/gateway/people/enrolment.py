@@ -14,7 +14,7 @@ from p2pledger.gateway.r4 import finds
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.references import comma_lists, target_of
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.vault.custodian_wire import IDENTIFIER_MAX
 from p2pledger.vault.enrolment_wire import IDENTIFIERS_MAX, LINKS_MAX, EnrolledPatient, PatientEntry
 
@@ -69,10 +69,10 @@ def _escaped(text: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class UpstreamPatients:
-    """The patients of one upstream server. Every call may raise Ended, or what asking the custodian service raises."""
+    """The patients of one upstream server. Calls may raise RequestError, or the custodian client's errors."""
 
     upstream: Upstream
-    office: CustodianClient
+    custodian: CustodianClient
     system: str
     """The identifier system of the server's ids."""
     wait_s: float
@@ -99,7 +99,7 @@ class UpstreamPatients:
 
     async def _enrolled(self, entries: Sequence[PatientEntry], replies: Replies) -> Sequence[EnrolledPatient]:
         if (key := tuple(entries)) not in replies:
-            replies[key] = await self.office.enrol_patients(self.system, entries, self.wait_s)
+            replies[key] = await self.custodian.enrol_patients(self.system, entries, self.wait_s)
         return replies[key] or ()
 
     async def enrol_namesakes(self, identifiers: Sequence[tuple[str, str]]) -> None:
@@ -112,14 +112,14 @@ class UpstreamPatients:
         for tokens in comma_lists(f"{_escaped(system)}|{_escaped(value)}" for system, value in identifiers):
             page = await self.upstream.first_page(("Patient",), [("identifier", tokens)])
             found = [entry_of(one, self.upstream.base) for one in page.items if one.resource_type == "Patient"]
-            await self.office.enrol_patients(self.system, [one for one in found if is_fhir_id(one.id)], self.wait_s)
+            await self.custodian.enrol_patients(self.system, [one for one in found if is_fhir_id(one.id)], self.wait_s)
 
     async def read(self, patient: str) -> ExtractedResource | None:
         """Return a Patient resource, or None. An impossible id costs a request too, so that it takes as long."""
         try:
             item = await self.upstream.read("Patient", patient if is_fhir_id(patient) else _NOBODY)
-        except Ended as ended:
-            if ended.fault in (NOT_FOUND, FORBIDDEN_UPSTREAM):
+        except RequestError as failure:
+            if failure.fault in (NOT_FOUND, FORBIDDEN_UPSTREAM):
                 return None
             raise
         # A server that ignores case, or redirects, must not give one patient a second identity without her consents.

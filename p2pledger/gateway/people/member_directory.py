@@ -34,7 +34,7 @@ from p2pledger.health.consent.evaluator import EvaluationContext, Reader
 from p2pledger.health.identity.directory import Organisation
 from p2pledger.health.identity.personal_groups import personal_among
 from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
@@ -59,7 +59,7 @@ _TRUSTED = ("auditor", "clerk")
 class Practitioner:
     """A member of the organisation's staff who has an account on the chain."""
 
-    persona: Persona
+    keys: Persona
     reader: Reader
     is_waiting: bool = False
     """The chain does not know them yet, for it does not decide just now."""
@@ -93,17 +93,22 @@ class MemberDirectory:
 
     def __init__(
         self,
-        office: CustodianClient,
-        house: AccountKey,
+        custodian: CustodianClient,
+        organisation_key: AccountKey,
         ledger: LedgerClient,
         staff_keys: StaffKeys,
-        marking: CompartmentHandles,
+        handles: CompartmentHandles,
         people: str,
         enrolment: UpstreamPatients | None = None,
     ) -> None:
         """Take one of the organisation's account keys, and in `people` the system of the upstream server's ids."""
-        self.office, self.ledger, self.enrolment = office, ledger, enrolment
-        self._house, self._staff_keys, self.handles, self.people = house, staff_keys, marking, people
+        self.custodian, self.ledger, self.enrolment = custodian, ledger, enrolment
+        self._organisation_key, self._staff_keys, self.handles, self.people = (
+            organisation_key,
+            staff_keys,
+            handles,
+            people,
+        )
         self._staff: _Kept[str, Practitioner] = _Kept()
         self._enrolments: dict[str, EnrolledReply] = {}
         self._groups: dict[bytes, tuple[bytes, ...]] = {}
@@ -115,46 +120,46 @@ class MemberDirectory:
     async def member(self, caller: Bearer) -> Practitioner:
         """Who a caller is on the chain, entered there at the first request. Raises NOT_ENROLLED, Unavailable."""
         if caller.subject == GATEWAY:  # that line of the staff list is the gateways' own
-            raise Ended(NOT_ENROLLED)
+            raise RequestError(NOT_ENROLLED)
         now_ms = self.ledger.time.now_ms()
         return await self._staff.get(caller.subject, now_ms, lambda: self._entered(caller))
 
     async def reader(self, caller: Bearer) -> Practitioner:
         """Return the caller's keys for reading vaults. Raise DENIED for patients, whose keys the gateway never has."""
         if caller.is_patient:
-            raise Ended(DENIED)
+            raise RequestError(DENIED)
         return await self.member(caller)
 
     async def _entered(self, caller: Bearer) -> tuple[int, Practitioner]:
         """Ask the custodian service about a caller. Return when to ask again, and who the caller is on the chain."""
         named, now_ms = (caller.issuer, caller.subject), self.ledger.time.now_ms()
-        persona = self._staff_keys.persona(*named)
+        keys = self._staff_keys.of(*named)
         try:
-            found = await self._confirmed(caller.subject, persona, now_ms) or await self.enrol(
-                persona, caller.subject, self._staff_keys.attestation(*named), _kind(caller)
+            found = await self._confirmed(caller.subject, keys, now_ms) or await self.enrol(
+                keys, caller.subject, self._staff_keys.attestation(*named), _kind(caller)
             )
         except Rejected as error:
             self._enrolments.pop(caller.subject, None)
             if error.code is Code.E_ROLE:
-                raise Ended(NOT_ENROLLED) from error
+                raise RequestError(NOT_ENROLLED) from error
             raise
         self._enrolments[caller.subject] = found
-        groups = () if found.is_waiting else await self._personal_groups(persona)
-        reader = Reader(persona.did, persona.organisation, (found.role,), groups, may_break_glass=found.may_break_glass)
-        return min(found.until_ms, now_ms + _KEPT_MS), Practitioner(persona, reader, found.is_waiting)
+        groups = () if found.is_waiting else await self._personal_groups(keys)
+        reader = Reader(keys.did, keys.organisation, (found.role,), groups, may_break_glass=found.may_break_glass)
+        return min(found.until_ms, now_ms + _KEPT_MS), Practitioner(keys, reader, found.is_waiting)
 
-    async def _personal_groups(self, persona: Persona) -> tuple[bytes, ...]:
+    async def _personal_groups(self, keys: Persona) -> tuple[bytes, ...]:
         """Return the group by which consents and blocks name this person. It never changes, so it is fetched once.
 
         While it cannot be fetched, the precheck works without it. The chain still decides with it.
         """
-        if not self._groups.get(persona.did):
+        if not self._groups.get(keys.did):
             with trio.move_on_after(ANSWER_S), suppress(P2PLedgerError):
-                described = await self.office.reader(persona.account)
-                self._groups[persona.did] = personal_among(described.groups, persona.organisation)
-        return self._groups.get(persona.did, ())
+                described = await self.custodian.reader(keys.account)
+                self._groups[keys.did] = personal_among(described.groups, keys.organisation)
+        return self._groups.get(keys.did, ())
 
-    async def _confirmed(self, subject: str, persona: Persona, now_ms: int) -> EnrolledReply | None:
+    async def _confirmed(self, subject: str, keys: Persona, now_ms: int) -> EnrolledReply | None:
         """Check that somebody who was enrolled earlier is still on the staff list. Raise Rejected(E_ROLE) if not.
 
         Return the earlier reply if the custodian service cannot answer, or None if the person must be enrolled anew.
@@ -164,42 +169,44 @@ class MemberDirectory:
             return None
         with trio.move_on_after(ANSWER_S):
             try:
-                found = await self.office.enrolled(subject)
-                return found if found.did == persona.did else None
+                found = await self.custodian.enrolled(subject)
+                return found if found.did == keys.did else None
             except P2PLedgerError as error:
                 if isinstance(error, Rejected) and error.code is Code.E_ROLE:
                     raise
         return earlier
 
     async def enrol(
-        self, persona: Persona, subject: str, attestation: bytes, kind: StaffKind = "practitioner"
+        self, keys: Persona, subject: str, attestation: bytes, kind: StaffKind = "practitioner"
     ) -> EnrolledReply:
         """Raises Rejected(E_ROLE) for whom the staff list does not have."""
         expires_ms = self.ledger.time.now_ms() + _SIGNED_FOR_MS
         chain = self.ledger.founding.chain
-        return await self.office.enrol(subject, persona, attestation, await self.house(), chain, expires_ms, kind)
+        return await self.custodian.enrol(
+            subject, keys, attestation, await self.organisation_key(), chain, expires_ms, kind
+        )
 
-    async def house(self) -> AccountKey:
+    async def organisation_key(self) -> AccountKey:
         """The organisation's present key, which signs as well: it may be replaced while the gateway runs."""
         with suppress(P2PLedgerError):  # then the last one that we know has to do
-            data = await self.ledger.current(state_keys.organisation(self.office.organisation))
+            data = await self.ledger.current(state_keys.organisation(self.custodian.organisation))
             if data is not None:
-                self._house = decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX).account
-        return self._house
+                self._organisation_key = decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX).account
+        return self._organisation_key
 
     def colleague(self, subject: str) -> Colleague:
         """Return the co-signer for emergency access, which is the organisation itself."""
 
         async def sign(draft: Draft, slip: AccessStatement | None) -> Draft:
-            return await self.office.cosign_emergency(subject, draft, None if slip is None else slip.dump())
+            return await self.custodian.cosign_emergency(subject, draft, None if slip is None else slip.dump())
 
-        return Colleague(self.house, sign)
+        return Colleague(self.organisation_key, sign)
 
     # Patients
 
     async def pid(self, patient: str) -> bytes | None:
         """Return the pid for one of our FHIR ids, enrolling the patient at first sight. None if there is nobody."""
-        known = await self.pid_at(self.office.organisation, self.people, patient)
+        known = await self.pid_at(self.custodian.organisation, self.people, patient)
         if known is not None or self.enrolment is None:
             return known
         enrolled = await self.enrolment.enrol(patient)
@@ -210,21 +217,21 @@ class MemberDirectory:
         enrolled = None if self.enrolment is None else await self.enrolment.enrol(patient, replies)
         return () if enrolled is None else enrolled.merged
 
-    async def pid_at(self, custodian: bytes, system: str, patient: str) -> bytes | None:
+    async def pid_at(self, organisation: bytes, system: str, patient: str) -> bytes | None:
         """Of a patient whom this custodian knows by an id of this system."""
         now_ms = self.ledger.time.now_ms()
 
         async def ask() -> tuple[int, tuple[bytes | None]]:
-            found = await self.office.person(system, patient)
-            if found is None or found[0] != custodian:
+            found = await self.custodian.person(system, patient)
+            if found is None or found[0] != organisation:
                 return now_ms, (None,)  # This is not cached, because the patient may be enrolled at any moment.
             return now_ms + _KEPT_MS, (found[1],)
 
-        return (await self._patients.get((custodian, system, patient), now_ms, ask))[0]
+        return (await self._patients.get((organisation, system, patient), now_ms, ask))[0]
 
     async def patient(self, pid: bytes) -> str | None:
         """Return the id by which the upstream server knows a patient."""
-        found = await self.office.identifier(self.people, pid)
+        found = await self.custodian.identifier(self.people, pid)
         return found if found is not None and await self.pid(found) == pid else None
 
     async def identifiers(self, token: str) -> tuple[tuple[str, str], ...]:
@@ -232,19 +239,19 @@ class MemberDirectory:
         system, _, value = token.rpartition("|")
         if not value or len(value) > IDENTIFIER_MAX or len(system) > IDENTIFIER_MAX:
             return ()
-        return await self.office.identifiers(system, value)
+        return await self.custodian.identifiers(system, value)
 
     async def chart(self, pid: bytes) -> Chart:
         """Return the state that currently decides access to a patient, according to the organisation's node."""
-        return deciding(await self.office.chart(pid), self.ledger, self.office)
+        return deciding(await self.custodian.chart(pid), self.ledger, self.custodian)
 
     async def chart_of(self, patient: str) -> tuple[bytes | None, Chart]:
         """Return `pid` and `chart` in one request, unless the patient has to be enrolled first."""
-        found = await self.office.chart_of(self.people, patient)
+        found = await self.custodian.chart_of(self.people, patient)
         if found.pid is None and self.enrolment is not None and is_fhir_id(patient):
             await self.enrolment.enrol(patient)
-            found = await self.office.chart_of(self.people, patient)
-        return found.pid, deciding(found, self.ledger, self.office)
+            found = await self.custodian.chart_of(self.people, patient)
+        return found.pid, deciding(found, self.ledger, self.custodian)
 
     async def index(
         self,
@@ -270,11 +277,11 @@ class MemberDirectory:
         await self.handles.of_type(_NOBODY, resource_type)
 
 
-def deciding(found: DescribedChart, ledger: LedgerClient, office: CustodianClient) -> Chart:
+def deciding(found: DescribedChart, ledger: LedgerClient, custodian: CustodianClient) -> Chart:
     """Return the state that currently decides access to a patient, from the vault service's answer."""
     policy = ledger.epochs.charters.newest.parameters.default_policy
     setting = EvaluationContext(policy, ledger.time.now_ms())
     held, policies = found.held, None
     if held is not None and held.has_policies:
-        policies = ChartPolicies(office.check_policies, held.conditional, may_journal=held.outage_rule != "deny")
+        policies = ChartPolicies(custodian.check_policies, held.conditional, may_journal=held.outage_rule != "deny")
     return Chart(ledger.founding.chain, found.consents, found.cards, setting, held, found.is_waiting, policies)

@@ -27,7 +27,7 @@ class RoleLimitTable:
     def of(config: GatewayConfig) -> "RoleLimitTable":
         return RoleLimitTable(config.services, config.roles)
 
-    def remit(self, subject: str, roles: Collection[Role], now_ms: int) -> RoleLimits:
+    def for_reader(self, subject: str, roles: Collection[Role], now_ms: int) -> RoleLimits:
         """Of a program by its name; of a person by the one role that the staff list gives."""
         known = {**_BY_ROLE, **self.roles}
         found = self.services.get(subject) or next((known[role] for role in roles if role in known), None)

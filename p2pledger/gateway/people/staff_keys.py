@@ -32,7 +32,7 @@ class StaffKeys:
         """Raises ConfigError as `load_seed` does."""
         return StaffKeys(load_seed(path), organisation)
 
-    def persona(self, issuer: str, subject: str) -> Persona:
+    def of(self, issuer: str, subject: str) -> Persona:
         """The same at every gateway that has the secret."""
         return Wallet(self._derived("wallet", issuer, subject)).at(self._organisation)
 

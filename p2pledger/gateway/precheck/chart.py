@@ -45,7 +45,7 @@ class Request:
     operation: AccessRequest
     places: frozenset[int]
     """Which records it is about, by their places in the index."""
-    is_foreseen: bool
+    should_allow: bool
     """Whether the chain should allow it."""
     slip: AccessStatement | None = None
     """What opens the reason for it."""
@@ -90,7 +90,7 @@ class Trial:
 
     operation: AccessRequest
     places: frozenset[int]
-    is_foreseen: bool
+    should_allow: bool
     basis: _Basis
 
 
@@ -113,89 +113,94 @@ class Chart:
     policies: ChartPolicies | None = None
     """None if no policy or condition applies. Otherwise only a chart from `judged` knows what they refuse."""
 
-    async def judged(self, asker: Requester, index: ChartIndex) -> "Chart":
+    async def judged(self, requester: Requester, index: ChartIndex) -> "Chart":
         """Return this chart with what policies refuse of these records. Raises NO_LEDGER."""
         chart = self
-        while (known := chart.policies) is not None and asker.purpose != "BTG":
+        while (known := chart.policies) is not None and requester.purpose != "BTG":
             # How many of the records the answer will have is not known yet, so limits on that are left to the chain.
-            probes = [structs.replace(one.operation, n_records=1) for one in chart.trials(asker, index)]
-            probes = [one for one in probes if chart.case_of(asker, one) not in known.leased]
-            checks = zip(probes, await chart.check(asker, probes), strict=True)
-            refused = {chart.case_of(asker, one) for one, check in checks if check.code != Code.OK}
+            probes = [structs.replace(one.operation, n_records=1) for one in chart.trials(requester, index)]
+            probes = [one for one in probes if chart.case_of(requester, one) not in known.leased]
+            checks = zip(probes, await chart.check(requester, probes), strict=True)
+            refused = {chart.case_of(requester, one) for one, check in checks if check.code != Code.OK}
             if not refused:
                 break
             chart = replace(chart, policies=replace(known, refused=known.refused | refused))  # Try other consents.
         return chart
 
-    async def is_closed_by_policies(self, asker: Requester, ordinary: ChartIndex) -> bool:
+    async def is_closed_by_policies(self, requester: Requester, ordinary: ChartIndex) -> bool:
         """Return whether policies refuse the reader under every consent, whatever records the patient has."""
-        if self.policies is None or self.policies.leased or asker.purpose == "BTG":
+        if self.policies is None or self.policies.leased or requester.purpose == "BTG":
             return False
-        probes = [one.operation for one in self.trials(asker, ordinary)]
+        probes = [one.operation for one in self.trials(requester, ordinary)]
         for card in (None, *self.cards):  # A narrow consent does not cover the ordinary record.
-            request = _unsigned(asker, ordinary, _Basis(card, declared=False))
+            request = _unsigned(requester, ordinary, _Basis(card, declared=False))
             meant = (one.terms for one in self.consents if card is None or card.consent_id == one.terms.consent_id)
-            probes += (probe for terms in meant if self._allows(asker, probe := _within(terms, request)))
-        return bool(probes) and all(one.code for one in await self.check(asker, probes))
+            probes += (probe for terms in meant if self._allows(requester, probe := _within(terms, request)))
+        return bool(probes) and all(one.code for one in await self.check(requester, probes))
 
-    async def check(self, asker: Requester, requests: Sequence[AccessRequest]) -> Sequence[PolicyCheck]:
+    async def check(self, requester: Requester, requests: Sequence[AccessRequest]) -> Sequence[PolicyCheck]:
         """Have the organisation's node judge these requests, if policies apply to them. Raises NO_LEDGER."""
-        if self.policies is None or asker.purpose == "BTG" or not requests:
+        if self.policies is None or requester.purpose == "BTG" or not requests:
             return [PolicyCheck(Code.OK, needs_quorum=False)] * len(requests)
-        reader = None if asker.is_waiting or self.is_waiting else asker.guest_key or asker.persona.account
-        return await self.policies.check(reader, [(one, self.case_of(asker, one)) for one in requests])
+        reader = None if requester.is_waiting or self.is_waiting else requester.guest_key or requester.keys.account
+        return await self.policies.check(reader, [(one, self.case_of(requester, one)) for one in requests])
 
-    def case_of(self, asker: Requester, request: AccessRequest) -> Case:
+    def case_of(self, requester: Requester, request: AccessRequest) -> Case:
         """Return what distinguishes a request for policies."""
-        return self.decide(asker, request).consent_id, bool(request.labels)
+        return self.decide(requester, request).consent_id, bool(request.labels)
 
-    def is_open_to(self, asker: Requester, ordinary: ChartIndex) -> bool:
+    def is_open_to(self, requester: Requester, ordinary: ChartIndex) -> bool:
         """Whether there may be anything to see. Depends on reader, patient and purpose, and on no record.
 
         `ordinary` has one ordinary record, as every chart might.
         """
-        return any(self._says_something(asker, ordinary, card) for card in (None, *self.cards))
+        return any(self._says_something(requester, ordinary, card) for card in (None, *self.cards))
 
-    def _says_something(self, asker: Requester, ordinary: ChartIndex, card: ConsentCard | None) -> bool:
-        request = _unsigned(asker, ordinary, _Basis(card, declared=False))
-        if asker.purpose == "BTG":  # for which no consent is needed
-            return self._allows(asker, request)
-        if self._is_objected_to(asker, ordinary, card):
+    def _says_something(self, requester: Requester, ordinary: ChartIndex, card: ConsentCard | None) -> bool:
+        request = _unsigned(requester, ordinary, _Basis(card, declared=False))
+        if requester.purpose == "BTG":  # for which no consent is needed
+            return self._allows(requester, request)
+        if self._is_objected_to(requester, ordinary, card):
             return False
         if card is None:
-            meant = [consent for consent in self._candidates(asker) if not consent.terms.actor_commits]
+            meant = [consent for consent in self._candidates(requester) if not consent.terms.actor_commits]
         else:
-            meant = [consent for consent in self._candidates(asker) if consent.terms.consent_id == card.consent_id]
+            meant = [consent for consent in self._candidates(requester) if consent.terms.consent_id == card.consent_id]
         if not meant:
             if self.held is not None:  # A merged identity's excluded period denies any request that declares no months.
-                request = _unsigned(asker, ordinary, _Basis(card, declared=True))
-            return self._allows(asker, request)
-        return any(forecast.may_permit_part(consent, request, asker.reader, self.setting.time_ms) for consent in meant)
+                request = _unsigned(requester, ordinary, _Basis(card, declared=True))
+            return self._allows(requester, request)
+        return any(
+            forecast.may_permit_part(consent, request, requester.reader, self.setting.time_ms) for consent in meant
+        )
 
-    def _is_objected_to(self, asker: Requester, ordinary: ChartIndex, card: ConsentCard | None) -> bool:
+    def _is_objected_to(self, requester: Requester, ordinary: ChartIndex, card: ConsentCard | None) -> bool:
         """Return whether a paper objection, or one under a merged identity, denies even an ordinary record."""
         if self.held is None:
             return False
-        request = _unsigned(asker, ordinary, _Basis(card, declared=True))
-        return self.decide(asker, request).code is Code.E_OBJECTION
+        request = _unsigned(requester, ordinary, _Basis(card, declared=True))
+        return self.decide(requester, request).code is Code.E_OBJECTION
 
-    def _candidates(self, asker: Requester) -> Sequence[Consent]:
+    def _candidates(self, requester: Requester) -> Sequence[Consent]:
         """Return the consents that can permit something to this reader."""
         held = self.held
         if held is None:
             return self.consents
-        paper_counts = held.paper_only_for in (None, asker.reader.organisation)
+        paper_counts = held.paper_only_for in (None, requester.reader.organisation)
         return [one for one in held.candidates if paper_counts or not held.is_paper(one)]
 
-    def plan(self, asker: Requester, index: ChartIndex) -> list[Request]:
+    def plan(self, requester: Requester, index: ChartIndex) -> list[Request]:
         """Requests for all that is allowed; where nothing is, one that will be denied, for the patient's log."""
-        return [self._signed(asker, index, one) for one in self.trials(asker, index) or [self._denied(asker, index)]]
+        return [
+            self._signed(requester, index, one)
+            for one in self.trials(requester, index) or [self._denied(requester, index)]
+        ]
 
-    def foresee(self, asker: Requester, index: ChartIndex) -> frozenset[int]:
+    def predict(self, requester: Requester, index: ChartIndex) -> frozenset[int]:
         """Return the places of the records that the chain should allow."""
-        return frozenset[int]().union(*(one.places for one in self.trials(asker, index)))
+        return frozenset[int]().union(*(one.places for one in self.trials(requester, index)))
 
-    def trials(self, asker: Requester, index: ChartIndex) -> list[Trial]:
+    def trials(self, requester: Requester, index: ChartIndex) -> list[Trial]:
         """Return as few unsigned requests as possible for all the records that the chain should allow."""
         left, found = frozenset(range(len(index.entries))), list[Trial]()
         for declared in (False, True):
@@ -203,84 +208,90 @@ class Chart:
                 if not left:
                     return found
                 basis = _Basis(card, declared)
-                for request in self._allowed(asker, index, left, basis):
+                for request in self._allowed(requester, index, left, basis):
                     found.append(request)
                     left -= request.places
         return found
 
-    def _allowed(self, asker: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Iterator[Trial]:
+    def _allowed(
+        self, requester: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis
+    ) -> Iterator[Trial]:
         """As few requests as possible for those of the records that this basis allows."""
         named = NamedByConsents.of(self.consents).records
         most = (
-            BREAK_GLASS_RECORDS_MAX if asker.purpose == "BTG" else _NAMED_RECORDS_MAX if named else len(index.entries)
+            BREAK_GLASS_RECORDS_MAX
+            if requester.purpose == "BTG"
+            else _NAMED_RECORDS_MAX
+            if named
+            else len(index.entries)
         )
         kinds = [part for kind in _kinds(index, places, basis, named) for part in _parts(kind, most)]
-        allowed = [one for kind in kinds if (one := self._trial(asker, index, kind, basis)).is_foreseen]
+        allowed = [one for kind in kinds if (one := self._trial(requester, index, kind, basis)).should_allow]
         if len(allowed) <= 1:
             yield from allowed
             return
         kinds = [one.places for one in allowed]
-        whole = self._together(asker, index, frozenset[int]().union(*kinds), basis)
+        whole = self._together(requester, index, frozenset[int]().union(*kinds), basis)
         if whole is not None:
             yield whole
             return
-        yield from self._folded(asker, index, kinds, basis)
+        yield from self._folded(requester, index, kinds, basis)
 
     def _folded(
-        self, asker: Requester, index: ChartIndex, kinds: Sequence[frozenset[int]], basis: _Basis
+        self, requester: Requester, index: ChartIndex, kinds: Sequence[frozenset[int]], basis: _Basis
     ) -> Iterator[Trial]:
         """Kinds that are allowed each, and not all together: an exception may touch only what two of them say."""
-        so_far = self._trial(asker, index, kinds[0], basis)
+        so_far = self._trial(requester, index, kinds[0], basis)
         for kind in kinds[1:]:
-            wider = self._together(asker, index, so_far.places | kind, basis)
+            wider = self._together(requester, index, so_far.places | kind, basis)
             if wider is not None:
                 so_far = wider
             else:
                 yield so_far
-                so_far = self._trial(asker, index, kind, basis)
+                so_far = self._trial(requester, index, kind, basis)
         yield so_far
 
-    def _together(self, asker: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Trial | None:
+    def _together(self, requester: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Trial | None:
         """Return one request for all these records, or None if it would be denied or would declare too much."""
         try:
-            request = self._trial(asker, index, places, basis)
+            request = self._trial(requester, index, places, basis)
         except InvalidInput:
             return None
-        return request if request.is_foreseen else None
+        return request if request.should_allow else None
 
-    def _denied(self, asker: Requester, index: ChartIndex) -> Trial:
-        if self.policies is not None and (by_consents := replace(self, policies=None).trials(asker, index)):
+    def _denied(self, requester: Requester, index: ChartIndex) -> Trial:
+        if self.policies is not None and (by_consents := replace(self, policies=None).trials(requester, index)):
             return by_consents[0]  # The log then names the policy, and not a missing consent.
         everything = frozenset(range(len(index.entries)))
-        return self._trial(asker, index, everything, _Basis(None, declared=False))
+        return self._trial(requester, index, everything, _Basis(None, declared=False))
 
-    def _trial(self, asker: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Trial:
-        operation = _unsigned(asker, index.at(sorted(places)), basis)
-        return Trial(operation, places, self._allows(asker, operation), basis)
+    def _trial(self, requester: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Trial:
+        operation = _unsigned(requester, index.at(sorted(places)), basis)
+        return Trial(operation, places, self._allows(requester, operation), basis)
 
-    def _signed(self, asker: Requester, index: ChartIndex, trial: Trial) -> Request:
+    def _signed(self, requester: Requester, index: ChartIndex, trial: Trial) -> Request:
         operation, ticket = ask_for(
-            asker.persona,
+            requester.keys,
             self.chain,
             index.at(sorted(trial.places)),
-            asker.purpose,
-            asker.not_after_ms,
+            requester.purpose,
+            requester.not_after_ms,
             card=trial.basis.card,
-            reason=asker.reason,
+            reason=requester.reason,
             declared=trial.basis.declared,
             access_id=gateway_access_id(),
         )
-        slip = slip_of(ticket, asker.reason, with_records=False)  # which have names for this answer only
+        slip = slip_of(ticket, requester.reason, with_records=False)  # which have names for this answer only
         governed_by = None if self.policies is None else self
-        return Request(operation, trial.places, self._allows(asker, operation), slip, self.is_waiting, governed_by)
+        return Request(operation, trial.places, self._allows(requester, operation), slip, self.is_waiting, governed_by)
 
-    def _allows(self, asker: Requester, operation: AccessRequest) -> bool:
-        return self.decide(asker, operation).code is Code.OK
+    def _allows(self, requester: Requester, operation: AccessRequest) -> bool:
+        return self.decide(requester, operation).code is Code.OK
 
-    def decide(self, asker: Requester, operation: AccessRequest) -> Decision:
+    def decide(self, requester: Requester, operation: AccessRequest) -> Decision:
         """Return the decision that the chain should make on a request, signed or not."""
         refused = () if self.policies is None else self.policies.refused
-        return forecast.decide(operation, asker.reader, self.held or self.consents, self.setting, refused)
+        return forecast.decide(operation, requester.reader, self.held or self.consents, self.setting, refused)
 
     @property
     def all_consents(self) -> list[Consent]:
@@ -289,17 +300,17 @@ class Chart:
         return [*self.consents, *(one for _, other in merged for one in other.consents)]
 
 
-def _unsigned(asker: Requester, part: ChartIndex, basis: _Basis) -> AccessRequest:
+def _unsigned(requester: Requester, part: ChartIndex, basis: _Basis) -> AccessRequest:
     """Return the request that `ask_for` would build, with blanks for its id, key, commitments and signature."""
     card = basis.card
     said = needed(card, part) | (DECLARED if basis.declared else frozenset())
     named = declaration(part, said) if said else WHOLE_SCOPE
     return AccessRequest(
         access_id=bytes(16),
-        organisation=asker.persona.organisation,
+        organisation=requester.keys.organisation,
         pid=part.pid,
         basis=None if card is None else card.consent_id,
-        purpose=asker.purpose,
+        purpose=requester.purpose,
         actor_opening=None if card is None else card.actor,
         scope_commit=_BLANK,
         n_records=len(part.entries),
@@ -308,8 +319,8 @@ def _unsigned(asker: Requester, part: ChartIndex, basis: _Basis) -> AccessReques
         months=months_of(part) if "months" in said else None,
         reader_eph_x25519=_BLANK,
         pop=bytes(64),
-        not_after_ms=Millis(asker.not_after_ms),
-        reason_commit=None if asker.reason is None else _BLANK,
+        not_after_ms=Millis(requester.not_after_ms),
+        reason_commit=None if requester.reason is None else _BLANK,
         classes=tuple(sorted(named.classes)),
         records=tuple(sorted(named.records)),
         authors=tuple(sorted(named.authors)),

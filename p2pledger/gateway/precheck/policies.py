@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.policies.forecast import Case
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.network.dry_run_api import PolicyCheck
 from p2pledger.primitives.errors import Code, PeerFault, Unavailable
 from p2pledger.primitives.ids import AccountKey
@@ -42,5 +42,5 @@ class ChartPolicies:
             except (Unavailable, PeerFault):
                 pass
         if not self.may_journal or any(consent in self.conditional for _, (consent, _) in requests):
-            raise Ended(NO_LEDGER)
+            raise RequestError(NO_LEDGER)
         return [PolicyCheck(Code.OK, needs_quorum=False)] * len(requests)

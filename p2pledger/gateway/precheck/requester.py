@@ -26,7 +26,7 @@ class Colleague:
 class Requester:
     """Somebody who wants to read, and what for."""
 
-    persona: Persona
+    keys: Persona
     reader: Reader
     """What the chain knows of them."""
     purpose: Purpose
@@ -34,7 +34,7 @@ class Requester:
     reason: bytes | None = None
     """For breaking the glass."""
     colleague: Colleague | None = None
-    remit: RoleLimits = EVERYTHING
+    role_limits: RoleLimits = EVERYTHING
     """What they may ask for at all."""
     is_waiting: bool = False
     """The chain would not know who asks, and must be told first."""

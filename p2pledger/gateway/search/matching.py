@@ -16,7 +16,7 @@ from typing import Any, TypeAlias, TypeVar
 from p2pledger.fhir.dates import instants
 from p2pledger.fhir.resources import local_id, without_version
 from p2pledger.gateway.search.definitions import PARAMETERS, SearchParameter, values_at
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput
 
 T = TypeVar("T")
@@ -54,7 +54,7 @@ class LocalSearch:
 
     @staticmethod
     def of(resource_type: str, parameters: Sequence[tuple[str, str]]) -> "LocalSearch":
-        """Compile a search. Raises Ended for a parameter, modifier or value that cannot be evaluated."""
+        """Compile a search. Raises RequestError for a parameter, modifier or value that cannot be evaluated."""
         keys = [key for name, value in parameters if name == "_sort" for key in value.split(",")]
         return LocalSearch(
             tuple(_filter(resource_type, name, value) for name, value in parameters if name != "_sort"),
@@ -93,7 +93,7 @@ def required_codes(resource_type: str, name: str, value: str) -> list[str]:
 def _parameter(resource_type: str, name: str) -> SearchParameter:
     parameter = PARAMETERS.get(resource_type, {}).get(name)
     if parameter is None or not can_evaluate(parameter):
-        raise Ended(Fault(400, "not-supported", "This search parameter is not supported for these records."))
+        raise RequestError(Fault(400, "not-supported", "This search parameter is not supported for these records."))
     return parameter
 
 
@@ -106,7 +106,9 @@ def _filter(resource_type: str, name: str, value: str) -> Callable[[_Resource], 
     if parameter.kind == "reference" and modifier in PARAMETERS:
         alternatives, modifier = [f"{modifier}/{local_id(one)}" for one in alternatives], ""
     if modifier not in _MODIFIERS[parameter.kind]:
-        raise Ended(Fault(400, "not-supported", f"This modifier of '{plain}' is not supported for these records."))
+        raise RequestError(
+            Fault(400, "not-supported", f"This modifier of '{plain}' is not supported for these records.")
+        )
     tests = [_test(parameter, modifier, one) for one in alternatives]
     return lambda resource: (
         any(test(one) for one in parameter.values(resource) for test in tests) != (modifier == "not")
@@ -199,13 +201,15 @@ def _date_test(asked: str) -> Callable[[Any], bool]:
 
 
 def search_range(text: str) -> _Range:
-    """Return the time that a date in a search covers; in UTC if it names no zone. Raises Ended if it is malformed."""
+    """Return the period that a date in a search covers, in UTC if it has no zone. Refuse a malformed date."""
     text = text.replace(" ", "+")  # Clients often forget to escape the plus sign of a time zone.
     time = re.fullmatch(r"(.+T\d\d:\d\d)(:[\d.]+)?(Z|[+-].+)?", text)
     try:
         start, end = instants(text if time is None else f"{time[1]}{time[2] or ':00'}{time[3] or 'Z'}", "date")
     except InvalidInput as error:
-        raise Ended(Fault(400, "invalid", "A date in this request is malformed. Write it like 2026-03-04.")) from error
+        raise RequestError(
+            Fault(400, "invalid", "A date in this request is malformed. Write it like 2026-03-04.")
+        ) from error
     return start, start + 60_000 if time is not None and time[2] is None else end
 
 

@@ -8,7 +8,7 @@ import msgspec
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.search.definitions import ELEMENTS, values_at
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 
 _SUBSETTED = {"system": "http://terminology.hl7.org/CodeSystem/v3-ObservationValue", "code": "SUBSETTED"}
 _ALWAYS = frozenset({"resourceType", "id", "meta", "implicitRules", "modifierExtension"})
@@ -18,13 +18,13 @@ _UNSUPPORTED = Fault(
 
 
 def subset_in(given: Iterable[tuple[str, str]]) -> tuple[tuple[str, str], ...]:
-    """Return a request's `_elements` or `_summary` parameter, if it has one. Raises Ended if it is not supported."""
+    """Return a request's `_elements` or `_summary` parameter, if it has one. Refuse one that is not supported."""
     pairs = [(name, value) for name, value in given if value and (name, value) != ("_summary", "false")]
     elements = ",".join(value for name, value in pairs if name == "_elements")
     summaries = {value for name, value in pairs if name == "_summary"}
     is_unsupported = "." in elements or any(name.startswith(("_elements:", "_summary:")) for name, _ in pairs)
     if is_unsupported or len(summaries) + bool(elements) > 1 or not summaries <= {"true", "text", "data"}:
-        raise Ended(_UNSUPPORTED)
+        raise RequestError(_UNSUPPORTED)
     return (("_elements", elements),) if elements else tuple(("_summary", one) for one in summaries)
 
 

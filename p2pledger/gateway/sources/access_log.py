@@ -13,11 +13,11 @@ from p2pledger.primitives.errors import Unavailable
 from p2pledger.primitives.ids import Bytes16
 
 
-async def proven_log(office: CustodianClient, ledger: LedgerClient, pid: bytes) -> VerifiedLog:
+async def proven_log(custodian: CustodianClient, ledger: LedgerClient, pid: bytes) -> VerifiedLog:
     """Complete up to the last checkpoint, whoever hands it over. Raises ProofError, Unavailable."""
     lines, releases, reached = list[bytes](), list[bytes](), EMPTY
     while True:
-        reply = await office.ask_node(GetLog(0, Bytes16(pid), reached.count + 1, reached.releases + 1))
+        reply = await custodian.ask_node(GetLog(0, Bytes16(pid), reached.count + 1, reached.releases + 1))
         if not isinstance(reply, LogReply):
             raise Unavailable("this organisation's node did not return the access log")
         check = partial(proven_page, ledger.epochs.charters, pid, reached, reply)

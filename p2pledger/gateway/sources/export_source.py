@@ -92,7 +92,7 @@ class ExportTask:
 
 
 class ExportSource(Protocol):
-    """Reads records for exports. All methods raise Ended."""
+    """Reads records for exports. All methods raise RequestError."""
 
     async def cohort(self, task: ExportTask) -> Cohort:
         """Return the members of the task's group, or all patients if it has none."""
@@ -110,6 +110,6 @@ class ExportSource(Protocol):
         """Write the records of those of the task's types that belong to no patient."""
 
     async def still_allowed(
-        self, enquiry: RecordQuery, patient: str, lines: Sequence[ExportLine], sensitive_groups: Sequence[str]
+        self, query: RecordQuery, patient: str, lines: Sequence[ExportLine], sensitive_groups: Sequence[str]
     ) -> list[bool]:
         """Return for each line that was exported earlier whether the reader may see it now."""

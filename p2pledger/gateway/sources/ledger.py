@@ -29,7 +29,7 @@ from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.sources.access_log import proven_log
 from p2pledger.health.consent.contracts import Consent
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.vault.custodian_wire import ProposedConsent
 from p2pledger.vault.details_wire import AccessDetail
 from p2pledger.wallet.consents import ConsentCard
@@ -46,66 +46,68 @@ _CLASS = "urn:p2pledger:compartment"
 class LedgerRecords:
     """Serves the resources that come from the ledger instead of the upstream server."""
 
-    office: CustodianClient
+    custodian: CustodianClient
     ledger: LedgerClient
 
     async def of_type(
-        self, enquiry: RecordQuery, resource_type: str, patient: str, pid: bytes, chart: Chart
+        self, query: RecordQuery, resource_type: str, patient: str, pid: bytes, chart: Chart
     ) -> list[ExtractedResource]:
         """Return a patient's consents or audit events, the newest first."""
         if resource_type == "Consent":
             by_id = {card.consent_id: card for card in chart.cards}
             found = [
-                _consent(one, by_id.get(one.terms.consent_id), patient, self.office.organisation, chart.setting.time_ms)
+                _consent(
+                    one, by_id.get(one.terms.consent_id), patient, self.custodian.organisation, chart.setting.time_ms
+                )
                 for one in sorted(chart.consents, key=lambda one: -one.granted)
             ]
             for one in found:
                 if chart.held is not None and bytes.fromhex(one["id"]) in chart.held.conditional:
                     # A system that read only the provision would take the consent for wider than it is.
                     one["modifierExtension"] = [{"url": "urn:p2pledger:fhir:has-condition", "valueBoolean": True}]
-            waiting = [one for one in await self.office.proposed(pid) if one.document is not None]
+            waiting = [one for one in await self.custodian.proposed(pid) if one.document is not None]
             found = [proposed(one) for one in waiting] + found
         else:
-            found = await self._events(enquiry, patient, pid, chart)
+            found = await self._events(query, patient, pid, chart)
         return [ExtractedResource(0, json.dumps(one, ensure_ascii=False).encode(), one) for one in found]
 
-    async def _events(self, enquiry: RecordQuery, patient: str, pid: bytes, chart: Chart) -> list[dict[str, Any]]:
-        details = await self._details(enquiry, pid)
-        rows = await self._rows(await proven_log(self.office, self.ledger, pid), chart, details)
+    async def _events(self, query: RecordQuery, patient: str, pid: bytes, chart: Chart) -> list[dict[str, Any]]:
+        details = await self._details(query, pid)
+        rows = await self._rows(await proven_log(self.custodian, self.ledger, pid), chart, details)
         events = [event for row in reversed(rows) for event in audit_events(row, self.ledger.founding.chain, patient)]
         events += (detail_event(one, patient) for one in reversed(details))
         return sorted(events, key=lambda event: datetime.fromisoformat(event["recorded"]), reverse=True)
 
-    async def _details(self, enquiry: RecordQuery, pid: bytes) -> list[AccessDetail]:
+    async def _details(self, query: RecordQuery, pid: bytes) -> list[AccessDetail]:
         """Return the patient's access details, including those that this gateway had not yet delivered."""
-        if enquiry.trail.origin is not None:
-            await enquiry.trail.origin.queue.send()
-        details = latest(await self.office.details(pid))
-        return list(map(for_patient, details)) if enquiry.caller.is_patient else details
+        if query.trail.origin is not None:
+            await query.trail.origin.queue.send()
+        details = latest(await self.custodian.details(pid))
+        return list(map(for_patient, details)) if query.caller.is_patient else details
 
-    async def accounting(self, enquiry: RecordQuery, pid: bytes, chart: Chart) -> bytes:
+    async def accounting(self, query: RecordQuery, pid: bytes, chart: Chart) -> bytes:
         """Return the accounting of disclosures for the last six years, in HTML (F-14)."""
-        log = await proven_log(self.office, self.ledger, pid)
-        custodian, _ = (await self.ledger.organisations())[self.office.organisation]
-        rows, chain = await self._rows(log, chart, await self._details(enquiry, pid)), self.ledger.founding.chain
+        log = await proven_log(self.custodian, self.ledger, pid)
+        organisation, _ = (await self.ledger.organisations())[self.custodian.organisation]
+        rows, chain = await self._rows(log, chart, await self._details(query, pid)), self.ledger.founding.chain
         return to_html(
-            account(ProvenLog(pid, custodian, chain, log.height, log.proven_ms, rows), chart.setting.time_ms)
+            account(ProvenLog(pid, organisation, chain, log.height, log.proven_ms, rows), chart.setting.time_ms)
         )
 
     async def _rows(self, log: VerifiedLog, chart: Chart, details: Sequence[AccessDetail]) -> list[DescribedLine]:
-        openings = LogContext.of(chart.cards, slips=map(AccessStatement.load, await self.office.slips(log.pid)))
+        openings = LogContext.of(chart.cards, slips=map(AccessStatement.load, await self.custodian.slips(log.pid)))
         people = {**await roles_of(self.ledger, log.lines), **openings.people}
         openings = replace(openings, people=people, details=by_access(details))
         names = {identifier: name for identifier, (name, _) in (await self.ledger.organisations()).items()}
-        return named(log.lines, names, self.office.organisation, openings, chart.consents, log.released)
+        return named(log.lines, names, self.custodian.organisation, openings, chart.consents, log.released)
 
 
-async def whose(directory: PeopleDirectory, enquiry: RecordQuery, patient: str) -> bytes:
+async def whose(directory: PeopleDirectory, query: RecordQuery, patient: str) -> bytes:
     """Return the patient's pid. Raise DENIED for everybody but the patient and the organisation's auditors."""
     pid = await directory.pid(patient)
-    is_theirs = enquiry.caller.is_patient or "auditor" in (await directory.member(enquiry.caller)).reader.roles
-    if pid is None or not is_theirs or not enquiry.is_about(patient):
-        raise Ended(DENIED)
+    is_theirs = query.caller.is_patient or "auditor" in (await directory.member(query.caller)).reader.roles
+    if pid is None or not is_theirs or not query.is_about(patient):
+        raise RequestError(DENIED)
     return pid
 
 
@@ -114,7 +116,9 @@ def proposed(one: ProposedConsent) -> dict[str, Any]:
     return {**json.loads(one.document or "{}"), "id": one.consent_id.hex(), "status": "proposed"}
 
 
-def _consent(consent: Consent, card: ConsentCard | None, patient: str, custodian: bytes, now_ms: int) -> dict[str, Any]:
+def _consent(
+    consent: Consent, card: ConsentCard | None, patient: str, organisation: bytes, now_ms: int
+) -> dict[str, Any]:
     """Return the granted document, or else a Consent built from the chain. An ended consent is `inactive`."""
     terms = consent.terms
     is_over = consent.revoked is not None or now_ms >= terms.valid_to_ms
@@ -146,7 +150,7 @@ def _consent(consent: Consent, card: ConsentCard | None, patient: str, custodian
         "patient": her,
         "dateTime": instant(terms.valid_from_ms),
         "performer": [her if terms.capacity == "patient" else {"display": f"the patient's {terms.capacity}"}],
-        "organization": [_named("organisation", custodian)],
+        "organization": [_named("organisation", organisation)],
         "sourceReference": _named("document", terms.doc_commit),
         "policyRule": {"coding": [{"system": _ACT_CODE, "code": "OPTIN" if terms.base == "permit" else "OPTOUT"}]},
         "provision": provision,

@@ -24,7 +24,7 @@ from p2pledger.gateway.search.ranking import Ranking
 from p2pledger.gateway.search.references import addresses_in, target_of
 from p2pledger.gateway.sources.merged_source import Answer, ChartSearch, ChartSource
 from p2pledger.gateway.sources.remote import READ_MS
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 
 _Parameters = Sequence[tuple[str, str]]
 _NAMES_MAX, _DIRECTORY_MAX = 200_000, 5_000
@@ -48,60 +48,58 @@ class MergedReading:
     _warnings: Recent[object, Sequence[str]] = field(default_factory=lambda: Recent(READ_MS, _NAMES_MAX))
     """The warnings of each first page, which its later pages repeat."""
 
-    async def read(self, enquiry: RecordQuery, *path: str) -> Visible:
+    async def read(self, query: RecordQuery, *path: str) -> Visible:
         """Return a record. Another source's record must have been in the reader's results, or referred to there."""
         source = self._source_of(path[1])
         if source is None:
-            return await self.own.records.read(enquiry, *path)
-        shown = await self._read_other(enquiry, source, path[0], [path[1]])
+            return await self.own.records.read(query, *path)
+        shown = await self._read_other(query, source, path[0], [path[1]])
         versions = {one for item in shown.items for one in values_at(item.resource, ["meta", "versionId"])}
         if len(shown.items) != 1 or not versions.issuperset(path[3:]):
             await self.pace.wait()
-            raise Ended(NOT_FOUND)
+            raise RequestError(NOT_FOUND)
         return shown
 
-    async def history(self, enquiry: RecordQuery, *path: str) -> Visible:
+    async def history(self, query: RecordQuery, *path: str) -> Visible:
         """Return the versions of one of our own records."""
         if self._source_of(path[1]) is not None:
-            raise Ended(NO_METHOD)
-        return await self.own.records.history(enquiry, *path)
+            raise RequestError(NO_METHOD)
+        return await self.own.records.history(query, *path)
 
-    async def named(self, enquiry: RecordQuery, identifier: str) -> str | None:
+    async def named(self, query: RecordQuery, identifier: str) -> str | None:
         """Return our own id for the patient with this identifier."""
-        return await self.own.records.named(enquiry, identifier)
+        return await self.own.records.named(query, identifier)
 
     async def across_charts(
-        self, enquiry: RecordQuery, resource_type: str, parameters: _Parameters, part: Slice
+        self, query: RecordQuery, resource_type: str, parameters: _Parameters, part: Slice
     ) -> Visible:
         """Search our own records. Other sources can only be asked about one patient, which the answer says."""
-        shown = await self.own.records.across_charts(enquiry, resource_type, parameters, part)
+        shown = await self.own.records.across_charts(query, resource_type, parameters, part)
         return shown if resource_type == "Patient" else self._alone(shown, "the search names no patient")
 
-    async def shared(self, enquiry: RecordQuery, resource_type: str, parameters: _Parameters, part: Slice) -> Visible:
+    async def shared(self, query: RecordQuery, resource_type: str, parameters: _Parameters, part: Slice) -> Visible:
         """Search our own directory. A search by `_id` alone also finds other sources' directory records."""
-        theirs = await self._other_directories(enquiry, resource_type, parameters)
+        theirs = await self._other_directories(query, resource_type, parameters)
         if not theirs:
-            return await self.own.records.shared(enquiry, resource_type, parameters, part)
-        ours = await self.own.records.shared(enquiry, resource_type, parameters, WHOLE)
+            return await self.own.records.shared(query, resource_type, parameters, part)
+        ours = await self.own.records.shared(query, resource_type, parameters, WHOLE)
         return replace(part.page([*ours.items, *theirs]), remarks=ours.remarks)
 
     async def search(
-        self, enquiry: RecordQuery, resource_types: Sequence[str], patient: str, parameters: _Parameters, part: Slice
+        self, query: RecordQuery, resource_types: Sequence[str], patient: str, parameters: _Parameters, part: Slice
     ) -> Visible:
-        """Search one patient's records at all sources. Raises Ended unless at least one allows the access."""
+        """Search one patient's records at all sources. Raises RequestError unless at least one allows the access."""
         ours = self.own.records
-        if enquiry.caller.is_patient or tuple(resource_types) == ("Patient",):
-            return await ours.search(enquiry, resource_types, patient, parameters, part)
-        if len(resource_types) == 1 and (
-            theirs := await self._other_directories(enquiry, resource_types[0], parameters)
-        ):
-            shown = await ours.search(enquiry, resource_types, patient, parameters, WHOLE)  # This is vault mode.
+        if query.caller.is_patient or tuple(resource_types) == ("Patient",):
+            return await ours.search(query, resource_types, patient, parameters, part)
+        if len(resource_types) == 1 and (theirs := await self._other_directories(query, resource_types[0], parameters)):
+            shown = await ours.search(query, resource_types, patient, parameters, WHOLE)  # This is vault mode.
             return replace(part.page([*shown.items, *theirs]), remarks=shown.remarks)
         ranking = Ranking.of(resource_types[0], ",".join(value for name, value in parameters if name == "_sort"))
         if ranking is None:
-            shown = await ours.search(enquiry, resource_types, patient, parameters, part)
+            shown = await ours.search(query, resource_types, patient, parameters, part)
             return self._alone(shown, "several sources cannot be sorted in this way")
-        search = ChartSearch(enquiry, resource_types, patient, parameters)
+        search = ChartSearch(query, resource_types, patient, parameters)
         if part.order is None:
             return await self._first_page(search, ranking, part)
         return await self._later_page(search, ranking, part)
@@ -118,7 +116,7 @@ class MergedReading:
         order = tuple(ranking.merged([*ranks], ranks.__getitem__))
         warnings, key = [text for one in answers for text in one.warnings], _search_key(search, order)
         if warnings:
-            self._warnings.put(key, warnings, search.enquiry.now_ms)
+            self._warnings.put(key, warnings, search.query.now_ms)
         else:
             self._warnings.drop(key)
         return self._page(search, answers, replace(part, order=order), warnings)
@@ -127,7 +125,7 @@ class MergedReading:
         named = [(one, one.own_names(part.names)) for one in (self.own, *self.others)]
         parts = [(one, Slice(order=names, ranking=replace(ranking, ranks={}))) for one, names in named if names]
         answers = await _ask_all(search, parts)
-        earlier = self._warnings.get(_search_key(search, part.order or ()), search.enquiry.now_ms) or ()
+        earlier = self._warnings.get(_search_key(search, part.order or ()), search.query.now_ms) or ()
         return self._page(search, answers, part, [*earlier, *(text for one in answers for text in one.warnings)])
 
     def _page(self, search: ChartSearch, answers: Sequence[Answer], part: Slice, warnings: Sequence[str]) -> Visible:
@@ -163,7 +161,7 @@ class MergedReading:
     def _remember(
         self, search: ChartSearch, items: Sequence[ExtractedResource], directory: Sequence[ExtractedResource]
     ) -> None:
-        who, now_ms = search.enquiry.caller.subject, search.enquiry.now_ms
+        who, now_ms = search.query.caller.subject, search.query.now_ms
         for item in items:
             source = self._source_of(str(item.resource.get("id")))
             if source is not None:
@@ -174,7 +172,7 @@ class MergedReading:
                 self._directory.put((who, name_of(item)), item, now_ms)
 
     async def _other_directories(
-        self, enquiry: RecordQuery, resource_type: str, parameters: _Parameters
+        self, query: RecordQuery, resource_type: str, parameters: _Parameters
     ) -> list[ExtractedResource]:
         """Return the other sources' records that a search of a directory type by `_id` alone names."""
         if resource_type not in DIRECTORY or [name for name, _ in parameters] != ["_id"]:
@@ -182,25 +180,25 @@ class MergedReading:
         found = list[ExtractedResource]()
         for source in self.others:
             ids = [one for one in parameters[0][1].split(",") if self._source_of(one) is source]
-            found += (await self._read_other(enquiry, source, resource_type, ids)).items
+            found += (await self._read_other(query, source, resource_type, ids)).items
         return found
 
     async def _read_other(
-        self, enquiry: RecordQuery, source: ChartSource, resource_type: str, ids: Sequence[str]
+        self, query: RecordQuery, source: ChartSource, resource_type: str, ids: Sequence[str]
     ) -> Visible:
-        """Return those of a source's records that the reader may read by id. Raises Ended if the source fails."""
-        keys = {one: (enquiry.caller.subject, f"{resource_type}/{one}") for one in ids}
+        """Return those of a source's records that the reader may read by id. Raise RequestError if it fails."""
+        keys = {one: (query.caller.subject, f"{resource_type}/{one}") for one in ids}
         if resource_type in DIRECTORY and source.base is not None:
-            kept = (self._directory.get(key, enquiry.now_ms) for key in keys.values())
-            items = [item for item in kept if item is not None and enquiry.caller.scopes.show(item.resource)]
+            kept = (self._directory.get(key, query.now_ms) for key in keys.values())
+            items = [item for item in kept if item is not None and query.caller.scopes.show(item.resource)]
             return Visible(tuple(items), len(items))
-        whose, items = {one: self._whose.get(key, enquiry.now_ms) for one, key in keys.items()}, []
+        whose, items = {one: self._whose.get(key, query.now_ms) for one, key in keys.items()}, []
         for patient in sorted({one for one in whose.values() if one is not None}):
             wanted = [("_id", ",".join(one for one in ids if whose[one] == patient))]
-            search = ChartSearch(enquiry, (resource_type,), patient, wanted)
+            search = ChartSearch(query, (resource_type,), patient, wanted)
             answer = await source.search(search, Slice(ranking=Ranking()))
             if answer.fault is not None and answer.fault.status >= 429:
-                raise Ended(replace(answer.fault, text=" ".join(answer.warnings)))
+                raise RequestError(replace(answer.fault, text=" ".join(answer.warnings)))
             if answer.shown is not None:
                 self._remember(search, answer.shown.items, answer.shown.referenced)
                 items += answer.shown.items
@@ -226,15 +224,15 @@ def _require_access(answers: Sequence[Answer]) -> None:
     if own.fault is None:
         return
     if own.has_failed and own.fault.status < 429:
-        raise Ended(own.fault)
+        raise RequestError(own.fault)
     if not any(one.shown for one in others):
         # The status stays as it is, because applications offer to break the glass when they get a 403.
         warnings = [text for one in others for text in one.warnings]
-        raise Ended(replace(own.fault, text=" ".join([own.fault.text, *warnings])) if warnings else own.fault)
+        raise RequestError(replace(own.fault, text=" ".join([own.fault.text, *warnings])) if warnings else own.fault)
 
 
 def _search_key(search: ChartSearch, order: Sequence[str]) -> object:
-    return search.enquiry.caller.subject, search.patient, search.types[0], *search.parameters, fingerprint(order, 0)
+    return search.query.caller.subject, search.patient, search.types[0], *search.parameters, fingerprint(order, 0)
 
 
 def _referred_to(item: ExtractedResource) -> list[str]:

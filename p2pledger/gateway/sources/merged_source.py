@@ -16,7 +16,7 @@ from p2pledger.gateway.federation.aliases import Aliases
 from p2pledger.gateway.search.ranking import Rank
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.remote import DOUBTFUL
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import P2PLedgerError
 
 _REFUSED = "The ledger or a vault service refuses this request."
@@ -27,7 +27,7 @@ _log = structlog.get_logger()
 class ChartSearch:
     """A search of one patient's chart, with our ids."""
 
-    enquiry: RecordQuery
+    query: RecordQuery
     types: Sequence[str]
     patient: str
     parameters: Sequence[tuple[str, str]]
@@ -93,7 +93,7 @@ class ChartSource:
         return "" if self.aliases is None else self.aliases.prefix
 
     async def search(self, search: ChartSearch, part: Slice) -> Answer:
-        """Search this source, which decides and logs the access itself. Raises Ended only for a mistaken request."""
+        """Search this source, which decides the access itself. Raise RequestError only for a mistaken request."""
         parameters, types = search.parameters, search.types
         if self.aliases is not None:
             # The merged chart has one Patient, which is ours.
@@ -104,16 +104,16 @@ class ChartSource:
             parameters = translated
         try:
             with trio.fail_after(self.patience_s):
-                shown = await self.records.search(search.enquiry, types, search.patient, parameters, part)
+                shown = await self.records.search(search.query, types, search.patient, parameters, part)
         except trio.TooSlowError:
             return self._failed(TOO_SLOW)
-        except (Ended, P2PLedgerError, ExceptionGroup) as error:
+        except (RequestError, P2PLedgerError, ExceptionGroup) as error:
             fault = fault_of(error)
             if fault is OURS:
                 raise
-            # Only a source's own `Ended` says that consent is lacking. A used-up quota, for example, is a failure.
+            # Only a source's own RequestError says that consent is lacking. A used-up quota, for example, is a failure.
             return self._failed(
-                fault if isinstance(error, Ended) or not is_refusal(fault) else replace(fault, text=_REFUSED)
+                fault if isinstance(error, RequestError) or not is_refusal(fault) else replace(fault, text=_REFUSED)
             )
         return Answer(self, self._ours(search, shown), {} if part.ranking is None else part.ranking.ranks)
 
@@ -126,7 +126,7 @@ class ChartSource:
     def _ours(self, search: ChartSearch, shown: Visible) -> Visible:
         """Return the results with our ids, and with a name and a Provenance for each."""
         names = shown.names or tuple(map(name_of, shown.items))
-        described = shown.provenance or tuple(self._provenance(item, search.enquiry.now_ms) for item in shown.items)
+        described = shown.provenance or tuple(self._provenance(item, search.query.now_ms) for item in shown.items)
         if self.aliases is None:
             return replace(shown, names=names, provenance=described)
         aliases, patient = self.aliases, search.patient

@@ -24,7 +24,7 @@ from p2pledger.gateway.search.references import target_of
 from p2pledger.gateway.sources.export_source import NO_PATIENT, OUTCOMES, Cohort, ExportLine, ExportTask
 from p2pledger.gateway.sources.overlay import MERGED_NOT_COVERED, OverlayReading
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, UpstreamResult
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 
 _BATCH_RECORDS, _BATCH_BYTES = 2_000, 8 * 1024 * 1024
 """A chart is decided on in batches of about this size. Each is one entry in the patient's log."""
@@ -43,8 +43,8 @@ class OverlayExport:
 
     def __init__(self, records: OverlayReading) -> None:
         # Care goes on with cached consents while the custodian service is down. Exports and downloads must not.
-        directory, office = copy(records.directory), records.directory.office
-        directory.office = CustodianClient(office.links, office.address, office.organisation)
+        directory, custodian = copy(records.directory), records.directory.custodian
+        directory.custodian = CustodianClient(custodian.links, custodian.address, custodian.organisation)
         self._records = replace(
             records, directory=directory, labeller=replace(records.labeller, time_limit_s=_LOOKUPS_S)
         )
@@ -59,13 +59,13 @@ class OverlayExport:
 
         async def take(page: ResultPage) -> None:
             if page.is_incomplete:
-                raise Ended(NO_UPSTREAM)
+                raise RequestError(NO_UPSTREAM)
             patients.update((str(item.resource.get("id")), None) for item in page.items)
 
         try:
             await self._each_page(task, "Patient", (), take)
-        except Ended as ended:
-            raise Ended(_NOT_LISTED) if ended.fault is SEARCH_REFUSED else ended from None
+        except RequestError as failure:
+            raise RequestError(_NOT_LISTED) if failure.fault is SEARCH_REFUSED else failure from None
         return Cohort([*patients])
 
     async def _members(self, task: ExportTask, group_id: str) -> Cohort:
@@ -74,8 +74,8 @@ class OverlayExport:
         for identifier in group_ids:  # The list grows while we go through it.
             try:
                 group = await task.attempt(partial(self._upstream.read, "Group", identifier))
-            except Ended as ended:
-                if ended.fault is not NOT_FOUND:
+            except RequestError as failure:
+                if failure.fault is not NOT_FOUND:
                     raise
                 continue
             rest = {name: value for name, value in group.resource.items() if name not in ("id", "member")}
@@ -89,7 +89,7 @@ class OverlayExport:
                 elif kind == "Group" and name not in group_ids:
                     group_ids.append(name)
             if len(group_ids) > _GROUPS_MAX:
-                raise Ended(_TOO_NESTED)
+                raise RequestError(_TOO_NESTED)
         return Cohort([*patients], tuple(sensitive))
 
     async def _resolved(self, task: ExportTask, entity: Mapping[str, Any]) -> tuple[str, str]:
@@ -105,26 +105,24 @@ class OverlayExport:
         """Return whether the patient's chart is open to the reader, who may also know of the membership."""
 
         async def check() -> bool:
-            enquiry = task.query()
-            await self._follow_links(enquiry, patient)
-            is_open = await self._records.is_open(enquiry, patient, task.types[0])
-            return is_open and await self._shows_membership(enquiry, patient, cohort.sensitive_groups)
+            query = task.query()
+            await self._follow_links(query, patient)
+            is_open = await self._records.is_open(query, patient, task.types[0])
+            return is_open and await self._shows_membership(query, patient, cohort.sensitive_groups)
 
         return await task.attempt(check)
 
-    async def _follow_links(self, enquiry: RecordQuery, patient: str) -> Sequence[str]:
+    async def _follow_links(self, query: RecordQuery, patient: str) -> Sequence[str]:
         """Return the ids that the patient is merged with by now. Their objections apply from here on."""
-        return await self._records.directory.merged(patient) if enquiry.is_about(patient) else ()
+        return await self._records.directory.merged(patient) if query.is_about(patient) else ()
 
-    async def _shows_membership(self, enquiry: RecordQuery, patient: str, groups: Sequence[str]) -> bool:
+    async def _shows_membership(self, query: RecordQuery, patient: str, groups: Sequence[str]) -> bool:
         """Treat being in a sensitive group, such as an HIV register, as a record of the member."""
         if not groups:
             return True
         member = [{"entity": {"reference": f"Patient/{patient}"}}]
         items = [_item({**json.loads(group), "member": member}) for group in groups]
-        shown = await self._records.preview(
-            enquiry, await self._records.directory.member(enquiry.caller), patient, items
-        )
+        shown = await self._records.preview(query, await self._records.directory.member(query.caller), patient, items)
         return len(shown.items) == len(items)
 
     async def write_chart(self, task: ExportTask, patient: str) -> Sequence[str]:
@@ -166,7 +164,7 @@ class OverlayExport:
     async def _types(self, task: ExportTask, source: str) -> list[str]:
         """Return the task's chart or directory types, without those that the upstream server does not have."""
         listed = []
-        with suppress(Ended):  # Without a CapabilityStatement, try every type.
+        with suppress(RequestError):  # Without a CapabilityStatement, try every type.
             listed = [*values_at(await self._upstream.stated(), ["rest", "resource", "type"])]
         return [name for name in task.types if OVERLAY.types[name].source == source and (name in listed or not listed)]
 
@@ -178,8 +176,8 @@ class OverlayExport:
         for parameters in task.criteria.searches(resource_type):
             try:
                 await self._each_page(task, resource_type, [*whose, *since, *parameters], batch.add)
-            except Ended as ended:
-                if ended.fault not in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
+            except RequestError as failure:
+                if failure.fault not in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
                     raise
                 batch.warnings.append(f"The upstream server refuses to list {resource_type} records.")
 
@@ -189,33 +187,33 @@ class OverlayExport:
         page: ResultPage | None
         try:
             page = await task.attempt(partial(self._upstream.first_page, (resource_type,), parameters))
-        except Ended as ended:
-            if ended.fault is not NOT_FOUND:
+        except RequestError as failure:
+            if failure.fault is not NOT_FOUND:
                 raise
             return  # The server does not have this type.
         if page is not None and page.searched_at is not None:
-            with suppress(Ended):  # The time is malformed, so the gateway's own clock has to do.
+            with suppress(RequestError):  # The time is malformed, so the gateway's own clock has to do.
                 task.note_search_time(int(search_range(page.searched_at)[0]))
         while page is not None:
             if any(item.resource_type != resource_type for item in page.items):
-                raise Ended(STRANGERS)
+                raise RequestError(STRANGERS)
             await take(page)
             page = await task.attempt(partial(self._upstream.next_page, page))
 
     async def still_allowed(
-        self, enquiry: RecordQuery, patient: str, lines: Sequence[ExportLine], sensitive_groups: Sequence[str]
+        self, query: RecordQuery, patient: str, lines: Sequence[ExportLine], sensitive_groups: Sequence[str]
     ) -> list[bool]:
         """Check exported records against the present consents, and the labels that the records have by now."""
-        await self._records.require_reader(enquiry)
+        await self._records.require_reader(query)
         if patient == NO_PATIENT:
             return [True] * len(lines)
-        await self._follow_links(enquiry, patient)
-        if not await self._shows_membership(enquiry, patient, sensitive_groups):
+        await self._follow_links(query, patient)
+        if not await self._shows_membership(query, patient, sensitive_groups):
             return [False] * len(lines)
         items = [ExtractedResource(0, line.data, json.loads(line.data)) for line in lines]
-        shown = await self._records.allowed_now(enquiry, patient, items)
+        shown = await self._records.allowed_now(query, patient, items)
         if shown.remarks:  # A lookup has failed, so the reader should try again instead of getting less.
-            raise Ended(NO_UPSTREAM)
+            raise RequestError(NO_UPSTREAM)
         allowed = set(map(name_of, shown.items))
         return [name_of(item) in allowed for item in items]
 

@@ -16,20 +16,20 @@ from msgspec.structs import replace
 from p2pledger.fhir.inheritance import sources
 from p2pledger.fhir.spans import REMARK, ExtractedResource, LeftOut, read
 from p2pledger.gateway.api.responses.bundles import remarks_of
-from p2pledger.gateway.disclosure.break_glass import refusal, requester
+from p2pledger.gateway.disclosure.break_glass import refusal, requester_for
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.query import WHOLE, RecordQuery, Slice, Visible, name_of
 from p2pledger.gateway.disclosure.recent import DENIAL_EVERY_MS, Recent
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.errors import DENIED, NEEDS_PATIENT, NO_METHOD, NOT_FOUND
 from p2pledger.gateway.federation.discovery import Demographics
-from p2pledger.gateway.federation.exchange import NO_HOUSE, NOT_SUPPORTED, Exchange, OldRelease
+from p2pledger.gateway.federation.exchange import NO_MEMBER, NOT_SUPPORTED, Exchange, OldRelease
 from p2pledger.gateway.federation.wire import (
     PARAMETERS_MAX,
     TEXT_MAX,
     THE_PATIENT,
     AskChart,
-    AskHouse,
+    AskRecords,
     ChartPage,
     FindPatient,
     listed_name,
@@ -37,7 +37,7 @@ from p2pledger.gateway.federation.wire import (
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.r4 import DIRECTORY, ELSEWHERE, SHARED_TYPES
 from p2pledger.gateway.upstream.client import Upstream
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16, Millis
@@ -81,9 +81,9 @@ class RemoteGateway:
 class _Search:
     """One search, and the exchange that carries it out."""
 
-    enquiry: RecordQuery
+    query: RecordQuery
     exchange: Exchange
-    question: AskHouse
+    question: AskRecords
     part: Slice
     is_known: bool
     """Whether the pid in the question is the patient's. If not, it is random, and the offer is thrown away."""
@@ -93,7 +93,7 @@ class _Search:
 class RemoteGatewayReader:
     """The records at one other member."""
 
-    house: RemoteGateway
+    remote: RemoteGateway
     directory: MemberDirectory
     decisions: Decisions
     http: httpx2.AsyncClient
@@ -105,67 +105,69 @@ class RemoteGatewayReader:
     _denied: Recent[tuple[bytes, str, bytes], bool] = field(default_factory=lambda: Recent(DENIAL_EVERY_MS, _KEPT))
     """The denials that were logged, by reader, purpose and pid."""
 
-    async def read(self, enquiry: RecordQuery, *path: str) -> Visible:
+    async def read(self, query: RecordQuery, *path: str) -> Visible:
         """Return a record of a chart that the caller is reading. Raises NOT_FOUND for all others."""
         resource_type, identifier = path
-        known = (self._whose.get((enquiry.caller.subject, one, identifier), enquiry.now_ms) for one in (path[0], None))
+        known = (self._whose.get((query.caller.subject, one, identifier), query.now_ms) for one in (path[0], None))
         patient = identifier if resource_type == "Patient" else next(filter(None, known), None)
         if patient is None:
             await self.pace.wait()
-            raise Ended(NOT_FOUND)
+            raise RequestError(NOT_FOUND)
         parameters = () if resource_type == "Patient" else (("_id", identifier),)
-        shown = await self.search(enquiry, (resource_type,), patient, parameters, WHOLE)
+        shown = await self.search(query, (resource_type,), patient, parameters, WHOLE)
         if len(shown.items) != 1:
-            raise Ended(NOT_FOUND)
+            raise RequestError(NOT_FOUND)
         return shown
 
-    async def history(self, enquiry: RecordQuery, *path: str) -> Visible:
+    async def history(self, query: RecordQuery, *path: str) -> Visible:
         """Refuse, because another organisation is only asked for current versions."""
-        raise Ended(NO_METHOD)
+        raise RequestError(NO_METHOD)
 
-    async def shared(self, enquiry: RecordQuery, resource_type: str, parameters: _Parameters, part: Slice) -> Visible:
+    async def shared(self, query: RecordQuery, resource_type: str, parameters: _Parameters, part: Slice) -> Visible:
         """Refuse, because another organisation's directory cannot be searched."""
-        raise Ended(NO_METHOD)
+        raise RequestError(NO_METHOD)
 
     async def across_charts(
-        self, enquiry: RecordQuery, resource_type: str, parameters: _Parameters, part: Slice
+        self, query: RecordQuery, resource_type: str, parameters: _Parameters, part: Slice
     ) -> Visible:
         """Refuse, because another organisation is only asked about one patient."""
-        raise Ended(NEEDS_PATIENT)
+        raise RequestError(NEEDS_PATIENT)
 
-    async def named(self, enquiry: RecordQuery, identifier: str) -> str | None:
+    async def named(self, query: RecordQuery, identifier: str) -> str | None:
         """Return None, because a reader names the patient by id."""
         return None
 
     async def search(
-        self, enquiry: RecordQuery, resource_types: Sequence[str], patient: str, parameters: _Parameters, part: Slice
+        self, query: RecordQuery, resource_types: Sequence[str], patient: str, parameters: _Parameters, part: Slice
     ) -> Visible:
         """Search one patient's records. An unknown patient is refused like one who has not consented."""
-        if enquiry.caller.is_patient:  # Patients ask that organisation themselves.
-            raise Ended(DENIED)
-        member = await self.directory.member(enquiry.caller)
-        asker = requester(enquiry, member, self.directory, _ACCESS_MS)
-        if not enquiry.is_about(patient):
+        if query.caller.is_patient:  # Patients ask that organisation themselves.
+            raise RequestError(DENIED)
+        member = await self.directory.member(query.caller)
+        requester = requester_for(query, member, self.directory, _ACCESS_MS)
+        if not query.is_about(patient):
             await self.pace.wait()
-            raise refusal(enquiry, member)
+            raise refusal(query, member)
         types = tuple(one for one in resource_types if one in SHARED_TYPES)
         given = self._sendable(patient, parameters, part)
         if not types:
-            raise Ended(NOT_SUPPORTED)
-        exchange = Exchange(self.http, self.house.base, self.directory.ledger.founding.chain, self.decisions, asker)
-        pid = await self._pid(enquiry, exchange, patient)
+            raise RequestError(NOT_SUPPORTED)
+        exchange = Exchange(
+            self.http, self.remote.base, self.directory.ledger.founding.chain, self.decisions, requester
+        )
+        pid = await self._pid(query, exchange, patient)
         shown = None
         # Whether the gateway is reported as silent must not depend on whether the patient is known there.
-        if pid is not None or not self.house.identifiers:
-            custodian, asked_ms = Bytes16(self.house.organisation), Millis(enquiry.now_ms)
+        if pid is not None or not self.remote.identifiers:
+            custodian, asked_ms = Bytes16(self.remote.organisation), Millis(query.now_ms)
             about = Bytes16(pid or token_bytes(16))
-            question = AskHouse(custodian, asker.persona.account, about, asker.purpose, asked_ms, types, given)
-            shown = await self._search(_Search(enquiry, exchange, question, part, pid is not None))
+            question = AskRecords(custodian, requester.keys.account, about, requester.purpose, asked_ms, types, given)
+            shown = await self._search(_Search(query, exchange, question, part, pid is not None))
         if shown is None:
-            raise refusal(enquiry, member)
+            raise refusal(query, member)
         for item in shown.items:
             for kind, name in ((item.resource_type, str(item.resource.get("id"))), *sources(item)):
-                self._whose.put((enquiry.caller.subject, kind, name), patient, enquiry.now_ms)
+                self._whose.put((query.caller.subject, kind, name), patient, query.now_ms)
         return shown
 
     def _sendable(self, patient: str, parameters: _Parameters, part: Slice) -> tuple[tuple[str, str], ...]:
@@ -178,26 +180,26 @@ class RemoteGatewayReader:
                 if name != "_sort"
             ]
         if len(parameters) > PARAMETERS_MAX or any(len(value) > TEXT_MAX for _, value in parameters):
-            raise Ended(NOT_SUPPORTED)
+            raise RequestError(NOT_SUPPORTED)
         return tuple(parameters)
 
-    async def _pid(self, enquiry: RecordQuery, exchange: Exchange, patient: str) -> bytes | None:
+    async def _pid(self, query: RecordQuery, exchange: Exchange, patient: str) -> bytes | None:
         """Return the patient's pid at the other member: from our identifier table, or else by asking its gateway."""
-        house = self.house
-        pid = await self.directory.pid_at(house.organisation, house.people, patient) if house.people else None
-        if pid is not None or not house.identifiers:
+        remote = self.remote
+        pid = await self.directory.pid_at(remote.organisation, remote.people, patient) if remote.people else None
+        if pid is not None or not remote.identifiers:
             return pid
-        identifiers, birth_date = await Demographics(self.directory, self.upstream).of(patient, house.identifiers)
-        asker, asked_ms = exchange.asker, Millis(enquiry.now_ms)
+        identifiers, birth_date = await Demographics(self.directory, self.upstream).of(patient, remote.identifiers)
+        requester, asked_ms = exchange.requester, Millis(query.now_ms)
         question = FindPatient(
-            Bytes16(house.organisation), asker.persona.account, asker.purpose, asked_ms, identifiers, birth_date
+            Bytes16(remote.organisation), requester.keys.account, requester.purpose, asked_ms, identifiers, birth_date
         )
         try:
             found = await exchange.find(question)
         except OldRelease as error:
-            raise Ended(_NO_DISCOVERY) from error
+            raise RequestError(_NO_DISCOVERY) from error
         if found.is_doubtful:
-            raise Ended(DOUBTFUL)
+            raise RequestError(DOUBTFUL)
         return found.pid
 
     async def _search(self, search: _Search) -> Visible | None:
@@ -205,7 +207,7 @@ class RemoteGatewayReader:
         part, question = search.part, search.question
         sort = None if part.ranking is None else part.ranking.sort
         try:
-            if search.enquiry.caller.scopes.has_conditions:  # The other gateway does not know the token's scopes.
+            if search.query.caller.scopes.has_conditions:  # The other gateway does not know the token's scopes.
                 return self._paged_here(search, await self._fetch(search, AskChart(question, sort)))
             if part.order is not None:
                 page = await self._fetch(search, AskChart(question, sort, tuple(part.names)))
@@ -221,7 +223,7 @@ class RemoteGatewayReader:
         types = tuple(one for one in question.types if one in ELSEWHERE.types)
         names_patient = any(THE_PATIENT in value for _, value in question.parameters)
         if not types or names_patient or (question.parameters and len(types) > 1):
-            raise Ended(NOT_SUPPORTED)
+            raise RequestError(NOT_SUPPORTED)
         shown = self._paged_here(search, await self._fetch(search, replace(question, types=types)))
         if shown is None or types == question.types:
             return shown
@@ -229,14 +231,14 @@ class RemoteGatewayReader:
         warning = f"The other organisation's gateway is too old to serve these types: {missing}."
         return replace_field(shown, remarks=(*shown.remarks, *remarks_of([warning])))
 
-    async def _fetch(self, search: _Search, question: AskChart | AskHouse) -> ChartPage | None:
+    async def _fetch(self, search: _Search, question: AskChart | AskRecords) -> ChartPage | None:
         """Go through the exchange, and return the reply. Return None if the reader may see nothing."""
         if not search.is_known:
             await search.exchange.offer(_without_filters(question))
             await self.pace.wait()
             return None
         offered = await search.exchange.offer(question)
-        if not offered.is_foreseen and search.part.ranking is not None and self._is_logged(search):
+        if not offered.should_allow and search.part.ranking is not None and self._is_logged(search):
             await self.pace.wait()
             return None
         began = trio.current_time()
@@ -247,7 +249,7 @@ class RemoteGatewayReader:
 
     def _is_logged(self, search: _Search) -> bool:
         """Return whether this reader's denial was logged a short while ago. If not, the caller must log it."""
-        key, now_ms = (search.question.reader, search.question.purpose, search.question.pid), search.enquiry.now_ms
+        key, now_ms = (search.question.reader, search.question.purpose, search.question.pid), search.query.now_ms
         if self._denied.get(key, now_ms):
             return True
         self._denied.put(key, True, now_ms)
@@ -258,7 +260,7 @@ class RemoteGatewayReader:
         ranking, order = search.part.ranking, tuple(name for name, _ in reply.listing)
         if ranking is not None:
             if any(len(rank) != ranking.width for _, rank in reply.listing):
-                raise Ended(NO_HOUSE)
+                raise RequestError(NO_MEMBER)
             ranking.ranks.update(reply.listing)
         items, remarks = _records(reply.page.items, search.question.types)
         names = tuple(_listed(search, item) for item in items)
@@ -271,7 +273,7 @@ class RemoteGatewayReader:
             return None
         found, remarks = _records(reply.page.items, search.question.types)
         items, name = (
-            [one for one in found if search.enquiry.caller.scopes.show(one.resource)],
+            [one for one in found if search.query.caller.scopes.show(one.resource)],
             partial(_listed, search),
         )
         page = search.part.page(search.part.ranked(items, name), name)
@@ -283,7 +285,7 @@ def _listed(search: _Search, item: ExtractedResource) -> str:
     return listed_name(search.question.pid, name_of(item))
 
 
-def _without_filters(question: AskChart | AskHouse) -> AskChart | AskHouse:
+def _without_filters(question: AskChart | AskRecords) -> AskChart | AskRecords:
     if isinstance(question, AskChart):
         return replace(question, search=replace(question.search, parameters=()))
     return replace(question, parameters=())
@@ -296,11 +298,11 @@ def _records(
     try:
         seen = [one for data in encoded for one in read([data.decode()])]
     except (InvalidInput, UnicodeDecodeError) as error:
-        raise Ended(NO_HOUSE) from error
+        raise RequestError(NO_MEMBER) from error
     kept = [one for one in seen if not (isinstance(one, LeftOut) and one.reason == REMARK)]
     items = [one for one in kept if isinstance(one, ExtractedResource) and one.resource_type in resource_types]
     if len(items) < len(kept):
-        raise Ended(NO_HOUSE)
+        raise RequestError(NO_MEMBER)
     return items, remarks_of([_INCOMPLETE] if len(kept) < len(seen) else [])
 
 

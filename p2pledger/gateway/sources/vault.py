@@ -14,7 +14,7 @@ from p2pledger.fhir.compartments import RELATED_CLASSES
 from p2pledger.fhir.meta import with_meta
 from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.api.responses.bundles import remarks_of
-from p2pledger.gateway.disclosure.break_glass import refusal, requester
+from p2pledger.gateway.disclosure.break_glass import refusal, requester_for
 from p2pledger.gateway.disclosure.query import RecordQuery, Slice, Visible
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.errors import NEEDS_PATIENT, NO_LEDGER, NO_METHOD, NOT_FOUND
@@ -27,7 +27,7 @@ from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.vault_sessions import Readable, VaultSessions, VaultUnreachable, served_part
 from p2pledger.gateway.sources.vault_sketches import CodeSketches
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.records.reader import OpenedRecord
 from p2pledger.records.staff_access import SESSION_MS
@@ -55,7 +55,7 @@ _NO_PID = bytes(16)
 class VaultCustodian:
     """A custodian whose records are read."""
 
-    office: CustodianClient
+    custodian: CustodianClient
     name: str
     people: str
     """The system under which our identifier table lists this custodian's patient ids."""
@@ -75,7 +75,7 @@ class VaultCustodian:
 class VaultReading:
     """Records in vaults."""
 
-    houses: Sequence[VaultCustodian]
+    vaults: Sequence[VaultCustodian]
     directory: PeopleDirectory
     sessions: VaultSessions
     pace: DecisionTiming = field(default_factory=DecisionTiming)
@@ -83,93 +83,93 @@ class VaultReading:
     _written: OrderedDict[tuple[str, str, str], str] = field(default_factory=OrderedDict)
     """The patient of each record that was created recently, by its writer's subject, its type and its id."""
 
-    def note_created(self, enquiry: RecordQuery, resource_type: str, identifier: str, patient: str) -> None:
+    def note_created(self, query: RecordQuery, resource_type: str, identifier: str, patient: str) -> None:
         """Remember whose a new record is, so that its writer can read it by id without searching first."""
-        self._written[enquiry.caller.subject, resource_type, identifier] = patient
+        self._written[query.caller.subject, resource_type, identifier] = patient
         if len(self._written) > _WRITTEN_MAX:
             self._written.popitem(last=False)
 
-    async def read(self, enquiry: RecordQuery, *path: str) -> Visible:
+    async def read(self, query: RecordQuery, *path: str) -> Visible:
         """A record of a chart that the caller is reading, or a version of it; raises NOT_FOUND for all others."""
-        found = await _in_last_version(lambda: self._versions(enquiry, path[0], path[1], *path[3:]))
+        found = await _in_last_version(lambda: self._versions(query, path[0], path[1], *path[3:]))
         return Visible(tuple(found[:1]), 1)
 
-    async def history(self, enquiry: RecordQuery, *path: str) -> Visible:
+    async def history(self, query: RecordQuery, *path: str) -> Visible:
         """The versions that the caller may see: the last one, and earlier ones for those who keep records or judge."""
-        found = await _in_last_version(lambda: self._versions(enquiry, path[0], path[1], "*"))
+        found = await _in_last_version(lambda: self._versions(query, path[0], path[1], "*"))
         return Visible(tuple(found), len(found))
 
     async def held(
-        self, enquiry: RecordQuery, patient: str, names: Collection[tuple[str | None, str]]
+        self, query: RecordQuery, patient: str, names: Collection[tuple[str | None, str]]
     ) -> list[tuple[Readable, ExtractedResource]]:
         """Those of these records of a patient that the caller may see; by id, and by type where that is known."""
-        return await _in_last_version(lambda: self._held(enquiry, patient, names))
+        return await _in_last_version(lambda: self._held(query, patient, names))
 
     async def _held(
-        self, enquiry: RecordQuery, patient: str, names: Collection[tuple[str | None, str]]
+        self, query: RecordQuery, patient: str, names: Collection[tuple[str | None, str]]
     ) -> list[tuple[Readable, ExtractedResource]]:
-        asker, found = await self._asker(enquiry), list[tuple[Readable, ExtractedResource]]()
-        readable, _ = await self._readable(enquiry, asker, patient)
+        requester, found = await self._requester(query), list[tuple[Readable, ExtractedResource]]()
+        readable, _ = await self._readable(query, requester, patient)
         for one in readable:
             record = one.record
             if (record.resource_type, record.resource_id) in names or (None, record.resource_id) in names:
-                found += [(one, item) for item in await self._opened(enquiry, asker, [one])]
+                found += [(one, item) for item in await self._opened(query, requester, [one])]
         return found
 
     async def _versions(
-        self, enquiry: RecordQuery, resource_type: str, identifier: str, which: str = ""
+        self, query: RecordQuery, resource_type: str, identifier: str, which: str = ""
     ) -> list[ExtractedResource]:
         """One version of a record, the last one or all (`*`)."""
-        asker = await self._asker(enquiry)
-        only = enquiry.caller.patient
-        patient = only or self._written.get((enquiry.caller.subject, resource_type, identifier))
+        requester = await self._requester(query)
+        only = query.caller.patient
+        patient = only or self._written.get((query.caller.subject, resource_type, identifier))
         if resource_type == "Patient" or patient is not None:
-            await self._readable(enquiry, asker, patient or identifier)
+            await self._readable(query, requester, patient or identifier)
         pids = None if only is None else {pid for _, pid in await self._charts(only)}
-        await self.sessions.renew(asker, enquiry.now_ms)
-        for one in self.sessions.open_to(asker, enquiry.now_ms, pids):
+        await self.sessions.renew(requester, query.now_ms)
+        for one in self.sessions.open_to(requester, query.now_ms, pids):
             if (one.record.resource_type, one.record.resource_id) == (resource_type, identifier):
                 wanted: Sequence[Readable] = [one]
                 if which and which != version_id(one.record.ref):
-                    versions = await self.sessions.versions(asker, one)
+                    versions = await self.sessions.versions(requester, one)
                     wanted = [each for each in versions if which in ("*", version_id(each.record.ref))]
-                items = await self._opened(enquiry, asker, wanted)
+                items = await self._opened(query, requester, wanted)
                 if items:
                     return items
         await self.pace.wait()
-        raise Ended(NOT_FOUND)
+        raise RequestError(NOT_FOUND)
 
     async def shared(
-        self, enquiry: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+        self, query: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
     ) -> Visible:
         """Every record in a vault belongs to a chart."""
-        raise Ended(NO_METHOD)
+        raise RequestError(NO_METHOD)
 
     async def across_charts(
-        self, enquiry: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+        self, query: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
     ) -> Visible:
         """Refuse, because a vault can only be searched for one patient."""
-        raise Ended(NEEDS_PATIENT)
+        raise RequestError(NEEDS_PATIENT)
 
-    async def named(self, enquiry: RecordQuery, identifier: str) -> str | None:
+    async def named(self, query: RecordQuery, identifier: str) -> str | None:
         """Look the patient up in this organisation's own identifier table."""
         known = await self.directory.identifiers(identifier)
         return next((value for system, value in known if system == self.directory.people), None)
 
     async def search(
         self,
-        enquiry: RecordQuery,
+        query: RecordQuery,
         resource_types: Sequence[str],
         patient: str,
         parameters: Sequence[tuple[str, str]],
         part: Slice,
     ) -> Visible:
         """A patient's records at all custodians, the newest first. Raises DENIED where nothing may be seen."""
-        return await _in_last_version(lambda: self._search(enquiry, resource_types, patient, parameters, part))
+        return await _in_last_version(lambda: self._search(query, resource_types, patient, parameters, part))
 
     async def _search(
         self,
-        enquiry: RecordQuery,
+        query: RecordQuery,
         resource_types: Sequence[str],
         patient: str,
         parameters: Sequence[tuple[str, str]],
@@ -177,23 +177,23 @@ class VaultReading:
     ) -> Visible:
         filters = [(name, value) for name, value in parameters if name != "_id"]
         if any(name.partition(":")[0] == "_lastUpdated" for name, _ in filters):
-            raise Ended(_NO_TIMES)
-        search, asker = LocalSearch.of(resource_types[0], filters), await self._asker(enquiry)
-        readable, silent = await self._readable(enquiry, asker, patient)
+            raise RequestError(_NO_TIMES)
+        search, requester = LocalSearch.of(resource_types[0], filters), await self._requester(query)
+        readable, silent = await self._readable(query, requester, patient)
         remarks = self._remarks(silent, readable, resource_types)
         if not readable:
-            raise refusal(enquiry, await self.directory.member(enquiry.caller))
-        self._note(enquiry, asker, [(one, None) for one in readable[:1]])  # A search without results counts too.
+            raise refusal(query, await self.directory.member(query.caller))
+        self._note(query, requester, [(one, None) for one in readable[:1]])  # A search without results counts too.
         found = [one for one in readable if one.record.resource_type in resource_types and _is_named(one, parameters)]
         name, ranking = _names(found), part.ranking
         found.sort(key=lambda one: date_text(one.record.clinical_date), reverse=True)
-        if filters or enquiry.caller.scopes.has_conditions:
+        if filters or query.caller.scopes.has_conditions:
             if len(found) > _OPENED_MAX:
-                raise Ended(_TOO_MANY_TO_OPEN)
-            async with self._sketches.turn((asker.persona.account, patient, resource_types[0])):
-                candidates = self._sketches.candidates(found, resource_types[0], filters, enquiry.now_ms)
-                opened = await self._paired(enquiry, asker, candidates)
-                self._sketches.note(opened, enquiry.now_ms)
+                raise RequestError(_TOO_MANY_TO_OPEN)
+            async with self._sketches.turn((requester.keys.account, patient, resource_types[0])):
+                candidates = self._sketches.candidates(found, resource_types[0], filters, query.now_ms)
+                opened = await self._paired(query, requester, candidates)
+                self._sketches.note(opened, query.now_ms)
             fitting = search.results(opened, lambda pair: pair[1].resource)
             if ranking is not None:
                 fitting = ranking.sorted(
@@ -203,15 +203,15 @@ class VaultReading:
         else:
             if ranking is not None:  # The chart index has the dates, so only the page's records are opened.
                 found = ranking.sorted(found, name, _clinical_rank)
-            shown = await self._paired(enquiry, asker, part.of(found, name))
+            shown = await self._paired(query, requester, part.of(found, name))
         return Visible(
             tuple(item for _, item in shown),
             len(found),
-            provenance=tuple(self._provenance(one, enquiry) for one, _ in shown),
+            provenance=tuple(self._provenance(one, query) for one, _ in shown),
             remarks=remarks,
             order=tuple(map(name, found)),
             names=tuple(name(one) for one, _ in shown),
-            is_merged=len(self.houses) > 1,
+            is_merged=len(self.vaults) > 1,
         )
 
     def _remarks(
@@ -219,118 +219,122 @@ class VaultReading:
     ) -> tuple[ExtractedResource, ...]:
         """One OperationOutcome about all that may be missing, or none."""
         texts = [f"{name} does not answer just now." for name in sorted(silent)]
-        copied = (house.name for house in self.houses if house.is_from_copies and house.name not in silent)
+        copied = (vault.name for vault in self.vaults if vault.is_from_copies and vault.name not in silent)
         texts += [f"Records of {name} may come from a copy, which can lack the newest." for name in copied]
         if any(one.may_limit_classes for one in readable) and not RELATED_CLASSES.keys().isdisjoint(resource_types):
             texts.append(_CLASSES_LIMITED)
         return remarks_of(texts)
 
     async def committed(
-        self, enquiry: RecordQuery, resource_types: Sequence[str], patient: str
+        self, query: RecordQuery, resource_types: Sequence[str], patient: str
     ) -> AsyncIterator[Sequence[tuple[ExtractedResource, OpenedRecord | None]]]:
         """Yield warnings, and then a patient's records of these types in parts, each as it was committed to.
 
         Raises what `search` does.
         """
-        asker = await self._asker(enquiry)
+        requester = await self._requester(query)
         for _, pid in await self._charts(patient):
             self.sessions.outdate(pid)  # An access that is already in use would not list the newest records.
-        readable, silent = await self._readable(enquiry, asker, patient)
+        readable, silent = await self._readable(query, requester, patient)
         if not readable:
-            raise refusal(enquiry, await self.directory.member(enquiry.caller))
+            raise refusal(query, await self.directory.member(query.caller))
         yield [(one, None) for one in self._remarks(silent, readable, resource_types)]
         found = [one for one in readable if one.record.resource_type in resource_types]
         for start in range(0, len(found), _PART):
-            opened = await self.sessions.open(asker, found[start : start + _PART])
+            opened = await self.sessions.open(requester, found[start : start + _PART])
             items = [(_item(one), one) for one in opened]
-            self._note(enquiry, asker, list(zip(found[start : start + _PART], (one for one, _ in items), strict=True)))
-            yield [(item, one) for item, one in items if item is not None and enquiry.caller.scopes.show(item.resource)]
+            self._note(
+                query, requester, list(zip(found[start : start + _PART], (one for one, _ in items), strict=True))
+            )
+            yield [(item, one) for item, one in items if item is not None and query.caller.scopes.show(item.resource)]
 
-    async def allowed_versions(self, enquiry: RecordQuery, patient: str) -> set[str]:
+    async def allowed_versions(self, query: RecordQuery, patient: str) -> set[str]:
         """Return the version ids of the records that the reader could request now, without asking the chain."""
-        asker, found = await self._asker(enquiry), set[str]()
-        for house, pid in await self._charts(patient):
-            for part in await house.office.allowed(asker.persona, pid, asker.purpose):
-                served = served_part(asker, part)
+        requester, found = await self._requester(query), set[str]()
+        for vault, pid in await self._charts(patient):
+            for part in await vault.custodian.allowed(requester.keys, pid, requester.purpose):
+                served = served_part(requester, part)
                 found.update(version_id(record.ref) for record in (() if served is None else served.records))
         return found
 
-    async def _asker(self, enquiry: RecordQuery) -> Requester:
-        return requester(enquiry, await self.directory.reader(enquiry.caller), self.directory, SESSION_MS)
+    async def _requester(self, query: RecordQuery) -> Requester:
+        return requester_for(query, await self.directory.reader(query.caller), self.directory, SESSION_MS)
 
-    async def _readable(self, enquiry: RecordQuery, asker: Requester, patient: str) -> tuple[list[Readable], list[str]]:
+    async def _readable(
+        self, query: RecordQuery, requester: Requester, patient: str
+    ) -> tuple[list[Readable], list[str]]:
         """Return what the reader may read at all custodians, and the names of those that do not answer.
 
         Another custodian is contacted even if it does not know the patient, or its silence would reveal that it does.
         """
         found, silent = dict[str, tuple[Readable, ...]](), list[str]()
 
-        async def at(house: VaultCustodian, pid: bytes | None) -> None:
+        async def at(vault: VaultCustodian, pid: bytes | None) -> None:
             try:
-                with trio.fail_after(house.patience_s):
+                with trio.fail_after(vault.patience_s):
                     if pid is not None:
-                        found[house.name] = await self.sessions.records(asker, house.office, pid, enquiry.now_ms)
-                    elif house.is_foreign:
+                        found[vault.name] = await self.sessions.records(requester, vault.custodian, pid, query.now_ms)
+                    elif vault.is_foreign:
                         with suppress(Rejected):
-                            await house.office.allowed(asker.persona, _NO_PID, asker.purpose)
+                            await vault.custodian.allowed(requester.keys, _NO_PID, requester.purpose)
             except (Unavailable, PeerFault, trio.TooSlowError):
-                silent.append(house.name)
+                silent.append(vault.name)
 
-        pids = {house.name: pid for house, pid in await self._charts(patient) if enquiry.is_about(patient)}
+        pids = {vault.name: pid for vault, pid in await self._charts(patient) if query.is_about(patient)}
         began = trio.current_time()
         async with trio.open_nursery() as nursery:
-            for house in self.houses:
-                nursery.start_soon(at, house, pids.get(house.name))
+            for vault in self.vaults:
+                nursery.start_soon(at, vault, pids.get(vault.name))
         if pids:
             self.pace.took(trio.current_time() - began)
         else:
             await self.pace.wait()
-        readable = [one for house in self.houses for one in found.get(house.name, ())]
+        readable = [one for vault in self.vaults for one in found.get(vault.name, ())]
         if silent and not readable:
             text = f"These custodians did not answer: {', '.join(sorted(silent))}."
-            raise Ended(replace(NO_LEDGER, text=text))
+            raise RequestError(replace(NO_LEDGER, text=text))
         return readable, silent
 
     async def _charts(self, patient: str) -> list[tuple[VaultCustodian, bytes]]:
         """Return the patient's chart at each custodian that knows them, with their pid there."""
         pids = [
-            (house, await self.directory.pid_at(house.office.organisation, house.people, patient))
-            for house in self.houses
+            (vault, await self.directory.pid_at(vault.custodian.organisation, vault.people, patient))
+            for vault in self.vaults
         ]
-        return [(house, pid) for house, pid in pids if pid is not None]
+        return [(vault, pid) for vault, pid in pids if pid is not None]
 
     async def _opened(
-        self, enquiry: RecordQuery, asker: Requester, wanted: Sequence[Readable]
+        self, query: RecordQuery, requester: Requester, wanted: Sequence[Readable]
     ) -> list[ExtractedResource]:
-        return [item for _, item in await self._paired(enquiry, asker, wanted)]
+        return [item for _, item in await self._paired(query, requester, wanted)]
 
     async def _paired(
-        self, enquiry: RecordQuery, asker: Requester, wanted: Sequence[Readable]
+        self, query: RecordQuery, requester: Requester, wanted: Sequence[Readable]
     ) -> list[tuple[Readable, ExtractedResource]]:
         """Those that the token's scopes show, each with its content."""
-        items = zip(wanted, map(_item, await self.sessions.open(asker, wanted)), strict=True)
-        found = [(one, item) for one, item in items if item is not None and enquiry.caller.scopes.show(item.resource)]
-        self._note(enquiry, asker, found)
+        items = zip(wanted, map(_item, await self.sessions.open(requester, wanted)), strict=True)
+        found = [(one, item) for one, item in items if item is not None and query.caller.scopes.show(item.resource)]
+        self._note(query, requester, found)
         return found
 
     def _note(
-        self, enquiry: RecordQuery, asker: Requester, opened: Sequence[tuple[Readable, ExtractedResource | None]]
+        self, query: RecordQuery, requester: Requester, opened: Sequence[tuple[Readable, ExtractedResource | None]]
     ) -> None:
         """Tell the trail about our own vault's records. Other custodians see their key releases on the chain."""
-        enquiry.trail.purpose = asker.purpose
+        query.trail.purpose = requester.purpose
         for one, item in opened:
-            if one.office.organisation == self.directory.office.organisation:
-                enquiry.trail.opened(one.ticket.pid, [] if item is None else [item], [one.ticket.access_id])
+            if one.custodian.organisation == self.directory.custodian.organisation:
+                query.trail.opened(one.ticket.pid, [] if item is None else [item], [one.ticket.access_id])
 
-    def _provenance(self, one: Readable, enquiry: RecordQuery) -> ExtractedResource:
+    def _provenance(self, one: Readable, query: RecordQuery) -> ExtractedResource:
         """Return a Provenance that names a record's custodian and its commitment on the chain."""
-        record, house = one.record, next(house for house in self.houses if house.office is one.office)
+        record, vault = one.record, next(vault for vault in self.vaults if vault.custodian is one.custodian)
         return provenance(
             f"{record.ref.batch_id.hex()}-{record.ref.index}",
             f"{record.resource_type}/{record.resource_id}/_history/{version_id(record.ref)}",
-            custodian_reference(house.office.organisation, house.name),
+            custodian_reference(vault.custodian.organisation, vault.name),
             {"system": "urn:p2pledger:record", "value": str(record.ref)},
-            enquiry.now_ms,
+            query.now_ms,
         )
 
 
@@ -374,7 +378,7 @@ def _names(found: Sequence[Readable]) -> Callable[[Readable], str]:
     """
 
     def plain(one: Readable) -> str:
-        return f"{one.record.resource_type}/{one.record.resource_id}/{one.office.organisation.hex()}"
+        return f"{one.record.resource_type}/{one.record.resource_id}/{one.custodian.organisation.hex()}"
 
     uses = Counter(map(plain, found))
     return lambda one: plain(one) if uses[plain(one)] == 1 else f"{plain(one)}/{one.record.ref}"

@@ -10,7 +10,7 @@ from p2pledger.gateway.errors import NEEDS_PATIENT
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.sources.export_source import NO_PATIENT, OUTCOMES, PROOFS, Cohort, ExportLine, ExportTask
 from p2pledger.gateway.sources.vault import VaultReading, version_id
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.records.lost_labels import dump
 from p2pledger.records.reader import OpenedRecord
 
@@ -23,11 +23,11 @@ class VaultExport:
 
     async def cohort(self, task: ExportTask) -> Cohort:
         """Refuse, because a vault can only be asked about one patient."""
-        raise Ended(NEEDS_PATIENT)
+        raise RequestError(NEEDS_PATIENT)
 
     async def includes(self, task: ExportTask, cohort: Cohort, patient: str) -> bool:
         """Refuse, as `cohort` does."""
-        raise Ended(NEEDS_PATIENT)
+        raise RequestError(NEEDS_PATIENT)
 
     async def write_chart(self, task: ExportTask, patient: str) -> Sequence[str]:
         """Write one patient's records from all custodians."""
@@ -42,12 +42,12 @@ class VaultExport:
         """Write nothing, because every record in a vault belongs to a chart."""
 
     async def still_allowed(
-        self, enquiry: RecordQuery, patient: str, lines: Sequence[ExportLine], sensitive_groups: Sequence[str]
+        self, query: RecordQuery, patient: str, lines: Sequence[ExportLine], sensitive_groups: Sequence[str]
     ) -> list[bool]:
         """Ask the custodians which of these versions the reader could request now."""
         if patient == NO_PATIENT:
             return [True] * len(lines)
-        allowed = await self.records.allowed_versions(enquiry, patient)
+        allowed = await self.records.allowed_versions(query, patient)
         return [line.version in allowed for line in lines]
 
 

@@ -92,7 +92,7 @@ class Readable:
 
     record: AllowedRecord
     ticket: Ticket
-    office: CustodianClient
+    custodian: CustodianClient
     may_limit_classes: bool = False
     """Whether the consent behind this access may be limited by class, so that some types are withheld."""
 
@@ -102,7 +102,7 @@ class _Session:
     until_ms: int = 0
     denied_until_ms: int = 0
     records: tuple[Readable, ...] = ()
-    office: CustodianClient | None = None
+    custodian: CustodianClient | None = None
     stamp: bytes = b""
     """The chart's stamp when it was listed. If that changes, the chain is asked again."""
     lock: trio.Lock = field(default_factory=trio.Lock)
@@ -125,9 +125,11 @@ class VaultSessions:
         self._sessions: OrderedDict[tuple[bytes, str, bytes, bytes], _Session] = OrderedDict()
         self._cache, self._batches, self._holders = SealedCache(), ReleaseBatches(), HolderChoice()
 
-    async def records(self, asker: Requester, office: CustodianClient, pid: bytes, now_ms: int) -> tuple[Readable, ...]:
+    async def records(
+        self, requester: Requester, custodian: CustodianClient, pid: bytes, now_ms: int
+    ) -> tuple[Readable, ...]:
         """What somebody may read of a chart, after the chain has allowed it; nothing, with a line in the log, else."""
-        key = (asker.persona.account, asker.purpose, office.organisation, pid)
+        key = (requester.keys.account, requester.purpose, custodian.organisation, pid)
         session = self._sessions.setdefault(key, _Session())
         self._sessions.move_to_end(key)
         if len(self._sessions) > _SESSIONS_MAX:
@@ -135,40 +137,40 @@ class VaultSessions:
         async with session.lock:
             stamp = self._changes.stamp(pid)
             if session.until_ms <= now_ms or session.stamp != stamp:
-                parts = await office.allowed(asker.persona, pid, asker.purpose)
+                parts = await custodian.allowed(requester.keys, pid, requester.purpose)
                 is_logged = not parts and now_ms < session.denied_until_ms
-                session.records = () if is_logged else await self._asked(asker, pid, office, parts)
+                session.records = () if is_logged else await self._asked(requester, pid, custodian, parts)
                 if not is_logged:
                     session.denied_until_ms = 0 if parts else now_ms + self._denial_every_ms
-                session.until_ms = asker.not_after_ms if session.records else 0
-                session.office, session.stamp = office, stamp
+                session.until_ms = requester.not_after_ms if session.records else 0
+                session.custodian, session.stamp = custodian, stamp
         return session.records
 
-    async def versions(self, asker: Requester, one: Readable) -> tuple[Readable, ...]:
+    async def versions(self, requester: Requester, one: Readable) -> tuple[Readable, ...]:
         """All that somebody may read of a record, the newest first; the chain decides anew about earlier ones."""
-        if asker.purpose not in OLD_VERSION_PURPOSES:
+        if requester.purpose not in OLD_VERSION_PURPOSES:
             return (one,)
         pid = one.ticket.pid
-        parts, newest_first = await one.office.versions(asker.persona, pid, asker.purpose, one.record.ref)
-        found = {found.record.ref: found for found in await self._asked(asker, pid, one.office, parts)}
+        parts, newest_first = await one.custodian.versions(requester.keys, pid, requester.purpose, one.record.ref)
+        found = {found.record.ref: found for found in await self._asked(requester, pid, one.custodian, parts)}
         return tuple(found[ref] for ref in newest_first if ref in found)
 
     def outdate(self, pid: bytes) -> None:
         """This patient's chart must be listed anew: a record has a new version, or its vault is silent."""
         self._changes.note(pid)
 
-    async def renew(self, asker: Requester, now_ms: int) -> None:
+    async def renew(self, requester: Requester, now_ms: int) -> None:
         """Ask anew for charts that somebody is reading, and that have changed."""
-        mine = (asker.persona.account, asker.purpose)
+        mine = (requester.keys.account, requester.purpose)
         for (account, purpose, _, pid), session in list(self._sessions.items()):
             is_read = (account, purpose) == mine and session.until_ms > now_ms
-            if is_read and session.stamp != self._changes.stamp(pid) and session.office is not None:
+            if is_read and session.stamp != self._changes.stamp(pid) and session.custodian is not None:
                 with suppress(Unavailable, PeerFault):  # whoever asks for a record of that chart hears it
-                    await self.records(asker, session.office, pid, now_ms)
+                    await self.records(requester, session.custodian, pid, now_ms)
 
-    def open_to(self, asker: Requester, now_ms: int, pids: Collection[bytes] | None = None) -> list[Readable]:
+    def open_to(self, requester: Requester, now_ms: int, pids: Collection[bytes] | None = None) -> list[Readable]:
         """All that somebody may read under accesses that are in use; with `pids` only of these patients."""
-        mine = (asker.persona.account, asker.purpose)
+        mine = (requester.keys.account, requester.purpose)
         return [
             record
             for (account, purpose, _, pid), session in self._sessions.items()
@@ -177,35 +179,35 @@ class VaultSessions:
         ]
 
     async def _asked(
-        self, asker: Requester, pid: bytes, office: CustodianClient, parts: Sequence[RequestableRecords]
+        self, requester: Requester, pid: bytes, custodian: CustodianClient, parts: Sequence[RequestableRecords]
     ) -> tuple[Readable, ...]:
         requests, records = list[Request](), list[list[Readable]]()
-        for part in filter(None, (served_part(asker, one) for one in parts)):
+        for part in filter(None, (served_part(requester, one) for one in parts)):
             operation, ticket = ask_for(
-                asker.persona,
+                requester.keys,
                 self._chain,
                 part.index,
-                asker.purpose,
-                asker.not_after_ms,
+                requester.purpose,
+                requester.not_after_ms,
                 card=part.card,
-                reason=asker.reason,
+                reason=requester.reason,
                 declared=part.declared,
                 by_name=part.by_name,
             )
-            slip = slip_of(ticket, asker.reason)
-            requests.append(Request(operation, frozenset({len(requests)}), is_foreseen=True, slip=slip))
-            is_limited = _may_limit_classes(asker, part)
-            records.append([Readable(record, ticket, office, is_limited) for record in part.records])
+            slip = slip_of(ticket, requester.reason)
+            requests.append(Request(operation, frozenset({len(requests)}), should_allow=True, slip=slip))
+            is_limited = _may_limit_classes(requester, part)
+            records.append([Readable(record, ticket, custodian, is_limited) for record in part.records])
         if not requests:
-            index = unknown_record(pid, office.organisation)
+            index = unknown_record(pid, custodian.organisation)
             operation, ticket = ask_for(
-                asker.persona, self._chain, index, asker.purpose, asker.not_after_ms, reason=asker.reason
+                requester.keys, self._chain, index, requester.purpose, requester.not_after_ms, reason=requester.reason
             )
-            requests.append(Request(operation, frozenset(), False, slip_of(ticket, asker.reason)))
-        decided = await self._decisions.on(asker, requests, may_wait=False)
+            requests.append(Request(operation, frozenset(), False, slip_of(ticket, requester.reason)))
+        decided = await self._decisions.on(requester, requests, may_wait=False)
         return tuple(record for place in sorted(decided.places) for record in records[place])
 
-    async def open(self, asker: Requester, wanted: Sequence[Readable]) -> list[OpenedRecord]:
+    async def open(self, requester: Requester, wanted: Sequence[Readable]) -> list[OpenedRecord]:
         """These records in the clear and as committed, in their order. Raises Rejected, Unavailable.
 
         Who is refused asks the chain anew next time.
@@ -215,7 +217,7 @@ class VaultSessions:
         for access_id, first in tickets.items():
             refs = [one.record.ref for one in wanted if one.ticket.access_id == access_id]
             try:
-                opened = await self._batches.read(access_id, refs, partial(self._read, asker, first))
+                opened = await self._batches.read(access_id, refs, partial(self._read, requester, first))
             except (VaultUnreachable, trio.Cancelled):  # a vault that hangs lets the request run out of time
                 self.outdate(first.ticket.pid)
                 raise
@@ -228,9 +230,9 @@ class VaultSessions:
             found.update((one.ref, one) for one in opened)
         return [found[one.record.ref] for one in wanted]
 
-    async def _read(self, asker: Requester, access: Readable, refs: Sequence[RecordRef]) -> Sequence[OpenedRecord]:
-        office, signing = access.office, asker.persona.signing
-        source = CachedSource(VaultSource(office.address, signing, self._chain, office.links), self._cache)
+    async def _read(self, requester: Requester, access: Readable, refs: Sequence[RecordRef]) -> Sequence[OpenedRecord]:
+        custodian, signing = access.custodian, requester.keys.signing
+        source = CachedSource(VaultSource(custodian.address, signing, self._chain, custodian.links), self._cache)
         return (
             await read_records(self._ledgers.of(signing), source, access.ticket, refs, choice=self._holders)
         ).records
@@ -241,16 +243,16 @@ class VaultSessions:
                 session.until_ms, session.records = 0, ()
 
 
-def _may_limit_classes(asker: Requester, part: RequestableRecords) -> bool:
+def _may_limit_classes(requester: Requester, part: RequestableRecords) -> bool:
     """Return whether the request declares its records' classes, which every consent that is limited by class needs."""
-    return asker.purpose != "BTG" and (part.declared or "classes" in needed(part.card, part.index))
+    return requester.purpose != "BTG" and (part.declared or "classes" in needed(part.card, part.index))
 
 
-def served_part(asker: Requester, part: RequestableRecords) -> RequestableRecords | None:
+def served_part(requester: Requester, part: RequestableRecords) -> RequestableRecords | None:
     """Return the records that the gateway serves to this reader, out of those that the chain would allow.
 
     A stored Invoice has only the class `other`, and another custodian's consents are not known here. So the types that
     have related classes are withheld under any limit on classes.
     """
-    withheld = RELATED_CLASSES if _may_limit_classes(asker, part) else {}
-    return part.only(lambda kind, month: kind not in withheld and asker.remit.has(kind, month))
+    withheld = RELATED_CLASSES if _may_limit_classes(requester, part) else {}
+    return part.only(lambda kind, month: kind not in withheld and requester.role_limits.has(kind, month))

@@ -17,7 +17,7 @@ from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.references import binaries_in, comma_lists, target_of
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream, UpstreamResult
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 
 _BINARIES_MAX = 20_000
 _Name = tuple[str, str]
@@ -49,9 +49,9 @@ async def patient_records(
     else:
         found = fetched or await upstream.records_of(resource_types, patient, parameters)
         if any(patient not in upstream.owners(item) for item in found.items):
-            raise Ended(STRANGERS)
+            raise RequestError(STRANGERS)
     if any(item.resource_type not in resource_types for item in found.items):
-        raise Ended(STRANGERS)
+        raise RequestError(STRANGERS)
     return [one for one in await in_charts(upstream, found.items) if one.patient == patient], found.warnings
 
 
@@ -78,7 +78,7 @@ def in_search_order(
     by_type = sorted(records, key=lambda one: resource_types.index(one.item.resource_type))
     try:
         search = LocalSearch.of(resource_types[0], [(name, value) for name, value in parameters if name == "_sort"])
-    except Ended:
+    except RequestError:
         return by_type, ("The records of each merged Patient are sorted separately.",)
     return search.results(by_type, lambda one: one.item.resource), ()
 
@@ -107,8 +107,8 @@ async def _fetched(upstream: Upstream, names: Collection[_Name]) -> dict[_Name, 
         for some in comma_lists(wanted):
             try:
                 found |= {_name(one): one for one in (await upstream.find((resource_type,), [("_id", some)])).items}
-            except Ended as ended:
-                if ended.fault not in (NOT_FOUND, FORBIDDEN_UPSTREAM, SEARCH_REFUSED):
+            except RequestError as failure:
+                if failure.fault not in (NOT_FOUND, FORBIDDEN_UPSTREAM, SEARCH_REFUSED):
                     raise
     return found
 
@@ -146,10 +146,10 @@ class BinaryDocuments:
         for name in sorted(hints - known.keys()):  # A search also omits what it may not show, so only a read can tell.
             try:
                 known[name] = await upstream.read(*name)
-            except Ended as ended:
-                if ended.fault is FORBIDDEN_UPSTREAM:
+            except RequestError as failure:
+                if failure.fault is FORBIDDEN_UPSTREAM:
                     return []
-                if ended.fault is not NOT_FOUND:
+                if failure.fault is not NOT_FOUND:
                     raise
         owner = patient or min((one for item in known.values() for one in upstream.owners(item)), default=None)
         known |= {_name(item): item for item in await _searched(upstream, identifier, owner)}
@@ -169,8 +169,8 @@ async def _searched(upstream: Upstream, binary: str, patient: str | None) -> lis
         urls = f"Binary/{binary},{upstream.base}/Binary/{binary}"
         try:
             return await upstream.search(("DocumentReference",), [("location", urls)])
-        except Ended as ended:
-            if ended.fault is not SEARCH_REFUSED:  # Some servers only search within one patient's records.
+        except RequestError as failure:
+            if failure.fault is not SEARCH_REFUSED:  # Some servers only search within one patient's records.
                 raise
     return [] if patient is None else await upstream.search(("DocumentReference",), [("patient", patient)])
 

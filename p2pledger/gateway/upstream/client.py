@@ -21,7 +21,7 @@ from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.upstream.record_cache import RESPONSE_BYTES_MAX, RecordCache
 from p2pledger.http.client import get_with_headers
-from p2pledger.http.errors import FHIR_JSON, TOO_MANY, Ended, Fault
+from p2pledger.http.errors import FHIR_JSON, TOO_MANY, Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput
 
 SEARCH_REFUSED = Fault(
@@ -115,7 +115,7 @@ class _Stated:
 
 @dataclass(frozen=True, slots=True)
 class Upstream:
-    """A client for one upstream FHIR server. All requests raise Ended if they fail."""
+    """A client for one upstream FHIR server. All requests raise RequestError if they fail."""
 
     http: httpx2.AsyncClient
     """Adds the gateway's credentials to each request."""
@@ -134,25 +134,25 @@ class Upstream:
             if trio.current_time() >= stated.until_s:
                 try:
                     stated.known, kept_s = (await self.read("metadata")).resource, _STATED_S
-                except Ended:
+                except RequestError:
                     kept_s = _SILENT_S
                 stated.until_s = trio.current_time() + kept_s
         if not stated.known:
-            raise Ended(NO_UPSTREAM)
+            raise RequestError(NO_UPSTREAM)
         return stated.known
 
     async def read(self, *path: str) -> ExtractedResource:
         """Return a resource, or one version of it. Raises NOT_FOUND if it does not exist or was deleted."""
         page = await _parsed(await self._get(self._address(path)), self.cache)
         if len(page.items) != 1:
-            raise Ended(NO_UPSTREAM)
+            raise RequestError(NO_UPSTREAM)
         return page.items[0]
 
     async def search(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> list[ExtractedResource]:
         """Return all results of a search that a decision depends on. Raises NO_UPSTREAM if they are incomplete."""
         found = await self.find(path, parameters)
         if found.warnings:
-            raise Ended(NO_UPSTREAM)
+            raise RequestError(NO_UPSTREAM)
         return found.items
 
     async def find(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> UpstreamResult:
@@ -167,7 +167,7 @@ class Upstream:
                 found[len(found) if path[-1] == "_history" else (item.resource_type, item.resource.get("id"))] = item
             size, warnings = size + page.size, warnings or page.warnings
             if len(found) > self.records_max or size > RESPONSE_BYTES_MAX:
-                raise Ended(TOO_MANY)
+                raise RequestError(TOO_MANY)
             page = await self.next_page(page)
         return UpstreamResult([*found.values()], warnings)
 
@@ -182,13 +182,13 @@ class Upstream:
         if url is None:
             return None
         if url in page.urls:
-            raise Ended(NO_UPSTREAM)
+            raise RequestError(NO_UPSTREAM)
         return await self._result_page(page.resource_type, url, await self._get_later_page(url), page.urls)
 
     async def _result_page(self, resource_type: str, url: str, data: bytes, earlier: frozenset[str]) -> ResultPage:
         page = await _parsed(data, self.cache)
         if page.end is None:
-            raise Ended(NO_UPSTREAM)
+            raise RequestError(NO_UPSTREAM)
         following, stated = self._next_url(url, page.end), page.end.head.get("total")
         total = stated if isinstance(stated, int) else None
         meta, urls = page.end.head.get("meta"), earlier | {url}
@@ -205,9 +205,9 @@ class Upstream:
         """
         if len(resource_types) == 1:
             return await self.find(resource_types, [patient_filter(resource_types[0], patient), *parameters])
-        found, failures = dict[str, UpstreamResult](), list[Ended]()
+        found, failures = dict[str, UpstreamResult](), list[RequestError]()
         limit = trio.Semaphore(_SEARCHES_AT_ONCE)
-        with suppress(Ended):  # Without a CapabilityStatement, try every type.
+        with suppress(RequestError):  # Without a CapabilityStatement, try every type.
             listed = [*values_at(await self.stated(), ["rest", "resource", "type"])]
             resource_types = [name for name in resource_types if name in listed or not listed]
 
@@ -215,11 +215,11 @@ class Upstream:
             async with limit:
                 try:
                     found[name] = await self.find((name,), [patient_filter(name, patient), *parameters])
-                except Ended as ended:
-                    if ended.fault in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
+                except RequestError as failure:
+                    if failure.fault in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
                         found[name] = UpstreamResult([], (f"The upstream server refuses to list {name} records.",))
-                    elif ended.fault is not NOT_FOUND:  # The server does not have this type.
-                        failures.append(ended)
+                    elif failure.fault is not NOT_FOUND:  # The server does not have this type.
+                        failures.append(failure)
                         nursery.cancel_scope.cancel()
 
         async with trio.open_nursery() as nursery:
@@ -253,16 +253,16 @@ class Upstream:
         try:
             ours, there = urlsplit(self.base), urlsplit(urljoin(url, following))
         except (ValueError, TypeError) as error:
-            raise Ended(NO_UPSTREAM) from error
+            raise RequestError(NO_UPSTREAM) from error
         return there._replace(scheme=ours.scheme, netloc=ours.netloc).geturl()
 
     async def _get_later_page(self, url: str) -> bytes:
         """Fetch a page after the first. If the server has forgotten the search, that is neither "none" nor "wrong"."""
         try:
             return await self._get(url)
-        except Ended as ended:
-            if ended.fault in (NOT_FOUND, SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
-                raise Ended(NO_UPSTREAM) from ended
+        except RequestError as failure:
+            if failure.fault in (NOT_FOUND, SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
+                raise RequestError(NO_UPSTREAM) from failure
             raise
 
     async def _get(self, url: str) -> bytes:
@@ -272,13 +272,13 @@ class Upstream:
             if status == 200:
                 return body
             if status == 401:
-                raise Ended(NO_UPSTREAM, _UNAUTHORISED)
+                raise RequestError(NO_UPSTREAM, _UNAUTHORISED)
             if status not in _REDIRECTS:
-                raise Ended(upstream_fault(status, headers))
+                raise RequestError(upstream_fault(status, headers))
             url = urljoin(url, headers.get("location", ""))
             if not url.startswith((f"{self.base}/", f"{self.base}?")):
                 break
-        raise Ended(NO_UPSTREAM)
+        raise RequestError(NO_UPSTREAM)
 
     async def _request(self, url: str) -> tuple[int, Mapping[str, str], bytes]:
         # Ask the server to refuse parameters that it would otherwise ignore, and not to reuse an earlier result.
@@ -311,7 +311,7 @@ def _read(data: bytes, cache: RecordCache) -> _Page:
     try:
         seen = cache.read(data)
     except InvalidInput as error:
-        raise Ended(NO_UPSTREAM) from error
+        raise RequestError(NO_UPSTREAM) from error
     end = next((one for one in seen if isinstance(one, BundleEnd)), None)
     found = [one for one in seen if isinstance(one, ExtractedResource)]
     issues = (issue for one in seen if isinstance(one, LeftOut) for issue in _issues(one))

@@ -29,7 +29,7 @@ from joserfc.jwk import ECKey, RSAKey, import_key
 from p2pledger.gateway.config import OAuthSection, OverlaySection
 from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.http.client import post
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.http.turns import Turn
 from p2pledger.primitives.errors import ConfigError
 
@@ -153,7 +153,7 @@ class ClientCredentials:
                 if is_refused or self._failure:
                     self._paused_until_s = trio.current_time() + _RETRY_S
             if self._failure and trio.current_time() >= self._token.ends_s:
-                raise Ended(NO_UPSTREAM, self._failure)
+                raise RequestError(NO_UPSTREAM, self._failure)
             return self._token.header
 
     async def _renew(self) -> None:
@@ -164,10 +164,10 @@ class ClientCredentials:
             header, lifetime_s = _granted(status, body)
         except ConfigError as error:
             self._failure = str(error)
-        except Ended as ended:
-            if ended.fault is not NO_UPSTREAM:  # The request that wanted the token has run out of memory.
+        except RequestError as failure:
+            if failure.fault is not NO_UPSTREAM:  # The request that wanted the token has run out of memory.
                 raise
-            self._failure = ended.reason or "the token endpoint (overlay.oauth.token_url) does not answer"
+            self._failure = failure.reason or "the token endpoint (overlay.oauth.token_url) does not answer"
         else:
             ends_s = asked_s + lifetime_s
             self._token, self._failure = _Token(header, ends_s - min(_EARLY_S, lifetime_s / 2), ends_s), ""
@@ -244,10 +244,12 @@ def _granted(status: int, body: bytes) -> tuple[str, float]:
     if status != 200:
         code = str(answer.get("error", ""))  # The description beside it may repeat the secret.
         said = f" ({code})" if _ERROR_CODE.fullmatch(code) else ""
-        raise Ended(NO_UPSTREAM, f"the token endpoint answered with status {status}{said}; check overlay.oauth")
+        raise RequestError(NO_UPSTREAM, f"the token endpoint answered with status {status}{said}; check overlay.oauth")
     token = answer.get("access_token")
     if not isinstance(token, str) or not _HEADER_VALUE.fullmatch(token):
-        raise Ended(NO_UPSTREAM, "the token endpoint's response has no access_token; check overlay.oauth.token_url")
+        raise RequestError(
+            NO_UPSTREAM, "the token endpoint's response has no access_token; check overlay.oauth.token_url"
+        )
     lifetime = str(answer.get("expires_in"))  # Some providers send the number as a string.
     return f"Bearer {token.strip()}", float(lifetime) if re.fullmatch(
         r"[0-9]{1,9}(\.[0-9]+)?", lifetime

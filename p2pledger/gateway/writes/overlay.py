@@ -33,9 +33,9 @@ from p2pledger.gateway.sources.overlay import OverlayReading
 from p2pledger.gateway.upstream.client import Upstream, upstream_fault
 from p2pledger.gateway.writes.overlay_patients import PatientWriting, without_id
 from p2pledger.gateway.writes.sent_bundles import MALFORMED_BUNDLE, EntryRequest, SentBundle, SentEntry, answered
-from p2pledger.http.auth.scopes import Deed
+from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.client import post
-from p2pledger.http.errors import FHIR_JSON, Ended, Fault
+from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.text import text_of
 
@@ -78,7 +78,7 @@ class Stored:
 
 @dataclass(frozen=True, slots=True)
 class OverlayWriting:
-    """Creates and updates records on the upstream server. All methods raise Ended."""
+    """Creates and updates records on the upstream server. All methods raise RequestError."""
 
     upstream: Upstream
     directory: MemberDirectory
@@ -94,7 +94,7 @@ class OverlayWriting:
 
     async def offered(self, interface: Interface) -> Interface:
         """Return the part of the interface that the upstream server supports; all of it while that is unknown."""
-        with suppress(Ended):
+        with suppress(RequestError):
             return interface.in_front_of(await self.upstream.stated())
         return interface
 
@@ -102,48 +102,48 @@ class OverlayWriting:
         """Return whether the upstream server supports transactions. Raises NO_UPSTREAM."""
         return "transaction" in OVERLAY.in_front_of(await self.upstream.stated()).bundles
 
-    async def create(self, enquiry: RecordQuery, resource_type: str, data: bytes) -> Stored:
+    async def create(self, query: RecordQuery, resource_type: str, data: bytes) -> Stored:
         item = self._parsed(data, resource_type)
-        await self._require_visible(enquiry, await self._referred(enquiry, "c", item), _REFERENCES_MAX)
+        await self._require_visible(query, await self._referred(query, "c", item), _REFERENCES_MAX)
         if resource_type == "Patient":
-            return await self._create_patient(enquiry, item)
-        return await self._write(enquiry, item, None)
+            return await self._create_patient(query, item)
+        return await self._write(query, item, None)
 
-    async def create_unless_exists(self, enquiry: RecordQuery, resource_type: str, data: bytes, query: str) -> Stored:
+    async def create_unless_exists(self, query: RecordQuery, resource_type: str, data: bytes, condition: str) -> Stored:
         """Create a record unless the writer can see one that matches an `If-None-Exist` query.
 
         The upstream server would also match hidden records and so reveal them, which is why the gateway searches.
         """
         item = self._parsed(data, resource_type)
-        referred = await self._referred(enquiry, "c", item)
-        given = parse_qsl(query.removeprefix(self.base).lstrip("/").removeprefix(f"{resource_type}?").lstrip("?"))
+        referred = await self._referred(query, "c", item)
+        given = parse_qsl(condition.removeprefix(self.base).lstrip("/").removeprefix(f"{resource_type}?").lstrip("?"))
         if resource_type == "Patient":
-            await self._require_visible(enquiry, referred, _REFERENCES_MAX)
-            return await self._create_patient_unless_exists(enquiry, item, given)
+            await self._require_visible(query, referred, _REFERENCES_MAX)
+            return await self._create_patient_unless_exists(query, item, given)
         (patient,) = self.upstream.owners(item)
         search = parse(await self.offered(OVERLAY), resource_type, given, is_strict=True, patient=patient)
         if not search.parameters or search.identifier is not None or search.patient != patient:
             raise unsupported("If-None-Exist")
         # References come first: whether the record is readable depends on its targets, and would reveal hidden ones.
-        await self._require_visible(enquiry, referred, _REFERENCES_MAX)
-        await self._require_readable(enquiry, patient, item)
+        await self._require_visible(query, referred, _REFERENCES_MAX)
+        await self._require_readable(query, patient, item)
         async with self._creating.setdefault(patient, trio.Lock()):
-            found = await self.records.search(enquiry, (resource_type,), patient, search.parameters, WHOLE)
-            return await _existing(enquiry, found, query) or await self._write(enquiry, item, None)
+            found = await self.records.search(query, (resource_type,), patient, search.parameters, WHOLE)
+            return await _existing(query, found, condition) or await self._write(query, item, None)
 
     async def _create_patient_unless_exists(
-        self, enquiry: RecordQuery, item: ExtractedResource, given: Sequence[tuple[str, str]]
+        self, query: RecordQuery, item: ExtractedResource, given: Sequence[tuple[str, str]]
     ) -> Stored:
         """Create a Patient unless the writer can see one with the identifier in an `If-None-Exist` query."""
         if [name for name, _ in given] != ["identifier"]:
             raise unsupported("If-None-Exist")
-        if not enquiry.caller.scopes.cover("Patient", "s") or not await self._patients.can_read_new(enquiry):
-            raise Ended(_UNREADABLE)
+        if not query.caller.scopes.cover("Patient", "s") or not await self._patients.can_read_new(query):
+            raise RequestError(_UNREADABLE)
         async with self._creating.setdefault(NOBODY, trio.Lock()):
-            found = await self.records.across_charts(enquiry, "Patient", given, WHOLE)
-            return await _existing(enquiry, found, urlencode(given)) or await self._create_patient(enquiry, item)
+            found = await self.records.across_charts(query, "Patient", given, WHOLE)
+            return await _existing(query, found, urlencode(given)) or await self._create_patient(query, item)
 
-    async def _create_patient(self, enquiry: RecordQuery, item: ExtractedResource, chosen: str | None = None) -> Stored:
+    async def _create_patient(self, query: RecordQuery, item: ExtractedResource, chosen: str | None = None) -> Stored:
         """Create and enrol a patient, under an id of the client's choice or else of the server's."""
         if chosen is None:
             stored = await self._send("POST", ("Patient",), without_id(item.data), {})
@@ -151,48 +151,48 @@ class OverlayWriting:
             stored = replace(await self._send("PUT", ("Patient", chosen), item.data, {}), identifier=chosen)
         if stored.identifier is not None:
             name = _with_version(f"Patient/{stored.identifier}", stored.tag)
-            await self._patients.enrol(enquiry, stored.identifier, [name])
+            await self._patients.enrol(query, stored.identifier, [name])
         return replace(stored, is_created_by_put=chosen is not None)
 
-    async def _require_readable(self, enquiry: RecordQuery, patient: str, item: ExtractedResource) -> None:
+    async def _require_readable(self, query: RecordQuery, patient: str, item: ExtractedResource) -> None:
         """Refuse a record that its writer could not read back, since every retry would then create another one."""
-        caller = enquiry.caller
+        caller = query.caller
         if not caller.scopes.cover(item.resource_type, "s") or not caller.scopes.show(item.resource):
-            raise Ended(_UNREADABLE)
+            raise RequestError(_UNREADABLE)
         if not caller.is_patient:
             # The server assigns the id. With the writer's id, the record would get the labels of a stored namesake.
             new = replace(item, resource={name: value for name, value in item.resource.items() if name != "id"})
-            foreseen = await self.records.preview(enquiry, await self.directory.member(caller), patient, [new])
-            if not foreseen.items:
-                raise Ended(_UNREADABLE)
+            predicted = await self.records.preview(query, await self.directory.member(caller), patient, [new])
+            if not predicted.items:
+                raise RequestError(_UNREADABLE)
 
     async def update(
-        self, enquiry: RecordQuery, resource_type: str, identifier: str, data: bytes, match: str | None
+        self, query: RecordQuery, resource_type: str, identifier: str, data: bytes, match: str | None
     ) -> Stored:
         """Replace a record, provided that the caller has read its latest version."""
         item = self._parsed(data, resource_type)
         if item.resource.get("id") != identifier:
-            raise Ended(MALFORMED)
-        if resource_type == "Patient" and match is None and await self._patients.is_free(enquiry, identifier):
-            await self._require_visible(enquiry, await self._referred(enquiry, "c", item), _REFERENCES_MAX)
-            return await self._create_patient(enquiry, item, identifier)
-        earlier = (await self.records.read(enquiry, resource_type, identifier)).items[0]
-        await self._require_visible(enquiry, await self._referred(enquiry, "u", item, earlier), _REFERENCES_MAX)
+            raise RequestError(MALFORMED)
+        if resource_type == "Patient" and match is None and await self._patients.is_free(query, identifier):
+            await self._require_visible(query, await self._referred(query, "c", item), _REFERENCES_MAX)
+            return await self._create_patient(query, item, identifier)
+        earlier = (await self.records.read(query, resource_type, identifier)).items[0]
+        await self._require_visible(query, await self._referred(query, "u", item, earlier), _REFERENCES_MAX)
         tag = self._replaced(earlier, item, match)
-        stored = await self._write(enquiry, item, tag)
+        stored = await self._write(query, item, tag)
         if resource_type == "Patient":
-            await self._patients.enrol(enquiry, identifier, [])  # Its identifiers or links may have changed.
+            await self._patients.enrol(query, identifier, [])  # Its identifiers or links may have changed.
         return stored
 
-    async def transact(self, enquiry: RecordQuery, data: bytes) -> bytes:
+    async def transact(self, query: RecordQuery, data: bytes) -> bytes:
         """Pass a transaction upstream, and return a transaction-response that contains no records."""
         if not await self.can_transact():
-            raise Ended(NO_METHOD)
+            raise RequestError(NO_METHOD)
         entries, named, changes = list[dict[str, object]](), set[tuple[str, str]](), list[Change]()
         sent = SentBundle.parse(self._translated(data)).entry
         new = {_temporary_id(one) for one in sent if _creates_patient(one.request)} - {""}
         for entry in sent:
-            request, referred = await self._request(enquiry, entry, new)
+            request, referred = await self._request(query, entry, new)
             named |= referred
             item = parsed(bytes(entry.resource), request.url.partition("/")[0])
             changes.append(await self._change(item, is_update=request.method == "PUT"))
@@ -200,19 +200,19 @@ class OverlayWriting:
             resource = msgspec.Raw(without_id(bytes(entry.resource))) if _creates_patient(request) else entry.resource
             entries.append({**url, "resource": resource, "request": request})
         named -= {(_TEMPORARY, str(entry.get("fullUrl"))) for entry in entries}
-        await self._require_visible(enquiry, named, _REFERENCES_OF_BUNDLE_MAX)
+        await self._require_visible(query, named, _REFERENCES_OF_BUNDLE_MAX)
         bundle = msgspec.json.encode({"resourceType": "Bundle", "type": "transaction", "entry": entries})
-        async with enquiry.trail.writing(changes):
+        async with query.trail.writing(changes):
             status, body = await post(self.upstream.http, self.upstream.base, self._headers(), bundle, NO_UPSTREAM)
             if status != 200:
-                raise Ended(_TOLD.get(status, NO_UPSTREAM))
+                raise RequestError(_TOLD.get(status, NO_UPSTREAM))
             responses = _responses(body, len(entries))
             for change, response in zip(changes, responses, strict=True):
                 change.name = _with_version(response.get("location", change.name), response.get("etag"))
-        await self._enrol_created(enquiry, sent, changes)
+        await self._enrol_created(query, sent, changes)
         return answered("transaction-response", responses)
 
-    async def _enrol_created(self, enquiry: RecordQuery, sent: Sequence[SentEntry], changes: Sequence[Change]) -> None:
+    async def _enrol_created(self, query: RecordQuery, sent: Sequence[SentEntry], changes: Sequence[Change]) -> None:
         """Enrol the patients that a transaction has created, and log their new records."""
         records = defaultdict[str, list[str]](list)
         for entry, change in zip(sent, changes, strict=True):
@@ -222,37 +222,37 @@ class OverlayWriting:
         for entry, change in zip(sent, changes, strict=True):
             if _creates_patient(entry.request) and "/" in change.name:
                 names = [change.name, *records[_temporary_id(entry)]]
-                await self._patients.enrol(enquiry, change.name.split("/")[1], names)
+                await self._patients.enrol(query, change.name.split("/")[1], names)
 
     async def _request(
-        self, enquiry: RecordQuery, entry: SentEntry, new_patients: Collection[str]
+        self, query: RecordQuery, entry: SentEntry, new_patients: Collection[str]
     ) -> tuple[EntryRequest, set[tuple[str, str]]]:
         """Check one entry, and return its upstream request and the records that it refers to."""
         asked = entry.request
         kind, _, identifier = asked.url.removeprefix(f"{self.upstream.base}/").strip("/").partition("/")
         if asked.method not in ("POST", "PUT") or kind not in OVERLAY.chart_types:
-            raise Ended(MALFORMED_BUNDLE)
+            raise RequestError(MALFORMED_BUNDLE)
         if asked.if_none_match or asked.if_modified_since:
             raise unsupported("ifNoneMatch" if asked.if_none_match else "ifModifiedSince")
         require(OVERLAY, kind, "create" if asked.method == "POST" else "update")
         item = parsed(bytes(entry.resource), kind)
         if asked.method == "POST":
             if identifier:
-                raise Ended(MALFORMED_BUNDLE)
-            return EntryRequest("POST", kind), await self._referred(enquiry, "c", item, None, new_patients)
+                raise RequestError(MALFORMED_BUNDLE)
+            return EntryRequest("POST", kind), await self._referred(query, "c", item, None, new_patients)
         if item.resource.get("id") != name_in(identifier):
-            raise Ended(MALFORMED)
-        earlier = (await self.records.read(enquiry, kind, identifier)).items[0]
-        referred = await self._referred(enquiry, "u", item, earlier)
+            raise RequestError(MALFORMED)
+        earlier = (await self.records.read(query, kind, identifier)).items[0]
+        referred = await self._referred(query, "u", item, earlier)
         return EntryRequest("PUT", f"{kind}/{identifier}", self._replaced(earlier, item, asked.if_match)), referred
 
     def _replaced(self, earlier: ExtractedResource, item: ExtractedResource, match: str | None) -> str:
-        """Return the ETag of the version to replace. Raises Ended if it is stale or the patient would change."""
+        """Return the ETag of the version to replace. Raises RequestError if it is stale or the patient would change."""
         if self.upstream.owners(earlier) != self.upstream.owners(item):
-            raise Ended(_ONE_PATIENT)
+            raise RequestError(_ONE_PATIENT)
         version = version_read(match, item)
         if version is None or version != _meta_version(earlier):
-            raise Ended(CHANGED)
+            raise RequestError(CHANGED)
         return f'W/"{version}"'
 
     def _parsed(self, data: bytes, resource_type: str) -> ExtractedResource:
@@ -264,8 +264,8 @@ class OverlayWriting:
 
     async def _referred(
         self,
-        enquiry: RecordQuery,
-        deed: Deed,
+        query: RecordQuery,
+        permission: Permission,
         item: ExtractedResource,
         earlier: ExtractedResource | None = None,
         new_patients: Collection[str] = (),
@@ -274,24 +274,24 @@ class OverlayWriting:
 
         `new_patients` has the temporary ids of the patients that the same transaction creates.
         """
-        if not enquiry.caller.scopes.let(deed, item.resource):
-            raise Ended(NO_SCOPE)
-        is_staff = not enquiry.caller.is_patient
+        if not query.caller.scopes.let(permission, item.resource):
+            raise RequestError(NO_SCOPE)
+        is_staff = not query.caller.is_patient
         if is_staff:
-            await self.directory.member(enquiry.caller)
+            await self.directory.member(query.caller)
         is_new_patient = item.resource_type == "Patient" and earlier is None
         owners = frozenset({NOBODY}) if is_new_patient else self.upstream.owners(item)
         if len(owners) != 1:
-            raise Ended(_ONE_PATIENT)
+            raise RequestError(_ONE_PATIENT)
         (patient,) = owners
         if item.resource_type == "Patient":
-            await self._patients.check(enquiry, item, earlier)
-        elif not enquiry.is_about(patient) or (
+            await self._patients.check(query, item, earlier)
+        elif not query.is_about(patient) or (
             is_staff and patient not in new_patients and await self.directory.pid(patient) is None
         ):
-            raise Ended(DENIED)
+            raise RequestError(DENIED)
         new = sources(item) - (frozenset() if earlier is None else sources(earlier))
-        await self._require_identified(enquiry, patient, [one for one in new if "|" in one[1]])
+        await self._require_identified(query, patient, [one for one in new if "|" in one[1]])
         # An attachment opens its Binary to the document's readers, so the writer must be able to read that already.
         binaries = binaries_in(item.resource, self.upstream.base)
         binaries -= set() if earlier is None else binaries_in(earlier.resource, self.upstream.base)
@@ -303,7 +303,7 @@ class OverlayWriting:
         return named - {*_references(earlier.resource.get("link"))} if item.resource_type == "Patient" else named
 
     async def _require_identified(
-        self, enquiry: RecordQuery, patient: str, named: Sequence[tuple[str | None, str]]
+        self, query: RecordQuery, patient: str, named: Sequence[tuple[str | None, str]]
     ) -> None:
         """Raise REFERS unless each identifier belongs to a record that the caller may see.
 
@@ -311,37 +311,37 @@ class OverlayWriting:
         one.
         """
         if len(named) > _IDENTIFIERS_MAX:
-            raise Ended(REFERS)
+            raise RequestError(REFERS)
         for kind, name in named:
             types = [one for one in OVERLAY.chart_types if kind in (None, one) and "identifier" in PARAMETERS[one]]
             parameters, found = (("identifier", name),), list[ExtractedResource]()
-            with suppress(Ended):
-                found += (await self.records.search(enquiry, types, patient, parameters, WHOLE)).items if types else ()
+            with suppress(RequestError):
+                found += (await self.records.search(query, types, patient, parameters, WHOLE)).items if types else ()
             if not any(name in identifiers_of(one.resource) for one in found):
-                raise Ended(REFERS)
+                raise RequestError(REFERS)
 
-    async def _require_visible(self, enquiry: RecordQuery, named: set[tuple[str, str]], most: int) -> None:
+    async def _require_visible(self, query: RecordQuery, named: set[tuple[str, str]], most: int) -> None:
         """Raise REFERS if one of these records is hidden from the caller or does not exist."""
         if len(named) > most or any(kind == _TEMPORARY for kind, _ in named):
-            raise Ended(REFERS)
-        hidden = list[Ended]()
+            raise RequestError(REFERS)
+        hidden = list[RequestError]()
 
         async def look(resource_type: str, identifier: str) -> None:
             try:
-                await self.records.read(enquiry, resource_type, identifier)
-            except Ended as ended:
-                hidden.append(ended)
+                await self.records.read(query, resource_type, identifier)
+            except RequestError as failure:
+                hidden.append(failure)
 
         async with trio.open_nursery() as nursery:
             for one in sorted(named):
                 nursery.start_soon(look, *one)
         if hidden:
-            raise Ended(REFERS if all(one.fault in (NOT_FOUND, DENIED) for one in hidden) else hidden[0].fault)
+            raise RequestError(REFERS if all(one.fault in (NOT_FOUND, DENIED) for one in hidden) else hidden[0].fault)
 
-    async def _write(self, enquiry: RecordQuery, item: ExtractedResource, replaced: str | None) -> Stored:
+    async def _write(self, query: RecordQuery, item: ExtractedResource, replaced: str | None) -> Stored:
         """Create a record, or replace the version with this ETag, and record that in the patient's log."""
         change = await self._change(item, is_update=replaced is not None)
-        async with enquiry.trail.writing([change]):
+        async with query.trail.writing([change]):
             if replaced is None:
                 stored = await self._send("POST", (item.resource_type,), item.data, {})
                 change.name += "" if stored.identifier is None else f"/{stored.identifier}"
@@ -365,9 +365,9 @@ class OverlayWriting:
             ) as answer:
                 status, told = int(answer.status_code), answer.headers  # The body may mention other records.
         except (httpx2.HTTPError, OSError) as error:
-            raise Ended(NO_UPSTREAM) from error
+            raise RequestError(NO_UPSTREAM) from error
         if status not in (200, 201):
-            raise Ended(upstream_fault(status, told) if status in (429, 503) else _TOLD.get(status, NO_UPSTREAM))
+            raise RequestError(upstream_fault(status, told) if status in (429, 503) else _TOLD.get(status, NO_UPSTREAM))
         made, tag = _MADE.search(told.get("location", "")), told.get("etag", "")
         return Stored(None if made is None else made[1], tag if _VERSION.fullmatch(tag) else None)
 
@@ -386,9 +386,9 @@ def _responses(data: bytes, most: int) -> Sequence[dict[str, str]]:
         found = [one["response"] for one in json.loads(data)["entry"]]
         told = [(str(one["status"]), str(one.get("location", "")), str(one.get("etag", ""))) for one in found]
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
-        raise Ended(NO_UPSTREAM) from error
+        raise RequestError(NO_UPSTREAM) from error
     if len(told) != most:
-        raise Ended(NO_UPSTREAM)
+        raise RequestError(NO_UPSTREAM)
     responses = []
     for status, location, tag in told:
         made = _REFERENCE.search(location)
@@ -398,16 +398,16 @@ def _responses(data: bytes, most: int) -> Sequence[dict[str, str]]:
     return responses
 
 
-async def _existing(enquiry: RecordQuery, found: Visible, query: str) -> Stored | None:
-    """Return the record that a conditional create has found, or None if it may create one. Raises Ended."""
+async def _existing(query: RecordQuery, found: Visible, condition: str) -> Stored | None:
+    """Return the record that a conditional create has found, or None if it may create one. Raises RequestError."""
     if len(found.items) > 1:
-        raise Ended(_AMBIGUOUS)
+        raise RequestError(_AMBIGUOUS)
     if found.items:
-        await enquiry.trail.shown("search-type", found.items, f"If-None-Exist: {query}")
+        await query.trail.shown("search-type", found.items, f"If-None-Exist: {condition}")
         version = _meta_version(found.items[0])
         return Stored(str(found.items[0].resource.get("id")), version and f'W/"{version}"', is_new=False)
     if found.remarks:
-        raise Ended(NO_UPSTREAM)
+        raise RequestError(NO_UPSTREAM)
     return None
 
 
@@ -425,9 +425,9 @@ def parsed(data: bytes, resource_type: str) -> ExtractedResource:
     try:
         found = list(read([text_of(data, "resource", 2 * RESOURCE_BYTES_MAX)]))
     except InvalidInput as error:
-        raise Ended(MALFORMED) from error
+        raise RequestError(MALFORMED) from error
     if len(found) != 1 or not isinstance(found[0], ExtractedResource) or found[0].resource_type != resource_type:
-        raise Ended(MALFORMED)
+        raise RequestError(MALFORMED)
     return found[0]
 
 
@@ -447,7 +447,7 @@ def _references(value: Any) -> Iterator[tuple[str, str]]:
         elif isinstance(name, str) and not name.startswith("#"):
             found = _REFERENCE.search(name)
             if found is None or "?" in name or found[1] not in OVERLAY.types:
-                raise Ended(REFERS)
+                raise RequestError(REFERS)
             if OVERLAY.types[found[1]].source in ("chart", "attachment"):
                 yield found[1], found[2]
         for one in value.values():

@@ -10,7 +10,7 @@ import structlog
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.fhir.subjects import UNKNOWN, subjects_inside
-from p2pledger.gateway.disclosure.break_glass import requester
+from p2pledger.gateway.disclosure.break_glass import requester_for
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.selection import PatientChart
 from p2pledger.gateway.disclosure.trail import Change
@@ -20,7 +20,7 @@ from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.references import target_of
 from p2pledger.gateway.upstream.client import Upstream
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import P2PLedgerError
 
 _NOBODY = bytes(16)
@@ -46,15 +46,15 @@ class PatientWriting:
     upstream: Upstream
     directory: MemberDirectory
 
-    async def check(self, enquiry: RecordQuery, item: ExtractedResource, earlier: ExtractedResource | None) -> None:
-        """Raise Ended unless the caller may replace `earlier` with this Patient, or create it if there is none."""
-        caller, enrolment = enquiry.caller, self.directory.enrolment
+    async def check(self, query: RecordQuery, item: ExtractedResource, earlier: ExtractedResource | None) -> None:
+        """Refuse the write unless the caller may replace `earlier` with this Patient, or create it if there is none."""
+        caller, enrolment = query.caller, self.directory.enrolment
         if caller.is_patient or (earlier is None and caller.patient is not None):
-            raise Ended(_STAFF_ONLY)
+            raise RequestError(_STAFF_ONLY)
         if earlier is None and enrolment is None:
-            raise Ended(_NOT_ENROLLING)
+            raise RequestError(_NOT_ENROLLING)
         if earlier is None and any(one.names - {UNKNOWN} for one in subjects_inside(item.resource)):
-            raise Ended(_OTHERS_INSIDE)
+            raise RequestError(_OTHERS_INSIDE)
         await self._require_decided_links(item, earlier)
         if enrolment is not None:
             before = () if earlier is None else entry_of(earlier, self.upstream.base).identifiers
@@ -72,7 +72,7 @@ class PatientWriting:
             return
         merged = set[str]() if earlier is None else {*await self.directory.merged(str(earlier.resource.get("id")))}
         if not after - before <= merged or (before - after) & merged:
-            raise Ended(_LINK)
+            raise RequestError(_LINK)
 
     def _merge_links(self, item: ExtractedResource) -> set[str]:
         """Return the id that each merge link names, or the link's whole text if it names no Patient of this server."""
@@ -83,26 +83,26 @@ class PatientWriting:
                 found.add(target[1] if target is not None and target[0] == "Patient" else json.dumps(link))
         return found
 
-    async def is_free(self, enquiry: RecordQuery, patient: str) -> bool:
+    async def is_free(self, query: RecordQuery, patient: str) -> bool:
         """Return whether the caller may create patients, and the upstream server has none with this id."""
-        caller = enquiry.caller
+        caller = query.caller
         if caller.is_patient or caller.patient is not None or not caller.scopes.cover("Patient", "c"):
             return False
         await self.directory.member(caller)
         try:
             await self.upstream.read("Patient", patient)
-        except Ended as ended:
-            if ended.fault is not NOT_FOUND:
+        except RequestError as failure:
+            if failure.fault is not NOT_FOUND:
                 raise
             return True
         return False
 
-    async def can_read_new(self, enquiry: RecordQuery) -> bool:
+    async def can_read_new(self, query: RecordQuery) -> bool:
         """Return whether the default policy lets the caller read a patient who has no consents yet."""
-        asker = requester(enquiry, await self.directory.member(enquiry.caller), self.directory, _ACCESS_MS)
-        return (await PatientChart.of(self.directory, _NOBODY, "Patient")).is_open_to(asker)
+        requester = requester_for(query, await self.directory.member(query.caller), self.directory, _ACCESS_MS)
+        return (await PatientChart.of(self.directory, _NOBODY, "Patient")).is_open_to(requester)
 
-    async def enrol(self, enquiry: RecordQuery, patient: str, created: Sequence[str]) -> None:
+    async def enrol(self, query: RecordQuery, patient: str, created: Sequence[str]) -> None:
         """Enrol a patient who has just been written, and log the records that were created with her.
 
         An error would make the client repeat the write. The next request about the patient enrols her instead.
@@ -110,9 +110,9 @@ class PatientWriting:
         try:
             await self.directory.merged(patient)
             pid = await self.directory.pid(patient)
-            async with enquiry.trail.writing([Change(pid, "create", name) for name in created]):
+            async with query.trail.writing([Change(pid, "create", name) for name in created]):
                 pass
-        except (Ended, P2PLedgerError) as error:
+        except (RequestError, P2PLedgerError) as error:
             _log.warning("new_patient_not_enrolled", reason=str(error))
 
 

@@ -6,7 +6,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.codec import prepared
 
 ENTRIES_MAX = 1_000
@@ -44,24 +44,24 @@ class SentBundle(msgspec.Struct, tag_field="resourceType", tag="Bundle"):
 
     @staticmethod
     def parse(data: bytes) -> "SentBundle":
-        """Parse a Bundle. Raises Ended, also for a conditional create in a transaction."""
+        """Parse a Bundle. Raises RequestError, also for a conditional create in a transaction."""
         try:
             found = msgspec.json.decode(data, type=prepared(SentBundle))
         except (msgspec.DecodeError, RecursionError) as error:
-            raise Ended(MALFORMED_BUNDLE) from error
+            raise RequestError(MALFORMED_BUNDLE) from error
         if not 0 < len(found.entry) <= ENTRIES_MAX:
-            raise Ended(MALFORMED_BUNDLE)
+            raise RequestError(MALFORMED_BUNDLE)
         if found.type == "transaction" and any(one.request.if_none_exist for one in found.entry):
-            raise Ended(NO_CONDITIONS)
+            raise RequestError(NO_CONDITIONS)
         return found
 
 
 def kind_of(data: bytes) -> str:
-    """Return a Bundle's type. Raises Ended."""
+    """Return a Bundle's type. Raises RequestError."""
     try:
         return msgspec.json.decode(data, type=prepared(_Kind)).type
     except (msgspec.DecodeError, RecursionError) as error:
-        raise Ended(MALFORMED_BUNDLE) from error
+        raise RequestError(MALFORMED_BUNDLE) from error
 
 
 class _Kind(msgspec.Struct, tag_field="resourceType", tag="Bundle"):

@@ -28,8 +28,8 @@ from p2pledger.gateway.sources.vault import VaultReading, version_id
 from p2pledger.gateway.writes.overlay import CHANGED, MALFORMED, REFERS, Stored, parsed, version_read
 from p2pledger.gateway.writes.sent_bundles import NO_CONDITIONS
 from p2pledger.health.records.versions import RecordSupersede
-from p2pledger.http.auth.scopes import Deed
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.auth.scopes import Permission
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected
 from p2pledger.primitives.json_text import read_members
@@ -71,7 +71,7 @@ class ChainRules:
                     self._have_versions, kept_s = None, _SILENCE_KEPT_S
                 self._until_s = trio.current_time() + kept_s
         if self._have_versions is None:
-            raise Ended(NO_LEDGER)
+            raise RequestError(NO_LEDGER)
         return self._have_versions
 
 
@@ -94,7 +94,7 @@ class _Transaction(msgspec.Struct, tag_field="resourceType", tag="Bundle"):
 
 @dataclass(frozen=True, slots=True)
 class VaultWriting:
-    """All calls raise Ended, Unavailable and PeerFault."""
+    """All calls raise RequestError, Unavailable and PeerFault."""
 
     directory: MemberDirectory
     records: VaultReading
@@ -104,61 +104,63 @@ class VaultWriting:
         """What of it works now; no updates also while nobody says which rules the chain has."""
         try:
             return interface if await self.rules.have_versions() else interface.without_updates()
-        except Ended:
+        except RequestError:
             return interface.without_updates()
 
     async def update(
-        self, enquiry: RecordQuery, resource_type: str, identifier: str, data: bytes, match: str | None
+        self, query: RecordQuery, resource_type: str, identifier: str, data: bytes, match: str | None
     ) -> Stored:
         """The next version of a record, over the one that the caller has read."""
         if not await self.rules.have_versions():
-            raise Ended(_NO_VERSIONS)
+            raise RequestError(_NO_VERSIONS)
         item, name = parsed(data, resource_type), (resource_type, identifier)
         if item.resource.get("id") != identifier:
-            raise Ended(MALFORMED)
-        patient = self._owner(enquiry, "u", item)
-        held = await self.records.held(enquiry, patient, [name])
+            raise RequestError(MALFORMED)
+        patient = self._owner(query, "u", item)
+        held = await self.records.held(query, patient, [name])
         if not held:
-            raise Ended(NOT_FOUND)
-        own = [(one, before) for one, before in held if one.office.organisation == self.directory.office.organisation]
+            raise RequestError(NOT_FOUND)
+        own = [
+            (one, before) for one, before in held if one.custodian.organisation == self.directory.custodian.organisation
+        ]
         if not own:
-            raise Ended(_ELSEWHERE)
+            raise RequestError(_ELSEWHERE)
         wanted = version_read(match, item)
         earlier, before = next((pair for pair in own if version_id(pair[0].record.ref) == wanted), (None, item))
         if earlier is None:
-            raise Ended(CHANGED)
-        await self._require_seen(enquiry, patient, sources(item) - sources(before))
+            raise RequestError(CHANGED)
+        await self._require_seen(query, patient, sources(item) - sources(before))
         pid = earlier.ticket.pid
         change = Change(pid, "update", "/".join(name))
-        async with enquiry.trail.writing([change]):
+        async with query.trail.writing([change]):
             try:
-                taken = await self.directory.office.revise(item.data, (patient, pid), earlier.record.ref)
+                taken = await self.directory.custodian.revise(item.data, (patient, pid), earlier.record.ref)
             except Rejected as error:
-                raise (Ended(CHANGED) if error.code in _OVERTAKEN else _told(error)) from error
+                raise (RequestError(CHANGED) if error.code in _OVERTAKEN else _told(error)) from error
             finally:
                 self.records.sessions.outdate(pid)
             change.name = versioned(change.name, version_id(taken.ref))
         return Stored(identifier, f'W/"{version_id(taken.ref)}"')
 
-    async def create(self, enquiry: RecordQuery, resource_type: str, data: bytes) -> Stored:
+    async def create(self, query: RecordQuery, resource_type: str, data: bytes) -> Stored:
         resource = _read(dict[str, msgspec.Raw], data)
         entry = _Entry(resource, _Request("POST", resource_type))
-        (((_, identifier), tag),) = (await self._take(enquiry, [entry], data)).items()
+        (((_, identifier), tag),) = (await self._take(query, [entry], data)).items()
         return Stored(identifier, tag)
 
-    async def transact(self, enquiry: RecordQuery, data: bytes) -> bytes:
+    async def transact(self, query: RecordQuery, data: bytes) -> bytes:
         """The transaction-response."""
         sent = _read(_Transaction, data)
         if sent.type != "transaction" or not sent.entry or any(one.request.method != "POST" for one in sent.entry):
-            raise Ended(_MALFORMED)
+            raise RequestError(_MALFORMED)
         if any(one.request.if_none_exist for one in sent.entry):
-            raise Ended(NO_CONDITIONS)
-        made = await self._take(enquiry, sent.entry, data)
+            raise RequestError(NO_CONDITIONS)
+        made = await self._take(query, sent.entry, data)
         entries = [{"response": {"status": "201 Created", "location": "/".join(name)}} for name in made]
         return json.dumps({"resourceType": "Bundle", "type": "transaction-response", "entry": entries}).encode()
 
     async def _take(
-        self, enquiry: RecordQuery, entries: Sequence[_Entry], data: bytes
+        self, query: RecordQuery, entries: Sequence[_Entry], data: bytes
     ) -> dict[tuple[str, str], str | None]:
         """Ingest the entries. Return the type and id of each, with its ETag unless it had been stored before."""
         names = [(one.request.url, sha256(data + number.to_bytes(4))[:16].hex()) for number, one in enumerate(entries)]
@@ -166,70 +168,68 @@ class VaultWriting:
         try:
             items = extract_bundle(bundle)
         except InvalidInput as error:
-            raise Ended(_MALFORMED) from error
+            raise RequestError(_MALFORMED) from error
         if [one.resource_type for one in items] != [kind for kind, _ in names]:
-            raise Ended(_MALFORMED)
-        patients = await self._patients(enquiry, items)
+            raise RequestError(_MALFORMED)
+        patients = await self._patients(query, items)
         own, named = {identifier for _, identifier in names}, defaultdict[str, set[tuple[str | None, str]]](set)
         own.update(name for item in items for name in identifiers_of(item.resource))
         for item in items:
-            named[self._owner(enquiry, "c", item)] |= {one for one in sources(item) if one[1] not in own}
+            named[self._owner(query, "c", item)] |= {one for one in sources(item) if one[1] not in own}
         for patient, referred in named.items():
-            await self._require_seen(enquiry, patient, referred)
+            await self._require_seen(query, patient, referred)
         pids = dict(patients)
-        changes = [Change(pids[self._owner(enquiry, "c", item)], "create", name_of(item)) for item in items]
-        async with enquiry.trail.writing(changes):
+        changes = [Change(pids[self._owner(query, "c", item)], "create", name_of(item)) for item in items]
+        async with query.trail.writing(changes):
             try:
-                taken = await self.directory.office.take_in(bundle, patients)
+                taken = await self.directory.custodian.take_in(bundle, patients)
             except Rejected as error:
                 raise _told(error) from error
             finally:
                 for _, pid in patients:  # The accesses that are in use do not cover the new records.
                     self.records.sessions.outdate(pid)
         for name, item in zip(names, items, strict=True):
-            self.records.note_created(enquiry, *name, self._owner(enquiry, "c", item))
+            self.records.note_created(query, *name, self._owner(query, "c", item))
         tags = {(one.resource_type, one.resource_id): f'W/"{version_id(one.ref)}"' for one in taken}
         return {name: tags.get(name) for name in names}
 
-    async def _patients(self, enquiry: RecordQuery, items: Sequence[ExtractedResource]) -> list[tuple[str, bytes]]:
+    async def _patients(self, query: RecordQuery, items: Sequence[ExtractedResource]) -> list[tuple[str, bytes]]:
         """Return the patient of each record. Each must be one patient of this organisation whom the token allows."""
-        if not enquiry.caller.is_patient:
-            await self.directory.member(enquiry.caller)
+        if not query.caller.is_patient:
+            await self.directory.member(query.caller)
         found = dict[str, bytes]()
         for item in items:
-            patient = self._owner(enquiry, "c", item)
+            patient = self._owner(query, "c", item)
             pid = await self.directory.pid(patient)
-            if pid is None or not enquiry.is_about(patient):
-                raise Ended(DENIED)
+            if pid is None or not query.is_about(patient):
+                raise RequestError(DENIED)
             found[patient] = pid
         return sorted(found.items())
 
-    async def _require_seen(
-        self, enquiry: RecordQuery, patient: str, named: Collection[tuple[str | None, str]]
-    ) -> None:
+    async def _require_seen(self, query: RecordQuery, patient: str, named: Collection[tuple[str | None, str]]) -> None:
         """Raises REFERS: a record is as sensitive as what it refers to, so its writer would learn of hidden ones."""
         wanted = {*named}
-        if not wanted or enquiry.caller.is_patient:
+        if not wanted or query.caller.is_patient:
             return
         if len(wanted) > _REFERENCES_MAX or any("|" in name for _, name in wanted):  # identifiers are sealed
-            raise Ended(REFERS)
-        held = [one.record for one, _ in await self.records.held(enquiry, patient, wanted)]
+            raise RequestError(REFERS)
+        held = [one.record for one, _ in await self.records.held(query, patient, wanted)]
         seen = {(kind, one.resource_id) for one in held for kind in (None, one.resource_type)}
         if not wanted <= seen:
-            raise Ended(REFERS)
+            raise RequestError(REFERS)
 
     @staticmethod
-    def _owner(enquiry: RecordQuery, deed: Deed, item: ExtractedResource) -> str:
+    def _owner(query: RecordQuery, permission: Permission, item: ExtractedResource) -> str:
         """The one patient whom a record is about, of a type and with a scope for it."""
         kind = VAULT.types.get(item.resource_type)  # a consent among records would open nothing
         if kind is None or kind.source != "chart" or "create" not in kind.interactions:
-            raise Ended(_REFUSED)
-        if not enquiry.caller.scopes.let(deed, item.resource):
-            raise Ended(NO_SCOPE)
+            raise RequestError(_REFUSED)
+        if not query.caller.scopes.let(permission, item.resource):
+            raise RequestError(NO_SCOPE)
         about = (subjects_of(item.resource), *subjects_inside(item.resource))
         owners = {name for subjects in about for name in subjects.names}
         if len(owners) != 1:
-            raise Ended(_REFUSED)
+            raise RequestError(_REFUSED)
         return next(iter(owners))
 
 
@@ -237,13 +237,13 @@ def _read(kind: type[T], data: bytes) -> T:
     try:
         return read_members(kind, data, "a resource")
     except InvalidInput as error:
-        raise Ended(_MALFORMED) from error
+        raise RequestError(_MALFORMED) from error
 
 
 def _told(error: Rejected) -> Exception:
     """Without its words, which may be about other records."""
     if error.code in (Code.E_FHIR_INVALID, Code.E_FORMAT, Code.E_TOO_LARGE):
-        return Ended(_REFUSED)
+        return RequestError(_REFUSED)
     return error
 
 

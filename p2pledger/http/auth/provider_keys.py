@@ -15,7 +15,7 @@ from joserfc import jwk, jws, jwt
 from joserfc.errors import JoseError, UnsupportedAlgorithmError
 
 from p2pledger.http.auth.settings import TokensSection
-from p2pledger.http.errors import BAD_TOKEN, NO_PROVIDER, Ended
+from p2pledger.http.errors import BAD_TOKEN, NO_PROVIDER, RequestError
 
 TOKEN_CHARACTERS_MAX = 16 * 1024
 _RETRY_S = 10.0
@@ -24,7 +24,7 @@ _DISCOVERY = "/.well-known/openid-configuration"
 _MALFORMED = (JoseError, ValueError, KeyError, TypeError, AttributeError, RecursionError)
 """What json and joserfc raise for malformed input."""
 Fetch: TypeAlias = Callable[[str], Awaitable[bytes]]
-"""Returns the body at one of the provider's URLs, or raises Ended."""
+"""Returns the body at one of the provider's URLs, or raises RequestError."""
 
 
 class ProviderKeys:
@@ -59,27 +59,29 @@ class ProviderKeys:
         if not self._candidates(header):
             await self._refresh()
         elif self._now_s() - self._fetched_s >= _REFRESH_S:  # The provider may have withdrawn a key.
-            with suppress(Ended):
+            with suppress(RequestError):
                 await self._refresh()
         keys = self._candidates(header)
         if not keys:
-            raise Ended(BAD_TOKEN, "the token is signed with a key that the provider does not publish")
+            raise RequestError(BAD_TOKEN, "the token is signed with a key that the provider does not publish")
         for key in keys:
             with suppress(*_MALFORMED):
                 return jwt.decode(token, key, registry=self._registry).claims
-        raise Ended(BAD_TOKEN, "the token's signature or payload is invalid; it may be meant for another service")
+        raise RequestError(
+            BAD_TOKEN, "the token's signature or payload is invalid; it may be meant for another service"
+        )
 
     def _header(self, token: str) -> Mapping[str, Any]:
         if len(token) > TOKEN_CHARACTERS_MAX:
-            raise Ended(BAD_TOKEN, f"the token is longer than {TOKEN_CHARACTERS_MAX} characters")
+            raise RequestError(BAD_TOKEN, f"the token is longer than {TOKEN_CHARACTERS_MAX} characters")
         try:
             header = jws.extract_compact(token.encode(), registry=self._registry).headers()
             self._registry.check_header(header)
             self._registry.get_alg(header["alg"])
         except UnsupportedAlgorithmError as error:
-            raise Ended(BAD_TOKEN, "the token's signature algorithm is not in tokens.algorithms") from error
+            raise RequestError(BAD_TOKEN, "the token's signature algorithm is not in tokens.algorithms") from error
         except _MALFORMED as error:
-            raise Ended(BAD_TOKEN, "the token is not a signed JWT, or its header is not understood") from error
+            raise RequestError(BAD_TOKEN, "the token is not a signed JWT, or its header is not understood") from error
         return header
 
     def _candidates(self, header: Mapping[str, Any]) -> list[jwk.Key]:
@@ -95,14 +97,14 @@ class ProviderKeys:
         async with self._lock:
             if self._now_s() - self._fetched_s < _RETRY_S:
                 if not self._keys:
-                    raise Ended(NO_PROVIDER, self._failure)
+                    raise RequestError(NO_PROVIDER, self._failure)
                 return
             self._fetched_s = self._now_s()
             try:
                 self._description, self._keys = await self._download()
                 self._edition += 1
-            except Ended as ended:
-                self._failure = ended.reason
+            except RequestError as failure:
+                self._failure = failure.reason
                 raise
 
     async def _download(self) -> tuple[Mapping[str, Any], list[jwk.Key]]:
@@ -111,14 +113,16 @@ class ProviderKeys:
             found = json.loads(await self._fetch(issuer.rstrip("/") + _DISCOVERY))
             address = str(found["jwks_uri"])
             if found["issuer"] != issuer:
-                raise Ended(NO_PROVIDER, f"the provider calls itself {found['issuer']!r}; set tokens.issuer to that")
+                raise RequestError(
+                    NO_PROVIDER, f"the provider calls itself {found['issuer']!r}; set tokens.issuer to that"
+                )
             if not _is_trustworthy(address, issuer):
-                raise Ended(NO_PROVIDER, "the provider's jwks_uri is not an https address")
+                raise RequestError(NO_PROVIDER, "the provider's jwks_uri is not an https address")
             keys = list(_signing_keys(json.loads(await self._fetch(address))["keys"]))
         except _MALFORMED as error:
-            raise Ended(NO_PROVIDER, "the provider's discovery document or key set is malformed") from error
+            raise RequestError(NO_PROVIDER, "the provider's discovery document or key set is malformed") from error
         if not keys:
-            raise Ended(NO_PROVIDER, "the provider publishes no signing key of a supported type")
+            raise RequestError(NO_PROVIDER, "the provider publishes no signing key of a supported type")
         return found, keys
 
 

@@ -13,9 +13,9 @@ from urllib.parse import parse_qsl
 from p2pledger.fhir.code_tables import codings
 from p2pledger.http.auth.role_limits import EVERYTHING, RoleLimits
 
-Asker: TypeAlias = Literal["patient", "user", "system"]
+ScopeContext: TypeAlias = Literal["patient", "user", "system"]
 """For whom a scope is: the patient whom the token names, a person, a program."""
-Deed: TypeAlias = Literal["c", "r", "u", "d", "s"]
+Permission: TypeAlias = Literal["c", "r", "u", "d", "s"]
 """Create; read one by its id; update; delete; search."""
 _SCOPE = re.compile(
     r"(?P<who>patient|user|system)(?:[/.-]|%2[fF])(?P<type>\*|all|[A-Z][A-Za-z]+)"
@@ -31,12 +31,12 @@ class SmartScope:
 
     who: str
     type: str
-    deeds: str
+    permissions: str
     conditions: tuple[tuple[str, str], ...] = ()
     """All of them must hold."""
 
-    def covers(self, resource_type: str, deed: Deed) -> bool:
-        return self.type in ("*", resource_type) and deed in self.deeds
+    def covers(self, resource_type: str, permission: Permission) -> bool:
+        return self.type in ("*", resource_type) and permission in self.permissions
 
     def shows(self, resource: Mapping[str, Any]) -> bool:
         """Whether a resource of its type meets its conditions; one that we cannot judge is not met."""
@@ -48,51 +48,53 @@ class Scopes:
     """All that a token has, and what its bearer may ask for at all."""
 
     granted: tuple[SmartScope, ...]
-    remit: RoleLimits = EVERYTHING
+    role_limits: RoleLimits = EVERYTHING
 
     @staticmethod
     def parse(text: str) -> "Scopes":
         """From the claim `scope`; what is no SMART scope, like `openid`, grants nothing."""
         return Scopes(tuple(_scopes(text.split())))
 
-    def of(self, askers: Collection[Asker]) -> "Scopes":
+    def of(self, contexts: Collection[ScopeContext]) -> "Scopes":
         """Those that are for one of these."""
-        return replace(self, granted=tuple(one for one in self.granted if one.who in askers))
+        return replace(self, granted=tuple(one for one in self.granted if one.who in contexts))
 
-    def within(self, remit: RoleLimits) -> "Scopes":
+    def within(self, role_limits: RoleLimits) -> "Scopes":
         """The same for somebody with this remit."""
-        return replace(self, remit=remit)
+        return replace(self, role_limits=role_limits)
 
     @property
     def has_conditions(self) -> bool:
         """Whether what a record says decides about it."""
         return any(one.conditions for one in self.granted)
 
-    def cover(self, resource_type: str, deed: Deed) -> bool:
-        return self.remit.has_type(resource_type) and any(one.covers(resource_type, deed) for one in self.granted)
+    def cover(self, resource_type: str, permission: Permission) -> bool:
+        return self.role_limits.has_type(resource_type) and any(
+            one.covers(resource_type, permission) for one in self.granted
+        )
 
     def show(self, resource: Mapping[str, Any]) -> bool:
         """Whether any of them lets this resource be seen."""
         kind = str(resource.get("resourceType"))
         for one in self.granted:
             if (one.covers(kind, "r") or one.covers(kind, "s")) and (not one.conditions or one.shows(resource)):
-                return self.remit.shows(resource)
+                return self.role_limits.shows(resource)
         return False
 
-    def let(self, deed: Deed, resource: Mapping[str, Any]) -> bool:
+    def let(self, permission: Permission, resource: Mapping[str, Any]) -> bool:
         """Whether any of them lets this be done with the resource."""
         kind = str(resource.get("resourceType"))
-        own = (one for one in self.granted if one.covers(kind, deed))
-        return self.remit.has_type(kind) and any(one.shows(resource) for one in own)
+        own = (one for one in self.granted if one.covers(kind, permission))
+        return self.role_limits.has_type(kind) and any(one.shows(resource) for one in own)
 
 
 def _scopes(texts: Iterable[str]) -> Iterable[SmartScope]:
     for text in texts:
         match = _SCOPE.fullmatch(text)
         if match is not None:
-            deeds = _VERSION_1.get(match["deeds"], match["deeds"])
+            permissions = _VERSION_1.get(match["deeds"], match["deeds"])
             conditions = tuple(parse_qsl(match["filter"] or "", keep_blank_values=True))
-            yield SmartScope(match["who"], "*" if match["type"] == "all" else match["type"], deeds, conditions)
+            yield SmartScope(match["who"], "*" if match["type"] == "all" else match["type"], permissions, conditions)
 
 
 def _holds(name: str, value: str, resource: Mapping[str, Any]) -> bool:

@@ -19,9 +19,9 @@ from joserfc.errors import ClaimError, MissingClaimError
 
 from p2pledger.http.auth.provider_keys import Fetch, ProviderKeys
 from p2pledger.http.auth.role_limits import RoleLimits
-from p2pledger.http.auth.scopes import Asker, Scopes
+from p2pledger.http.auth.scopes import ScopeContext, Scopes
 from p2pledger.http.auth.settings import TokensSection
-from p2pledger.http.errors import BAD_TOKEN, NO_TOKEN, Ended
+from p2pledger.http.errors import BAD_TOKEN, NO_TOKEN, RequestError
 
 _LEEWAY_S = 30
 _ACCEPTED_MAX = 10_000
@@ -52,19 +52,19 @@ class Bearer:
     application: str | None = None
     """The OAuth client that the token was issued to, if the token names it."""
 
-    def within(self, remit: RoleLimits) -> "Bearer":
+    def within(self, role_limits: RoleLimits) -> "Bearer":
         """Return this caller, restricted to the limits of a role or program."""
-        return replace(self, scopes=self.scopes.within(remit))
+        return replace(self, scopes=self.scopes.within(role_limits))
 
 
 class TokenCheck(Protocol):
     """Checks tokens: those of the organisation's provider, or the token of a patient's personal gateway."""
 
     async def caller(self, authorization: str | None) -> Bearer:
-        """Return the caller who sent this Authorization header. Raise Ended."""
+        """Return the caller who sent this Authorization header. Raise RequestError."""
 
     async def described(self) -> Mapping[str, Any]:
-        """Return the OpenID Connect discovery document, which says how to get a token. Raise Ended."""
+        """Return the OpenID Connect discovery document, which says how to get a token. Raise RequestError."""
 
 
 class Provider:
@@ -96,7 +96,7 @@ class Provider:
         """Return the caller who sent this Authorization header. Raise NO_TOKEN, BAD_TOKEN or NO_PROVIDER."""
         scheme, _, token = (authorization or "").partition(" ")
         if scheme.lower() != "bearer" or not token:
-            raise Ended(NO_TOKEN, "the request has no Authorization header with a bearer token")
+            raise RequestError(NO_TOKEN, "the request has no Authorization header with a bearer token")
         edition, digest, now_s = self._keys.edition, sha256(token.encode()).digest(), self._now_s()
         if (known := self._accepted.get((edition, digest))) and known[0] <= now_s < known[1].ends_s:
             return known[1]
@@ -122,9 +122,9 @@ class Provider:
         try:
             rules.validate(claims)
         except ClaimError as error:
-            raise Ended(BAD_TOKEN, _explain(error, claims)) from error
+            raise RequestError(BAD_TOKEN, _explain(error, claims)) from error
         except (ValueError, TypeError) as error:
-            raise Ended(BAD_TOKEN, "the token's claims are malformed") from error
+            raise RequestError(BAD_TOKEN, "the token's claims are malformed") from error
         return claims
 
     def caller_of(self, claims: Mapping[str, Any]) -> Bearer:
@@ -132,16 +132,18 @@ class Provider:
         subject, own = self._subject(claims), self._own_patient(claims.get("fhirUser"))
         patient, purpose = own or claims.get(self._config.patient_claim), claims.get("purpose_of_use")
         if not isinstance(patient, str | None):  # Ignoring it would open every chart.
-            raise Ended(BAD_TOKEN, f"the token's claim {self._config.patient_claim!r} is not a string")
+            raise RequestError(BAD_TOKEN, f"the token's claim {self._config.patient_claim!r} is not a string")
         is_service = subject in self._services and own is None
         scopes = _words(claims, "scope" if "scope" in claims else "scp")
         if is_service and not scopes:  # Entra ID gives programs app roles instead of scopes.
             scopes = _words(claims, "roles")
-        askers: tuple[Asker, ...] = ("system",) if is_service else ("user",) if patient is None else ("user", "patient")
+        contexts: tuple[ScopeContext, ...] = (
+            ("system",) if is_service else ("user",) if patient is None else ("user", "patient")
+        )
         return Bearer(
             issuer=self._config.issuer,
             subject=subject,
-            scopes=Scopes.parse(scopes).of(askers),
+            scopes=Scopes.parse(scopes).of(contexts),
             patient=patient,
             is_patient=own is not None,
             purpose=purpose if isinstance(purpose, str) else None,
@@ -160,7 +162,7 @@ class Provider:
         if type(subject) is int:  # A personnel number. The staff list has it as text.
             return str(subject)
         if not isinstance(subject, str) or not subject:
-            raise Ended(BAD_TOKEN, f"the token has no text in the claim {name!r}; check tokens.subject_claim")
+            raise RequestError(BAD_TOKEN, f"the token has no text in the claim {name!r}; check tokens.subject_claim")
         return subject
 
     def _own_patient(self, user: object) -> str | None:
@@ -169,9 +171,9 @@ class Provider:
             return None
         found = _PATIENT.fullmatch(user) if isinstance(user, str) else None
         if found is None:
-            raise Ended(BAD_TOKEN, "the token's claim 'fhirUser' is not a reference such as Patient/ID")
+            raise RequestError(BAD_TOKEN, "the token's claim 'fhirUser' is not a reference such as Patient/ID")
         if found["server"] and found["server"] not in self._servers:  # The same id is somebody else there.
-            raise Ended(BAD_TOKEN, "the token's claim 'fhirUser' names a patient of another FHIR server")
+            raise RequestError(BAD_TOKEN, "the token's claim 'fhirUser' names a patient of another FHIR server")
         return found["id"]
 
 
@@ -196,7 +198,7 @@ def _words(claims: Mapping[str, Any], name: str) -> str:
     if isinstance(value, list):
         return " ".join(map(str, value))
     if not isinstance(value, str):
-        raise Ended(BAD_TOKEN, f"the token's claim {name!r} is neither a string nor a list")
+        raise RequestError(BAD_TOKEN, f"the token's claim {name!r} is neither a string nor a list")
     return value
 
 

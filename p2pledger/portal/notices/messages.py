@@ -10,7 +10,7 @@ from p2pledger.portal.notices.smtp import OutgoingMail
 class Letterhead:
     """The name of the sending organisation, and the URL of its patient portal."""
 
-    house: str
+    organisation: str
     pages: str
 
     def code(self, reader: str, language: str, code: str) -> OutgoingMail:
@@ -28,4 +28,4 @@ class Letterhead:
     def _letter(self, reader: str, language: str, kind: str, **values: str) -> OutgoingMail:
         say = Language(language).say
         subject, text = say(f"notices.mail.{kind}.subject"), say(f"notices.mail.{kind}.text", **values)
-        return OutgoingMail(reader, language, subject, f"{text}\n\n{self.house}\n")
+        return OutgoingMail(reader, language, subject, f"{text}\n\n{self.organisation}\n")

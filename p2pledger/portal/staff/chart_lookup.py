@@ -30,7 +30,7 @@ from p2pledger.http.portal_wire import (
 )
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.staff.patient_names import PatientNames, search_words
-from p2pledger.portal.staff.record_requests import REASON_CHARACTERS_MAX, AskingDesk
+from p2pledger.portal.staff.record_requests import REASON_CHARACTERS_MAX, RecordRequests
 from p2pledger.portal.staff.search_log import SearchLog
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.codec import decode
@@ -74,7 +74,7 @@ class GatewayCall(ChartCall, frozen=True):
 class ChartLookup:
     """The lookups of one staff server. They raise InvalidInput, Unavailable and StoreError."""
 
-    asking: AskingDesk
+    asking: RecordRequests
     names: PatientNames
     gateway: PortalGateway | None
 
@@ -88,7 +88,7 @@ class ChartLookup:
         await self.asking.require_entitled(person, call.key, call.purpose, call.reason)
         system = await self._gateway_system(person, call)
         try:
-            patient = await self.asking.house.patient(call.text)
+            patient = await self.asking.employer.patient(call.text)
         except Rejected as error:
             if error.code is not Code.E_NOT_FOUND:
                 raise
@@ -107,7 +107,7 @@ class ChartLookup:
         return await self._send(person, call, call.target)
 
     async def _record(self, person: SignedIn, call: FindCall, pids: list[bytes]) -> None:
-        await SearchLog(self.asking.house).add(person, call.text, pids, is_emergency=call.purpose == "BTG")
+        await SearchLog(self.asking.employer).add(person, call.text, pids, is_emergency=call.purpose == "BTG")
 
     async def _coverage_at_gateway(
         self, person: SignedIn, call: ChartCall, pid: bytes, of_device: dict[str, Coverage]
@@ -127,11 +127,11 @@ class ChartLookup:
         pid = patient.did
         found: dict[str, Any] = {"pid": pid.hex(), "number": None, "patient": None, "fhirId": None, "coverage": {}}
         found["hospital"] = await self._name_of(patient.organisation)
-        if patient.organisation == self.asking.house.wallet().organisation:
+        if patient.organisation == self.asking.employer.wallet().organisation:
             found["coverage"] = await self._coverage(call, pid)
             found["fhirId"] = None if system is None else await self._identifier(system, pid)
             if _covers_any(found["coverage"]):
-                found["number"] = await self._identifier(self.asking.house.people, pid)
+                found["number"] = await self._identifier(self.asking.employer.people, pid)
                 found["patient"] = await self.names.describe(pid)
         return found
 
@@ -145,23 +145,23 @@ class ChartLookup:
             if len(matches) == MATCHES_MAX:
                 return {"matches": matches, "isComplete": False}
             if _covers_any(await self._coverage(call, pid)) and (patient := await self.names.describe(pid, wanted)):
-                number = await self._identifier(self.asking.house.people, pid)
+                number = await self._identifier(self.asking.employer.people, pid)
                 matches.append({"key": pid.hex(), "number": number, "patient": patient})
         return {"matches": matches, "isComplete": candidates.is_complete and len(candidates.pids) <= _CANDIDATES_MAX}
 
     async def _name_of(self, organisation: bytes) -> str:
-        data = await self.asking.house.ledger().current(state_keys.organisation(organisation))
+        data = await self.asking.employer.ledger().current(state_keys.organisation(organisation))
         return organisation.hex() if data is None else decode(Organisation, data, STATE_VALUE_BYTES_MAX).name
 
     async def _coverage(self, call: ChartCall, pid: bytes) -> dict[str, Coverage]:
-        employer = self.asking.house
+        employer = self.asking.employer
         wallet, cards = employer.wallet(), Cards(employer.tables, employer.ledger)
         query = CoverageQuery(employer.ledger(), wallet.custodian, cards, call.key, wallet.organisation, call.purpose)
         return await query.of(pid)
 
     async def _identifier(self, system: str, pid: bytes) -> str | None:
         """Return a patient's identifier in a system, unless it has since been given to somebody else."""
-        table = PeopleTable(self.asking.house.tables)
+        table = PeopleTable(self.asking.employer.tables)
         value = await trio.to_thread.run_sync(table.name, system, pid)
         owner = None if value is None else await trio.to_thread.run_sync(table.find, system, value)
         return value if owner is not None and owner.pid == pid else None
@@ -175,7 +175,7 @@ class ChartLookup:
     async def _send(self, person: SignedIn, call: ChartCall, target: str) -> bytes:
         if self.gateway is None:
             raise InvalidInput("this server has no FHIR gateway; your operator names it in --gateway")
-        wallet, ledger = self.asking.house.wallet(), self.asking.house.ledger()
+        wallet, ledger = self.asking.employer.wallet(), self.asking.employer.ledger()
         factor_s = None if person.second_factor_s is None else int(person.second_factor_s)
         staff = PortalStaff(person.subject, call.purpose, call.reason, factor_s)
         read = PortalRead(Bytes16(wallet.organisation), target, ledger.time.now_ms() + _SIGNED_FOR_MS, staff)

@@ -67,7 +67,7 @@ def kind_of(role: Role) -> IdentityKind:
 
 
 def all_devices(tables: Tables) -> list[StaffDevice]:
-    """Ended ones too, the newest first. It blocks; raises StoreError."""
+    """RequestError ones too, the newest first. It blocks; raises StoreError."""
     found = [one for _, row in tables.all(TABLE) for one in decode(tuple[StaffDevice, ...], row, ROW_BYTES_MAX)]
     return sorted(found, key=lambda one: -one.asked_ms)
 
@@ -75,31 +75,31 @@ def all_devices(tables: Tables) -> list[StaffDevice]:
 class StaffDevices:
     """Those of one house. Its calls raise Rejected, Refused, Unavailable and StoreError."""
 
-    def __init__(self, house: Employer) -> None:
-        self._house = house
+    def __init__(self, employer: Employer) -> None:
+        self._employer = employer
         self._changing = trio.Lock()
         self.changed = trio.Event()
         """Set, and replaced by a new event, when a device is approved or ended."""
 
     async def all(self) -> list[StaffDevice]:
         """As `all_devices`."""
-        return await trio.to_thread.run_sync(all_devices, self._house.tables)
+        return await trio.to_thread.run_sync(all_devices, self._employer.tables)
 
     async def of(self, subject: str) -> tuple[StaffDevice, ...]:
         """One person's."""
-        row = await trio.to_thread.run_sync(self._house.tables.get, TABLE, subject.encode())
+        row = await trio.to_thread.run_sync(self._employer.tables.get, TABLE, subject.encode())
         return () if row is None else decode(tuple[StaffDevice, ...], row, ROW_BYTES_MAX)
 
     async def require_approved(self, subject: str, account: bytes, role: Role) -> StaffDevice:
         """The person's device with this key, if it was approved for this role."""
         for one in await self.of(subject):
-            if (one.account, one.role) == (account, role) and one.works_at(self._house.ledger().time.now_ms()):
+            if (one.account, one.role) == (account, role) and one.works_at(self._employer.ledger().time.now_ms()):
                 return one
         raise Rejected(Code.E_ROLE, "this device is not approved")
 
     async def ask(self, person: SignedIn, role: Role, slip: str) -> None:
         """A device waits for approval from now on, in place of the person's last one that waited."""
-        ledger, organisation = self._house.ledger(), self._house.wallet().organisation
+        ledger, organisation = self._employer.ledger(), self._employer.wallet().organisation
         _, entry = read_slip(slip, ledger.founding.chain, organisation, kind_of(role))
         async with self._changing:
             decided = [one for one in await self.of(person.subject) if one.state != "waiting"]
@@ -107,7 +107,7 @@ class StaffDevices:
             is_known = await ledger.current(state_keys.key_owner(entry.key)) is not None
             if is_known or any(one.account == entry.key for one in decided):
                 raise Rejected(Code.E_DUP, "this key was used before; the device needs a new one")
-            if await self._house.identity(entry.did) is not None:  # The logs would name the wrong person.
+            if await self._employer.identity(entry.did) is not None:  # The logs would name the wrong person.
                 raise Rejected(Code.E_DUP, "this id is somebody else's; the device needs a new key")
             new = StaffDevice(person.subject, person.name, role, entry.did, entry.key, ledger.time.now_ms(), slip)
             await self._keep(person.subject, (*decided, new))
@@ -117,7 +117,7 @@ class StaffDevices:
         if operator == subject:
             raise Rejected(Code.E_ROLE, "another operator must approve your own device")
         async with self._changing:
-            own, employee = await self.of(subject), await self._house.employee(subject)
+            own, employee = await self.of(subject), await self._employer.employee(subject)
             device = next((one for one in own if one.account == account and one.state in ("waiting", "shift")), None)
             if device is None:
                 raise Rejected(Code.E_STATE, "this device is no longer waiting for approval")
@@ -134,7 +134,7 @@ class StaffDevices:
 
     async def admit_for_shift(self, person: SignedIn, account: bytes) -> None:
         """Register the waiting device of somebody who may break the glass and has just used a second factor."""
-        employee = await self._house.employee(person.subject)
+        employee = await self._employer.employee(person.subject)
         if employee is None or employee.emergency is None or employee.role not in CLINICAL_ROLES:
             raise Rejected(Code.E_ROLE, "only clinicians who may break the glass can admit their own device")
         if not person.has_fresh_factor(time.time()):
@@ -145,7 +145,7 @@ class StaffDevices:
             if device is None or device.role != employee.role:
                 raise Rejected(Code.E_STATE, "this device is no longer waiting for approval")
             await self._register(device)
-            device = replace(device, state="shift", asked_ms=self._house.ledger().time.now_ms(), slip="")
+            device = replace(device, state="shift", asked_ms=self._employer.ledger().time.now_ms(), slip="")
             await self._change(device)
             await self._update_credential(device, employee)
         log.warning("device_admitted_for_shift")
@@ -161,7 +161,7 @@ class StaffDevices:
                 raise Rejected(Code.E_NOT_FOUND, "this person has no such device")
             if device.state in ("approved", "shift"):
                 try:
-                    await self._house.ledger().submit(KeyRevoke(device.did, device.account))
+                    await self._employer.ledger().submit(KeyRevoke(device.did, device.account))
                 except Refused as error:
                     if error.code is not Code.E_STATE:  # somebody has done it by hand
                         raise
@@ -179,7 +179,7 @@ class StaffDevices:
 
     async def check(self) -> None:
         """End the devices whose shift is over or whose owner has left the role, and renew the others' credentials."""
-        staff, now_ms = await self._house.staff(), self._house.ledger().time.now_ms()
+        staff, now_ms = await self._employer.staff(), self._employer.ledger().time.now_ms()
         for device in await self.all():
             if device.state not in ("approved", "shift"):
                 continue
@@ -193,21 +193,21 @@ class StaffDevices:
                 log.warning("device_change_refused", code=error.code.name)
 
     async def _register(self, device: StaffDevice) -> None:
-        ledger, wallet = self._house.ledger(), self._house.wallet()
+        ledger, wallet = self._employer.ledger(), self._employer.wallet()
         draft, _ = read_slip(device.slip, ledger.founding.chain, wallet.organisation, kind_of(device.role))
         with suppress(Rejected):  # it may have arrived at an earlier try
             if (await ledger.send(draft.signed(wallet.account).transaction().data)).code == Code.OK:
                 return
-        known = await self._house.identity(device.did)
+        known = await self._employer.identity(device.did)
         if known is None or known.key != device.account:
             raise Rejected(Code.E_STATE, "the ledger rejected this request; ask the person to open the page again")
 
     async def _update_credential(self, device: StaffDevice, employee: ListedPerson) -> None:
-        credentials = StaffCredentials(self._house.ledger, self._house.wallet().custodian)
+        credentials = StaffCredentials(self._employer.ledger, self._employer.wallet().custodian)
         if device.state == "shift":  # The chain ends the shift even if this server is down by then.
             ends_ms = device.asked_ms + SHIFT_MS
             employee = dataclasses.replace(employee, until_ms=min(ends_ms, employee.until_ms or ends_ms))
-        await credentials.see_to(device.did, employee, self._house.ledger().time.now_ms(), device.subject)
+        await credentials.see_to(device.did, employee, self._employer.ledger().time.now_ms(), device.subject)
 
     async def _change(self, device: StaffDevice) -> None:
         own = await self.of(device.subject)
@@ -216,4 +216,4 @@ class StaffDevices:
         self.changed = trio.Event()
 
     async def _keep(self, subject: str, devices: tuple[StaffDevice, ...]) -> None:
-        await trio.to_thread.run_sync(self._house.tables.put, TABLE, {subject.encode(): encode(devices)})
+        await trio.to_thread.run_sync(self._employer.tables.put, TABLE, {subject.encode(): encode(devices)})

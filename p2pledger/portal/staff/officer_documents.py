@@ -30,10 +30,10 @@ PaperForm = Literal["html", "pdf", "csv", "json"]
 
 
 @dataclass(frozen=True, slots=True)
-class OfficerPapers:
+class OfficerDocuments:
     """Of one house. Its calls raise InvalidInput, ProofError, Unavailable and StoreError."""
 
-    house: Employer
+    employer: Employer
     devices: StaffDevices
     vault: Vault
     font: Path | None = None
@@ -41,12 +41,12 @@ class OfficerPapers:
 
     async def slips(self, pid: bytes) -> list[AccessStatement]:
         """What opens the reasons of a patient's emergencies."""
-        return [AccessStatement.load(text) for text in await EmergencyReasons(self.house.tables).of(pid)]
+        return [AccessStatement.load(text) for text in await EmergencyReasons(self.employer.tables).of(pid)]
 
     async def accounting(self, text: str, form: PaperForm) -> bytes:
         """Of one of the house's own patients; `json` is the log with its proofs."""
-        patient, ledger = await self.house.patient(text), self.house.ledger()
-        if patient.organisation != self.house.wallet().organisation:
+        patient, ledger = await self.employer.patient(text), self.employer.ledger()
+        if patient.organisation != self.employer.wallet().organisation:
             raise Rejected(Code.E_ROLE, "another organisation keeps this patient's records, and accounts for them")
         if form == "json":
             return await ledger.export_log(patient.did)
@@ -72,9 +72,9 @@ class OfficerPapers:
             ) from error
 
     async def _openings(self, log: VerifiedLog) -> LogContext:
-        tables = self.house.tables
-        cards, slips = await Cards(tables, self.house.ledger).of(log.pid), await self.slips(log.pid)
-        roles = await roles_of(self.house.ledger(), log.lines)
+        tables = self.employer.tables
+        cards, slips = await Cards(tables, self.employer.ledger).of(log.pid), await self.slips(log.pid)
+        roles = await roles_of(self.employer.ledger(), log.lines)
 
         def collected() -> LogContext:
             openings = LogContext.of(cards, self.vault.chart(log.pid), slips)

@@ -84,10 +84,10 @@ class BrowserTalk(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class AskingDesk:
+class RecordRequests:
     """Of one house."""
 
-    house: Employer
+    employer: Employer
     devices: StaffDevices
     vaults: Mapping[bytes, VaultAddress]
     """By custodian."""
@@ -96,14 +96,14 @@ class AskingDesk:
         """One conversation. Raises InvalidInput, Refused, Unavailable, PeerFault and StoreError."""
         wish = await browser.hear(FilledForm)
         device = await self.require_entitled(person, wish.account, wish.purpose, wish.reason)
-        patient = await self.house.patient(wish.patient)
+        patient = await self.employer.patient(wish.patient)
         # A vault of release 0.2.0 hangs up when it is asked for a page, so its whole list needs a new session.
         for list_records in (_Asking.page, _Asking.page_of_whole_list):
             async with self._line_to(patient.organisation) as line:
                 speaker = line.speaker
                 await browser.tell("hello", speaker.server, speaker.challenge.nonce, speaker.nonce)
                 hello = Hello(device.account, speaker.nonce, await browser.hear(Signature))
-                asking = _Asking(self.house, browser, line, hello, wish, patient)
+                asking = _Asking(self.employer, browser, line, hello, wish, patient)
                 if (page := await list_records(asking)) is not None:
                     await asking.run(page)
                     return
@@ -111,14 +111,14 @@ class AskingDesk:
     def _line_to(self, custodian: bytes) -> AbstractAsyncContextManager[VaultLine]:
         if custodian not in self.vaults:
             raise Unavailable("this server knows no vault of the patient's hospital; your operator names it in --vault")
-        key, chain = console_key(self.house.wallet().custodian), self.house.ledger().founding.chain
+        key, chain = console_key(self.employer.wallet().custodian), self.employer.ledger().founding.chain
         return open_line(self.vaults[custodian], key, chain)
 
     async def require_entitled(
         self, person: SignedIn, account: AccountKey, purpose: Purpose, reason: str | None
     ) -> StaffDevice:
         """Return the device if this person may ask from it for this purpose. Raises InvalidInput otherwise."""
-        employee = await self.house.employee(person.subject)
+        employee = await self.employer.employee(person.subject)
         if employee is None or employee.role == "auditor":
             raise Rejected(Code.E_ROLE, "the staff list does not let you ask for records")
         if purpose == "BTG":
@@ -135,7 +135,7 @@ class AskingDesk:
 
 @dataclass(frozen=True, slots=True)
 class _Asking:
-    house: Employer
+    employer: Employer
     browser: BrowserTalk
     line: VaultLine
     reader: Hello
@@ -144,7 +144,7 @@ class _Asking:
 
     async def page(self) -> PageReply | None:
         """List the wanted records. Return None if the vault is too old to list pages."""
-        organisation = Bytes16(self.house.wallet().organisation)
+        organisation = Bytes16(self.employer.wallet().organisation)
         question = ListPage(organisation, self.patient.did, self.wish.purpose, self.wish.windows)
         try:
             return await self.line.ask(question, PageReply, self.reader)
@@ -155,7 +155,7 @@ class _Asking:
 
     async def page_of_whole_list(self) -> PageReply | None:
         """List the wanted records at an older vault, which cannot say what the reader's permissions cover."""
-        question = ListAllowed(Bytes16(self.house.wallet().organisation), self.patient.did, self.wish.purpose)
+        question = ListAllowed(Bytes16(self.employer.wallet().organisation), self.patient.did, self.wish.purpose)
         allowed = await self.line.ask(question, AllowedReply, self.reader)
         return page_of(allowed.parts, self.wish.windows, self.wish.purpose, {})
 
@@ -177,7 +177,7 @@ class _Asking:
 
     async def _decided(self, part: RequestableRecords) -> Ticket | None:
         """Have the chain decide; None for a denial."""
-        ledger, wallet, wish = self.house.ledger(), self.house.wallet(), self.wish
+        ledger, wallet, wish = self.employer.ledger(), self.employer.wallet(), self.wish
         stand_in = Persona(wallet.organisation, bytes(16), SigningKey(token_bytes(32)), BoxKey(token_bytes(32)))
         request, ticket = ask_for(
             stand_in,
@@ -199,7 +199,7 @@ class _Asking:
         await self.browser.tell("sign", request, cosigners, ticket.salt, ticket.scope, ticket.custodian)
         draft = signed_request(await self.browser.hear(DeskSlip), request, self.reader.account)
         if slip is not None:
-            await EmergencyReasons(self.house.tables).keep(slip, request)
+            await EmergencyReasons(self.employer.tables).keep(slip, request)
             draft = draft.signed(wallet.account)
         receipt = await ledger.send(draft.transaction().data)
         if receipt.code != Code.OK:

@@ -26,12 +26,12 @@ from p2pledger.portal.staff.chart_lookup import ChartLookup, FindCall, GatewayCa
 from p2pledger.portal.staff.desk import DeskConsole
 from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
 from p2pledger.portal.staff.officer.calls import require_officer
-from p2pledger.portal.staff.officer_documents import OfficerPapers, PaperForm
+from p2pledger.portal.staff.officer_documents import OfficerDocuments, PaperForm
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.patient_calls import PatientCalls
 from p2pledger.portal.staff.patient_names import PatientNames
-from p2pledger.portal.staff.record_requests import AskingDesk
-from p2pledger.portal.staff.sessions import SignedOut, StaffDoor
+from p2pledger.portal.staff.record_requests import RecordRequests
+from p2pledger.portal.staff.sessions import SignedOut, StaffSessions
 from p2pledger.portal.staff.sign_in import CodeFlow, SignedIn
 from p2pledger.portal.staff.visits import Visits
 from p2pledger.primitives.codec import decode, encode
@@ -78,11 +78,11 @@ class _Accounting(msgspec.Struct, frozen=True):
 class StaffRoutes:
     """Of one server."""
 
-    door: StaffDoor
+    sessions: StaffSessions
     devices: StaffDevices
-    asking: AskingDesk
+    asking: RecordRequests
     charts: ChartLookup
-    papers: OfficerPapers
+    papers: OfficerDocuments
     examine: Callable[[], Mapping[str, object]]
     """Blocks, and returns what `p2pledger doctor --output json` prints."""
     portal: str | None = None
@@ -93,7 +93,7 @@ class StaffRoutes:
         self, further: Mapping[str, Callable[[SignedIn, Request], Awaitable[object]]] | None = None
     ) -> list[BaseRoute]:
         """Return the routes for `pages_app`, with `further` calls behind the same sign-in."""
-        employer = self.door.house
+        employer = self.sessions.employer
         desk, visits = DeskConsole(employer, self.papers.vault), Visits(employer, self.asking.vaults)
         calls = {
             "me": self._me,
@@ -113,12 +113,12 @@ class StaffRoutes:
             **(further or {}),
         }
         posts = [Route(f"/staff/{name}", partial(self._answer, one), methods=["POST"]) for name, one in calls.items()]
-        return [*self.door.routes(), *posts, WebSocketRoute("/staff/ask", self._ask)]
+        return [*self.sessions.routes(), *posts, WebSocketRoute("/staff/ask", self._ask)]
 
     async def _answer(self, call: Callable[[SignedIn, Request], Awaitable[object]], request: Request) -> Response:
         try:
             with trio.fail_after(REQUEST_S_MAX):
-                found = await call(self.door.person(request), request)
+                found = await call(self.sessions.person(request), request)
         except (SignedOut, P2PLedgerError, trio.TooSlowError) as error:
             status, said = _told(error)
             return Response(said, status, _NOT_KEPT, "text/plain")
@@ -136,9 +136,9 @@ class StaffRoutes:
     # Everybody
 
     async def _me(self, person: SignedIn, request: Request) -> object:
-        house, is_operator = self.door.house, person.subject in self.door.operators
+        employer, is_operator = self.sessions.employer, person.subject in self.sessions.operators
         try:
-            employee = await house.employee(person.subject)
+            employee = await employer.employee(person.subject)
         except P2PLedgerError:  # an operator must get in to see what is wrong
             if not is_operator:
                 raise
@@ -146,8 +146,8 @@ class StaffRoutes:
         return {
             "subject": person.subject,
             "name": person.name,
-            "organisation": house.wallet().organisation.hex(),
-            "cosigner": house.wallet().account.public.hex(),
+            "organisation": employer.wallet().organisation.hex(),
+            "cosigner": employer.wallet().account.public.hex(),
             "role": None if employee is None else employee.role,
             "portal": self.portal,
             "isOperator": is_operator,
@@ -157,10 +157,10 @@ class StaffRoutes:
         }
 
     async def _sign_out(self, person: SignedIn, request: Request) -> None:
-        self.door.sign_out(request)
+        self.sessions.sign_out(request)
 
     async def _device(self, person: SignedIn, request: Request) -> None:
-        employee = await self.door.house.employee(person.subject)
+        employee = await self.sessions.employer.employee(person.subject)
         if employee is None:
             raise Rejected(Code.E_ROLE, "the staff list gives you no role")
         await self.devices.ask(person, employee.role, (await read_body(request, _Text)).text)
@@ -182,7 +182,7 @@ class StaffRoutes:
         with suppress(WebSocketDisconnect):
             try:
                 with trio.fail_after(REQUEST_S_MAX):
-                    await self.asking.serve(self.door.person(socket), browser)
+                    await self.asking.serve(self.sessions.person(socket), browser)
             except (SignedOut, P2PLedgerError, trio.TooSlowError) as error:
                 await browser.tell("failed", *_told(error))
             else:
@@ -192,7 +192,7 @@ class StaffRoutes:
     # Privacy officers
 
     async def _require_officer(self, person: SignedIn, account: str) -> None:
-        await require_officer(self.door.house, self.devices, person, account)
+        await require_officer(self.sessions.employer, self.devices, person, account)
 
     async def _names(self, person: SignedIn, request: Request) -> object:
         await self._require_officer(person, (await read_body(request, _Own)).account)
@@ -214,7 +214,7 @@ class StaffRoutes:
     # Operators
 
     def _require_operator(self, person: SignedIn) -> None:
-        if person.subject not in self.door.operators:
+        if person.subject not in self.sessions.operators:
             raise Rejected(Code.E_ROLE, "only operators named with --operator may do this")
 
     async def _doctor(self, person: SignedIn, request: Request) -> object:
@@ -234,11 +234,11 @@ class StaffRoutes:
         self._require_operator(person)
         device = await read_body(request, _Device)
         await self.devices.end(device.subject, bytes.fromhex(device.account), person.subject)
-        self.door.sign_ins.end_all(device.subject)  # a lost device has a cookie, too
+        self.sessions.sign_ins.end_all(device.subject)  # a lost device has a cookie, too
 
 
 def staff_routes(
-    house: Employer,
+    employer: Employer,
     flow: CodeFlow,
     operators: Collection[str],
     vaults: Mapping[bytes, VaultAddress],
@@ -249,10 +249,10 @@ def staff_routes(
     font: Path | None = None,
 ) -> StaffRoutes:
     """`vaults`: the services of custodians, by organisation; `own`: the house's records."""
-    devices = StaffDevices(house)
-    asking, papers = AskingDesk(house, devices, vaults), OfficerPapers(house, devices, own, font)
+    devices = StaffDevices(employer)
+    asking, papers = RecordRequests(employer, devices, vaults), OfficerDocuments(employer, devices, own, font)
     charts = ChartLookup(asking, PatientNames(own), gateway)
-    return StaffRoutes(StaffDoor(flow, house, operators), devices, asking, charts, papers, examine, portal)
+    return StaffRoutes(StaffSessions(flow, employer, operators), devices, asking, charts, papers, examine, portal)
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from starlette.requests import HTTPConnection, Request
 from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
-from p2pledger.http.errors import NO_PROVIDER, Ended
+from p2pledger.http.errors import NO_PROVIDER, RequestError
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.sign_in import RETURN_PATH, CodeFlow, SignedIn, SignIns
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
@@ -22,11 +22,11 @@ class SignedOut(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class StaffDoor:
+class StaffSessions:
     """Of one server."""
 
     flow: CodeFlow
-    house: Employer
+    employer: Employer
     operators: Collection[str]
     """By subject: the staff list has only roles of the chain."""
     sign_ins: SignIns = field(default_factory=SignIns)
@@ -52,7 +52,7 @@ class StaffDoor:
         cookie, query = secrets.token_urlsafe(32), request.query_params
         try:
             address = await self.flow.address(cookie, query.get("as", "")[:HINT_CHARACTERS_MAX], again="again" in query)
-        except Ended:
+        except RequestError:
             return _home("provider")
         response = RedirectResponse(address, 303)
         # Lax, because the browser comes back from the provider's site.
@@ -63,9 +63,9 @@ class StaffDoor:
         cookie, query = request.cookies.get(self._name("begun"), ""), request.query_params
         try:
             person = await self.flow.finish(cookie, query.get("state", ""), query.get("code", ""))
-            if person.subject not in self.operators and await self.house.employee(person.subject) is None:
+            if person.subject not in self.operators and await self.employer.employee(person.subject) is None:
                 return _home("role")
-        except Ended as error:
+        except RequestError as error:
             return _home("provider" if error.fault is NO_PROVIDER else "token")
         except Unavailable:
             return _home("list")

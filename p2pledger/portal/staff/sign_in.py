@@ -20,7 +20,7 @@ from p2pledger.custodian.service.staff_list import GATEWAY
 from p2pledger.http import client as http
 from p2pledger.http.auth.settings import TokensSection
 from p2pledger.http.auth.tokens import FRESH_S, Provider
-from p2pledger.http.errors import BAD_TOKEN, NO_PROVIDER, Ended
+from p2pledger.http.errors import BAD_TOKEN, NO_PROVIDER, RequestError
 from p2pledger.portal.names import NAME_CHARACTERS_MAX
 from p2pledger.primitives.errors import ConfigError
 
@@ -67,7 +67,7 @@ class SignedIn:
 
 
 class CodeFlow:
-    """With one provider. Its calls raise Ended: NO_PROVIDER, or BAD_TOKEN for what the provider does not confirm."""
+    """Signs staff in at one identity provider. Calls fail with NO_PROVIDER, or BAD_TOKEN if it does not confirm."""
 
     def __init__(self, party: RelyingParty, client: httpx2.AsyncClient) -> None:
         self.party, self._client = party, client
@@ -96,13 +96,13 @@ class CodeFlow:
     async def finish(self, cookie: str, state: str, code: str) -> SignedIn:
         """Who has come back with this code."""
         if not (cookie and code and hmac.compare_digest(state.encode(), self._derived("state", cookie).encode())):
-            raise Ended(BAD_TOKEN)
+            raise RequestError(BAD_TOKEN)
         claims = await self._provider.claims((await self._id_token(cookie, code)).strip())
         caller = self._provider.caller_of(claims)
         is_ours = claims.get("azp", self.party.client_id) == self.party.client_id
         is_staff = not caller.is_patient and caller.subject != GATEWAY
         if not (is_ours and is_staff and claims.get("nonce") == self._derived("nonce", cookie)):
-            raise Ended(BAD_TOKEN)
+            raise RequestError(BAD_TOKEN)
         name = claims.get("name")
         name = name if isinstance(name, str) and name.strip() and name.isprintable() else caller.subject
         return SignedIn(caller.subject, name[:NAME_CHARACTERS_MAX], time.time() + SESSION_S, caller.second_factor_s)
@@ -124,18 +124,18 @@ class CodeFlow:
         try:
             return str(json.loads(body)["id_token"])
         except (ValueError, KeyError, TypeError, RecursionError) as error:
-            raise Ended(BAD_TOKEN) from error
+            raise RequestError(BAD_TOKEN) from error
 
     async def _endpoint(self, name: str) -> str:
         found = str((await self._provider.described()).get(name))
         if not found.startswith(("https://", self.party.issuer.rstrip("/") + "/")):
-            raise Ended(NO_PROVIDER)
+            raise RequestError(NO_PROVIDER)
         return found
 
     async def _fetch(self, url: str) -> bytes:
         status, body = await http.get(self._client, url, {}, NO_PROVIDER)
         if status != httpx2.codes.OK:
-            raise Ended(NO_PROVIDER)
+            raise RequestError(NO_PROVIDER)
         return body
 
     def _derived(self, purpose: str, cookie: str) -> str:

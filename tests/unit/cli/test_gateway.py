@@ -53,7 +53,7 @@ def test_init_authorises_the_gateway_and_keeps_the_other_settings(town: Town, tm
     options = ["--authorise", "--set", "tokens.subject_claim=oid", "--set", "limits.records=70"]
     run("gateway", "init", tmp_path / "new", *ADDRESSES, *options, "--home", config.parent)
     home = Home.load(config.parent, {})
-    key = StaffKeys(load_seed(tmp_path / "new" / "staff.secret"), home.card.organisation).persona("", GATEWAY).account
+    key = StaffKeys(load_seed(tmp_path / "new" / "staff.secret"), home.card.organisation).of("", GATEWAY).account
     assert set(home.config.vault.gateways.values()) == {key.hex(), *(["ab"] if before else [])}
     assert ("# ours" in config.read_text()) == ("# ours" in before)
     settings = load_config(tmp_path / "new")

@@ -86,7 +86,7 @@ class Hospital:
 
     async def send_journal(self) -> None:
         running = self.place.running
-        await send_once(running.directory.office, running.ledger, running.journal)
+        await send_once(running.directory.custodian, running.ledger, running.journal)
 
     async def command(self, *arguments: object, expect: int = 0) -> Result:
         with capture_logs():  # The servers in this process would otherwise log to the command's stdout.
@@ -201,12 +201,22 @@ async def _check_details(hospital: Hospital, own: Sequence[object], twin: str) -
     place, name = hospital.place, hospital.place.home.card.name
     await place.running.details.send()
     await place.running.lease_closer.close_all()
-    details = ["audit", "details", *own, "--at", name, "--vault", f"127.0.0.1:{place.setup.office.port}={name}"]
+    details = [
+        "audit",
+        "details",
+        *own,
+        "--at",
+        name,
+        "--vault",
+        f"127.0.0.1:{place.setup.custodian_address.port}={name}",
+    ]
     listed = await hospital.command(*details, "--pid", hospital.pid(twin).hex(), "--output", "json")
     rows = json.loads(listed.stdout)
     assert rows and all(row["proven"] for row in rows if row["purpose"] == "TREAT")
     async with trio.open_nursery() as nursery:
         links = VaultConnectionPool(nursery, place.chain.chain, place.enrol("neighbour").signing)
         with pytest.raises(Rejected, match="about themselves"):
-            await CustodianClient(links, place.setup.office, place.home.card.organisation).details(hospital.pid(twin))
+            await CustodianClient(links, place.setup.custodian_address, place.home.card.organisation).details(
+                hospital.pid(twin)
+            )
         nursery.cancel_scope.cancel()

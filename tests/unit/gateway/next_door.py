@@ -78,7 +78,7 @@ async def next_door(place: Place, base: str | None = None) -> AsyncIterator[Next
             "test",
         )
         city = RemoteGateway("city", place.home.card.organisation, base or place.url, SYSTEM)
-        house = GatewaySetup(folder, settings, home.founding, home.card, nodes, office, houses=[city], now_s=now_s)
+        house = GatewaySetup(folder, settings, home.founding, home.card, nodes, office, remotes=[city], now_s=now_s)
         async with opened(house) as running:
             await running.enrolment_tried.wait()
             await served(nursery, public_app(house, running), port)

@@ -16,7 +16,7 @@ from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.sources import overlay
 from p2pledger.gateway.writes.overlay import OverlayWriting
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Rejected, StoreError, Unavailable
 from p2pledger.vault.details_wire import AccessDetail
@@ -37,7 +37,7 @@ VERSION = {"meta": {"versionId": "1"}}
 
 async def details(place: Place, name: str = "ann") -> list[AccessDetail]:
     await place.running.details.send()
-    return latest(await place.running.directory.office.details(place.people[name].did))
+    return latest(await place.running.directory.custodian.details(place.people[name].did))
 
 
 async def told(place: Place, name: str = "ann") -> list[tuple[str, ...]]:
@@ -160,7 +160,7 @@ async def test_a_write_whose_result_is_unknown_is_recorded_as_such(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def broken(*_: object) -> None:
-        raise Ended(NO_UPSTREAM)
+        raise RequestError(NO_UPSTREAM)
 
     place.patient("ann")
     monkeypatch.setattr(OverlayWriting, "_send", broken)
@@ -178,7 +178,7 @@ async def test_details_survive_a_restart_and_a_lost_reply_exactly_once(
         for number in range(8):
             nursery.start_soon(place.get, f"Observation/o{number}")
     assert place.setup is not None
-    office = place.running.directory.office
+    office = place.running.directory.custodian
     restarted = DetailQueue(place.folder / "journal", place.setup.staff_keys().details_key(), office)
     assert len(restarted) == 8
     assert not any(b"Observation" in path.read_bytes() for path in (place.folder / "journal").glob("details.db*"))
@@ -253,7 +253,7 @@ async def test_a_patient_can_list_only_their_own_details_at_the_custodian_servic
     assert place.setup is not None
     async with trio.open_nursery() as nursery:
         links = VaultConnectionPool(nursery, place.chain.chain, ann.signing)
-        office = CustodianClient(links, place.setup.office, ann.organisation)
+        office = CustodianClient(links, place.setup.custodian_address, ann.organisation)
         (detail,) = await office.details(ann.did)
         with pytest.raises(Rejected, match="only for"):
             await office.details(ben.did)

@@ -16,12 +16,12 @@ from starlette.routing import Route
 
 from p2pledger.gateway.api.affinity import Affinity, worker_of
 from p2pledger.gateway.api.forwarding import Forwarding
-from p2pledger.gateway.api.middleware import Gate, HttpReply
+from p2pledger.gateway.api.middleware import HttpReply, Middleware
 from p2pledger.gateway.api.write import body_of
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import NO_TOKEN, Ended
+from p2pledger.http.errors import NO_TOKEN, RequestError
 from p2pledger.http.memory import Room
 from p2pledger.http.portal_wire import VERIFIED_CALLER
 
@@ -35,7 +35,7 @@ async def with_portal(app: Starlette, scope: Any, receive: Any, send: Any) -> No
 
 async def caller(authorization: str | None) -> Any:
     if authorization is None:
-        raise Ended(NO_TOKEN)
+        raise RequestError(NO_TOKEN)
     return SimpleNamespace(subject=authorization)
 
 
@@ -53,9 +53,9 @@ async def fronts(nursery: trio.Nursery) -> list[httpx2.AsyncClient]:
     provider: Any = SimpleNamespace(caller=caller)
     for number, (entrance, _) in enumerate(entrances):
         forwarding = Forwarding(entrance, [outer.dup() for _, outer in entrances])
-        gate = Gate(LimitsSection(), CollectorRegistry(), Affinity(number, 2, forwarding, provider).placed)
+        gate = Middleware(LimitsSection(), CollectorRegistry(), Affinity(number, 2, forwarding, provider).placed)
         paths = "/Patient/{id}", "/$export/{id}", "/Subscription/{id}"
-        app = Starlette(routes=[Route(at, gate.to(partial(echo, number), at), methods=["POST"]) for at in paths])
+        app = Starlette(routes=[Route(at, gate.wrap(partial(echo, number), at), methods=["POST"]) for at in paths])
         nursery.start_soon(forwarding.serve, Room(2**24))
         found.append(
             httpx2.AsyncClient(transport=httpx2.ASGITransport(partial(with_portal, app)), base_url="http://gateway")

@@ -9,7 +9,7 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 from p2pledger.gateway.api.admission import WAITING_OF_ONE_MAX, Admission
 from p2pledger.gateway.api.smart import configuration
 from p2pledger.gateway.config import LimitsSection, checked
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import ConfigError
 from tests.unit.gateway.place import Place, observation
 
@@ -83,7 +83,7 @@ async def finished(admission: Admission, callers: list[bytes], takes_s: float) -
             async with admission.admit(caller):
                 await trio.sleep(takes_s)
             ends.append((trio.current_time(), "ok"))
-        except Ended:
+        except RequestError:
             ends.append((trio.current_time(), "busy"))
 
     async with trio.open_nursery() as nursery:

@@ -11,7 +11,7 @@ from p2pledger.demo.issuer import Issuer
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.settings import TokensSection
 from p2pledger.http.auth.tokens import Provider
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Unavailable
 from tests.unit.gateway.place import AUDIENCE, Place, ids, observation
 
@@ -53,7 +53,7 @@ async def test_a_key_that_the_provider_signs_with_later_is_learnt() -> None:
     provider = Provider(TokensSection(issuer=issuer.url, audience=AUDIENCE), fetch, lambda: clock[0])
     await provider.caller(f"Bearer {issuer.token('dr-weber')}")
     issuer.renew()
-    with pytest.raises(Ended):
+    with pytest.raises(RequestError):
         await provider.caller(f"Bearer {issuer.token('dr-weber')}")
     assert len(asked) == 2
     clock[0] += 11

@@ -19,7 +19,7 @@ async def test_requests_that_come_together_share_an_access(place: Place, frozen_
     )
     place.consent("ann")
     caller = await place.running.fhir.provider.caller(place.token()["Authorization"])
-    asker = RecordQuery(caller, None, place.chain.now_ms).requester(await directory.member(caller), 60_000)
+    asker = RecordQuery(caller, None, place.chain.now_ms).as_requester(await directory.member(caller), 60_000)
     accesses, found = SharedAccesses(place.running.decisions), dict[str, AccessOutcome]()
 
     async def ask(kind: str, ready: trio.Event) -> None:
@@ -50,7 +50,7 @@ async def test_who_was_to_share_an_access_asks_alone_if_the_other_one_is_cancell
     ann, directory = place.patient("ann"), place.running.directory
     place.consent("ann")
     caller = await place.running.fhir.provider.caller(place.token()["Authorization"])
-    asker = RecordQuery(caller, None, place.chain.now_ms).requester(await directory.member(caller), 60_000)
+    asker = RecordQuery(caller, None, place.chain.now_ms).as_requester(await directory.member(caller), 60_000)
     accesses, chart = SharedAccesses(place.running.decisions), await PatientChart.of(directory, ann.did, "Goal")
     asked, found = chart.nothing(asker).asked, list[AccessOutcome]()
 

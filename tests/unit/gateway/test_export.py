@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from p2pledger.gateway.operations.export_files import KEPT_S, Bounds, ExportFolder, ExportManifest
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from tests.unit.gateway.place import Place, observation
 
 
@@ -136,12 +136,12 @@ def test_finished_exports_outlive_a_restart_and_end_after_a_day(tmp_path: Path) 
     later = ExportFolder(tmp_path, clock)
     later.sweep(unfinished=True)
     assert later.read("ann", done, "Patient.ndjson") == b"{}"
-    with pytest.raises(Ended):
+    with pytest.raises(RequestError):
         later.read("ann", half, "Patient.ndjson")
-    with pytest.raises(Ended):
+    with pytest.raises(RequestError):
         later.read("ben", done, "Patient.ndjson")
     clock.now_s = KEPT_S
-    with pytest.raises(Ended):
+    with pytest.raises(RequestError):
         later.read("ann", done, "Patient.ndjson")
     later.sweep()
     assert list(tmp_path.iterdir()) == []
@@ -151,13 +151,13 @@ def test_exports_are_bounded(tmp_path: Path) -> None:
     """For each person, for everybody, in bytes, and by what the journal needs of the disk."""
     files = ExportFolder(tmp_path, Days(), Bounds(exports=3, of_one=2, size=1000))
     job, _ = files.begin("ann"), files.begin("ann")
-    with pytest.raises(Ended, match="429"):
+    with pytest.raises(RequestError, match="429"):
         files.begin("ann")
     files.begin("ben")
-    with pytest.raises(Ended, match="429"):
+    with pytest.raises(RequestError, match="429"):
         files.begin("cem")
     files.write("ann", job, "first", bytes(900))
-    with pytest.raises(Ended, match="507"):
+    with pytest.raises(RequestError, match="507"):
         files.write("ann", job, "second", bytes(100))
-    with pytest.raises(Ended, match="507"):
+    with pytest.raises(RequestError, match="507"):
         ExportFolder(tmp_path, Days(), Bounds(left_free=2**62)).write("ann", job, "third", b"")

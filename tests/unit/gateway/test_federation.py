@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from p2pledger.gateway.federation.wire import AskHouse, signed_question
+from p2pledger.gateway.federation.wire import AskRecords, signed_question
 from p2pledger.gateway.operations.member_requests import PATH
 from p2pledger.gateway.upstream.client import Upstream, UpstreamResult
 from p2pledger.gateway.wiring import Running
@@ -81,7 +81,7 @@ async def test_who_breaks_the_glass_does_so_at_other_houses_as_well(place: Place
     answer = await door.get("Observation?patient=ann", **place.token("dr-klein", **claims), **headers)
     assert set(ids(answer)) == {"pulse", "weight", "virus"}
     assert [(line.purpose, line.decision) for line in place.log("ann")] == [("BTG", 0)]
-    (slip,) = await place.running.directory.office.slips(place.people["ann"].did)
+    (slip,) = await place.running.directory.custodian.slips(place.people["ann"].did)
     assert "unconscious" in slip
 
 
@@ -93,7 +93,7 @@ async def test_only_readers_of_welcome_houses_are_answered(place: Place, door: N
 
     async def ask(reader: Persona, signer: Persona, custodian: Bytes16 = city, ago_ms: int = 0) -> int:
         asked_ms, types = Millis(place.chain.now_ms - ago_ms), ("Observation",)
-        question = AskHouse(custodian, reader.account, pid, "TREAT", asked_ms, types, ())
+        question = AskRecords(custodian, reader.account, pid, "TREAT", asked_ms, types, ())
         data = signed_question(question, signer.signing, place.chain.chain)
         return (await place.http.post(place.url + PATH, content=data)).status_code
 
@@ -107,7 +107,7 @@ async def test_only_readers_of_welcome_houses_are_answered(place: Place, door: N
 async def signed_in(running: Running, place: Place, who: str) -> Persona:
     """One of a house's staff, whom the chain knows from now on."""
     caller = await running.fhir.provider.caller(place.token(who)["Authorization"])
-    return (await running.directory.member(caller)).persona
+    return (await running.directory.member(caller)).keys
 
 
 async def test_filters_and_warnings_cross_to_another_organisation(

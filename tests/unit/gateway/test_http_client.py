@@ -13,7 +13,7 @@ from p2pledger.gateway.errors import NO_UPSTREAM
 from p2pledger.gateway.upstream.credentials import TokenFile, UpstreamAuth
 from p2pledger.http import transport
 from p2pledger.http.client import client, get, post
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.http.server import serve_at
 from tests.unit.gateway.test_http_server import config, own_certificate
 
@@ -70,7 +70,7 @@ async def test_every_framing_is_read(nursery: trio.Nursery, reply: bytes) -> Non
 )
 async def test_a_broken_response_is_a_failure_and_not_a_short_body(nursery: trio.Nursery, reply: bytes) -> None:
     async with client(60) as http:
-        with pytest.raises(Ended):
+        with pytest.raises(RequestError):
             await get(http, await scripted(nursery, reply), {}, NO_UPSTREAM)
         assert await get(http, await scripted(nursery, HELLO), {}, NO_UPSTREAM) == (200, b"hello")
 
@@ -80,7 +80,7 @@ async def test_only_a_get_is_repeated_when_a_kept_connection_closes(nursery: tri
     async with client(60) as http:
         for _ in range(2):
             assert await get(http, url, {}, NO_UPSTREAM) == (200, b"hello")
-        with pytest.raises(Ended):
+        with pytest.raises(RequestError):
             await post(http, url, {}, b"{}", NO_UPSTREAM)
 
 

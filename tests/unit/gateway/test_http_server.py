@@ -20,7 +20,7 @@ from starlette.responses import FileResponse, Response
 from starlette.routing import Route
 
 from p2pledger.demo.gateway import served
-from p2pledger.gateway.api.middleware import Gate, HttpReply
+from p2pledger.gateway.api.middleware import HttpReply, Middleware
 from p2pledger.gateway.api.write import body_of
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.http import connection, server
@@ -33,7 +33,7 @@ LONG = b"x" * (32 * MIB)
 
 def app(room: Room) -> Bounded:
     """It takes a mebibyte, and gives a long answer."""
-    gate = Gate(LimitsSection(), CollectorRegistry())
+    gate = Middleware(LimitsSection(), CollectorRegistry())
 
     async def take(request: Request) -> HttpReply:
         await body_of(request, MIB)
@@ -43,7 +43,7 @@ def app(room: Room) -> Bounded:
         hold(len(LONG))
         return HttpReply(LONG)
 
-    routes = [Route("/", gate.to(take, "/"), methods=["POST"]), Route("/", gate.to(give, "/"))]
+    routes = [Route("/", gate.wrap(take, "/"), methods=["POST"]), Route("/", gate.wrap(give, "/"))]
     return Bounded(Starlette(routes=routes), room)
 
 

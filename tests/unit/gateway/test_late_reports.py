@@ -26,7 +26,7 @@ async def send_journal(place: Place, rounds: int = 3) -> None:
     issuer = place.setup.config.tokens.issuer
     reports = LateReports(running.directory, place.setup.staff_keys(), running.decisions, running.journal, issuer)
     for _ in range(rounds):
-        await send_once(running.directory.office, running.ledger, running.journal, set(), running.decisions, reports)
+        await send_once(running.directory.custodian, running.ledger, running.journal, set(), running.decisions, reports)
 
 
 async def outage(place: Place) -> ConsentCard:
@@ -43,7 +43,7 @@ async def sentences(place: Place) -> list[str]:
     """Return what the patient reads for each entry after the first."""
     place.chain.tick()
     place.chain.tick()
-    log = await proven_log(place.running.directory.office, place.running.ledger, place.people["ann"].did)
+    log = await proven_log(place.running.directory.custodian, place.running.ledger, place.people["ann"].did)
     explainer = Explainer(ENGLISH, [], place.chain.now_ms)
     return [explainer.visit(line, log.released.of_line(line), None)["what"] for line in log.lines[1:]]
 

@@ -26,7 +26,7 @@ async def test_after_a_crash_at_any_step_the_log_proves_every_record_that_was_sh
             async with opened(setup) as restarted:
                 await restarted.details.send()
                 await restarted.lease_closer.close_all()
-            leases = check_leases(place.log(name), await place.running.directory.office.details(patient.did))
+            leases = check_leases(place.log(name), await place.running.directory.custodian.details(patient.did))
             assert len(place.log(name)) == 2 * len(leases) and all(one.proof == "proven" for one in leases), step
             assert shown <= {record for lease in leases for one in lease.answers for record in one.records}, step
             counts.add((len(leases), len(shown)))

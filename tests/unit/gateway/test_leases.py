@@ -57,7 +57,7 @@ async def closed(place: Place, name: str = "ann") -> list[CheckedLease]:
     place.chain.now_ms += LEASE_MS + GRACE_MS
     await place.running.lease_closer.close_ended()
     await place.running.details.send()
-    return check_leases(place.log(name), await place.running.directory.office.details(place.people[name].did))
+    return check_leases(place.log(name), await place.running.directory.custodian.details(place.people[name].did))
 
 
 async def test_a_chart_opening_is_one_transaction_and_its_close_proves_every_record(place: Place) -> None:
@@ -200,7 +200,7 @@ async def test_a_new_consent_counts_at_once_and_its_card_within_a_second(place: 
     place.submit(ann, grant)
     await until(lambda: open_leases(place)[0].version)
     assert ids(await place.get(SEARCH)) == ["pulse"]
-    await place.running.directory.office.keep_card(card)
+    await place.running.directory.custodian.keep_card(card)
     frozen_time.now_s += 1
     assert ids(await place.get(SEARCH)) == ["pulse", "viral-load"]
 

@@ -9,7 +9,7 @@ import pytest
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.subsets import subset
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 
 RECORDS: list[dict[str, Any]] = [
     {
@@ -72,7 +72,7 @@ def test_a_search_finds_these_records_in_this_order(query: str, expected: str) -
 
 @pytest.mark.parametrize("query", ["date=yesterday", "date=ap2013", "code:below=1", "value-quantity=5", "_sort=x"])
 def test_what_cannot_be_evaluated_is_refused_without_any_record(query: str) -> None:
-    with pytest.raises(Ended, match="400"):
+    with pytest.raises(RequestError, match="400"):
         LocalSearch.of("Observation", parse_qsl(query))
 
 

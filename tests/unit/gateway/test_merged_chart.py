@@ -9,7 +9,7 @@ import pytest
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.gateway.federation import exchange
 from p2pledger.gateway.federation.wire import PATH
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Bytes16
 from tests.unit.gateway.place import Place, observation
@@ -70,7 +70,7 @@ def cut_off(monkeypatch: pytest.MonkeyPatch, status: int | None = None) -> None:
 
     async def posted(http: Any, url: str, headers: Any, data: bytes, failure: Any) -> tuple[int, bytes]:
         if status is None:
-            raise Ended(failure)
+            raise RequestError(failure)
         return await post(http, url, headers, data, failure) if url.endswith(PATH) else (status, b"")
 
     monkeypatch.setattr(exchange, "post", posted)

@@ -15,7 +15,7 @@ from tests.unit.gateway.test_overlay import HIV
 
 async def works_elsewhere(place: Place) -> None:
     ledger = place.running.ledger
-    she = StaffKeys.load(place.folder / STAFF, place.home.card.organisation).persona(place.issuer.url, "dr-weber")
+    she = StaffKeys.load(place.folder / STAFF, place.home.card.organisation).of(place.issuer.url, "dr-weber")
     for nonce in (NONCE_WINDOW, 2 * NONCE_WINDOW):  # whatever she signs there uses its number
         elsewhere = sign(place.chain.chain, she.signing, nonce, ledger.expiry(), [revoke_consent(bytes(16))])
         await ledger.send_all([elsewhere])
@@ -32,7 +32,7 @@ async def test_numbers_that_another_gateway_has_left_behind_are_skipped(place: P
     await works_elsewhere(place)
     running.decisions.is_degraded = is_degraded
     assert ids(await place.get("Observation?patient=ann")) == ["pulse"]
-    await send_once(running.directory.office, ledger, running.journal)
+    await send_once(running.directory.custodian, ledger, running.journal)
     assert (len(place.log("ann")), len(running.journal)) == (2, 0)
 
 
@@ -45,6 +45,6 @@ async def test_a_denial_with_such_a_number_is_signed_again(place: Place) -> None
     await works_elsewhere(place)
     assert (await place.get("Observation/virus")).status_code == 404
     for logged in ([Code.OK], [Code.OK, Code.E_NO_CONSENT]):
-        await send_once(running.directory.office, running.ledger, running.journal, decisions=running.decisions)
+        await send_once(running.directory.custodian, running.ledger, running.journal, decisions=running.decisions)
         assert [line.decision for line in place.log("ann")] == logged
     assert len(running.journal) == 0

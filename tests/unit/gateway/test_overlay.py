@@ -75,7 +75,7 @@ async def test_who_asks_for_a_hidden_record_stands_in_the_log_soon_after(place: 
     place.consent("ann")
     found = [await place.get(f"Observation/{name}") for name in ("virus", "load", "pulse")]
     assert ([one.status_code for one in found], len(place.running.journal)) == ([404, 404, 200], 1)
-    await send_once(place.running.directory.office, place.running.ledger, place.running.journal)
+    await send_once(place.running.directory.custodian, place.running.ledger, place.running.journal)
     lines = [(line.decision, len(line.labels) > 0) for line in place.log("ann")]
     assert lines == [(Code.OK, False), (Code.E_NO_CONSENT, True)]
 
@@ -185,7 +185,7 @@ async def test_without_a_quorum_staff_goes_on_and_the_log_has_it_later(place: Pl
     assert (ids(answer), "later" in answer.headers["warning"]) == (["pulse"], True)
     assert (len(place.log("ann")), len(place.running.journal)) == (1, 1)
     place.node.is_stuck = False
-    assert await send_once(place.running.directory.office, place.running.ledger, place.running.journal)
+    assert await send_once(place.running.directory.custodian, place.running.ledger, place.running.journal)
     assert ([line.decision for line in place.log("ann")], len(place.running.journal)) == ([0, 0], 0)
 
 
@@ -202,13 +202,13 @@ async def test_who_first_signs_in_without_a_quorum_goes_on_as_well(
     assert (ids(answer), "later" in answer.headers["warning"]) == (["pulse"], True)
     place.node.is_stuck = False
     journal, ledger, house = place.running.journal, place.running.ledger, place.organisation
-    await send_once(place.running.directory.office, ledger, journal)
+    await send_once(place.running.directory.custodian, ledger, journal)
     assert (len(journal), place.log("ann")) == (1, [])
     office = ledger.as_account(house.account)
     directory = staff.Staff(lambda: office, lambda: house, place.tables, place.folder / "staff.csv")
     await directory.remember_waiting()
     await directory.submit_deferred()
-    await send_once(place.running.directory.office, ledger, journal)
+    await send_once(place.running.directory.custodian, ledger, journal)
     assert ([line.decision for line in place.log("ann")], len(journal), journal.contradicted) == ([0], 0, 0)
 
 
@@ -221,5 +221,5 @@ async def test_what_the_chain_denies_afterwards_is_kept_for_the_privacy_officer(
     assert ids(await place.get("Observation?patient=ann")) == ["pulse"]
     place.revoke("ann", card)
     place.node.is_stuck = False
-    await send_once(place.running.directory.office, place.running.ledger, place.running.journal)
+    await send_once(place.running.directory.custodian, place.running.ledger, place.running.journal)
     assert (len(place.running.journal), place.running.journal.contradicted) == (0, 1)

@@ -50,7 +50,7 @@ async def consent_if(place: Place, source: str, *settings: int, months: tuple[in
         ann, ann.organisation, (), ["TREAT"], *period, kind="organisation", scope=Scope(labels=(), months=months)
     )
     place.submit(ann, ConsentGrantIf(terms, Condition("chosen", settings)))
-    await place.running.directory.office.keep_card(card)
+    await place.running.directory.custodian.keep_card(card)
 
 
 async def statuses(place: Place) -> list[int]:
@@ -66,7 +66,7 @@ async def test_a_condition_holds_while_the_quorum_is_lost(place: Place) -> None:
     place.chain.now_ms += HOUR_MS
     assert await statuses(place) == [403, 404] and place.running.journal.shown == 2
     place.node.is_stuck = False
-    await send_once(place.running.directory.office, place.running.ledger, place.running.journal)
+    await send_once(place.running.directory.custodian, place.running.ledger, place.running.journal)
     assert [one.reason for one in place.log("ann")[-1].policies] == ["the time is up"]
 
 
@@ -149,7 +149,7 @@ async def test_a_narrow_consent_whose_condition_fails_gives_a_refusal_and_not_an
 
 
 async def test_an_older_gateway_gets_no_consents_and_a_current_one_tries_the_next(place: Place) -> None:
-    office, old_request = place.running.directory.office, DescribeChart(place.people["ann"].did)
+    office, old_request = place.running.directory.custodian, DescribeChart(place.people["ann"].did)
     await office.links.ask(office.address, old_request, ChartReply)
     await consent_if(place, NEVER)
     with pytest.raises(Rejected, match="upgrade") as refused:

@@ -10,7 +10,7 @@ import pytest
 from p2pledger.gateway.r4 import ELSEWHERE, OVERLAY, VAULT, Interface
 from p2pledger.gateway.requests import parse
 from p2pledger.gateway.search import page_orders
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.test_overlay import HIV, shown
 from tests.unit.gateway.test_overlay_write import ANN, send
@@ -67,12 +67,12 @@ async def next_page(place: Place, answer: httpx2.Response) -> httpx2.Response:
     ],
 )
 def test_a_search_that_cannot_be_honoured_is_refused(interface: Interface, query: str) -> None:
-    with pytest.raises(Ended, match="400"):
+    with pytest.raises(RequestError, match="400"):
         parse(interface, "Observation", parse_qsl(query), is_strict=True)
 
 
 def test_the_directory_cannot_include_patients_records() -> None:
-    with pytest.raises(Ended, match="400"):
+    with pytest.raises(RequestError, match="400"):
         parse(OVERLAY, "Practitioner", [("_revinclude", "Observation:performer")], is_strict=False)
 
 

@@ -71,8 +71,8 @@ async def test_an_insurers_clerk_is_given_bills_alone_whatever_the_consent_opens
         Reader(clerk.did, clerk.organisation, ("claims",), (), may_break_glass=False),
         chain.now_ms + DAY_MS,
     )
-    remit = RoleLimitTable().remit("clerk", reader.roles, chain.now_ms)
-    asker = Requester(clerk, reader, remit.purposes[0], until_ms, remit=remit)
+    remit = RoleLimitTable().for_reader("clerk", reader.roles, chain.now_ms)
+    asker = Requester(clerk, reader, remit.purposes[0], until_ms, role_limits=remit)
     async with house.open(PARTNER) as office, house.ward.reader(house.ward.holders(), account=PARTNER) as ledger:
         ledgers = Ledgers(ledger)
         sessions = VaultSessions(

@@ -12,7 +12,7 @@ from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.upstream import charts as overlay_records
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream
 from p2pledger.health.consent.contracts import PolicyException
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.consents import grant_consent
 from tests.unit.gateway.place import HOUR_MS, Place, ids, observation
@@ -35,7 +35,7 @@ def test_every_type_without_a_class_has_been_considered() -> None:
 @pytest.mark.parametrize(("kind", "field"), [("class", "classes"), ("compartment", "compartments")])
 async def test_a_consent_that_excludes_billing_hides_an_invoice(place: Place, kind: Any, field: str) -> None:
     ann, now_ms = place.patient("ann", INVOICE, FLAG), place.chain.now_ms
-    billing: dict[str, Any] = {field: await place.running.directory.office.handles(ann.did, [(kind, "billing")])}
+    billing: dict[str, Any] = {field: await place.running.directory.custodian.handles(ann.did, [(kind, "billing")])}
     grant, _ = grant_consent(ann, ann.did, (), ("TREAT",), now_ms - 1000, now_ms + HOUR_MS)
     place.submit(ann, replace(grant, actor_commits=(), exceptions=(PolicyException(**billing),)))
     assert ids(await place.get("Patient/ann/$everything?_type=Flag,Invoice")) == ["falls"]
@@ -125,7 +125,7 @@ async def test_a_binary_stays_hidden_if_the_server_refuses_one_of_its_documents(
 
     async def refusing(upstream: Upstream, *path: str) -> Any:
         if path[-1] == "secret":
-            raise Ended(fault)
+            raise RequestError(fault)
         return await read(upstream, *path)
 
     monkeypatch.setattr(Upstream, "read", refusing)

@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.settings import TokensSection
 from p2pledger.http.auth.tokens import Bearer, Provider
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from tests.unit.gateway.place import Place, observation
 
 ISSUER, BASE, NOW_S = "https://login.city.example/adfs", "https://fhir.city.example/r4", 1_800_000_000
@@ -46,7 +46,7 @@ class Login:
 async def test_the_subject_can_be_a_personnel_number() -> None:
     login = Login("employee_id")
     assert (await login.caller(employee_id=4711)).subject == "4711"
-    with pytest.raises(Ended):
+    with pytest.raises(RequestError):
         await login.caller(employee_id=True)
 
 
@@ -94,7 +94,7 @@ async def test_keys_that_are_not_understood_are_skipped() -> None:
 async def test_an_encryption_key_verifies_nothing() -> None:
     login = Login()
     login.keys[1]["use"] = "enc"
-    with pytest.raises(Ended, match="401"):
+    with pytest.raises(RequestError, match="401"):
         await login.caller()
 
 
@@ -124,7 +124,7 @@ async def test_a_patient_of_our_own_server_is_recognised(user: str) -> None:
     ],
 )
 async def test_each_refusal_has_its_reason(header: dict[str, Any], claims: dict[str, Any], reason: str) -> None:
-    with pytest.raises(Ended, match="401") as refused:
+    with pytest.raises(RequestError, match="401") as refused:
         await Login().caller(header, **claims)
     assert reason in refused.value.reason
 
@@ -165,5 +165,5 @@ async def test_an_accepted_token_is_remembered_only_while_it_is_valid(change: st
     if change != "expiry":
         login.keys.pop()
     for refused in [other, token] if change == "unknown key" else [token]:
-        with pytest.raises(Ended):
+        with pytest.raises(RequestError):
             await provider.caller(refused)

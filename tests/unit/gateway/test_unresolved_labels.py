@@ -44,7 +44,7 @@ def chart() -> Iterator[dict[str, Any]]:
 
 
 async def label_handles(place: Place, *labels: str) -> tuple[bytes, ...]:
-    return await place.running.directory.office.handles(place.people["ann"].did, [("label", one) for one in labels])
+    return await place.running.directory.custodian.handles(place.people["ann"].did, [("label", one) for one in labels])
 
 
 @pytest.mark.parametrize("excluded", ["all", "all but PSY", "HIV", "nothing"])
@@ -120,6 +120,6 @@ async def test_allergies_cost_the_same_requests_with_ten_observations_and_with_a
 async def test_a_failed_lookup_does_not_reveal_a_record_that_its_class_hides(place: Place) -> None:
     ann = place.patient("ann", order("scan", "broken"))
     place.consent(
-        "ann", scope=Scope(classes=await place.running.directory.office.handles(ann.did, [("class", "allergy")]))
+        "ann", scope=Scope(classes=await place.running.directory.custodian.handles(ann.did, [("class", "allergy")]))
     )
     assert ids(await place.get(ORDERS)) == []

@@ -7,7 +7,7 @@ import httpx2
 import pytest
 
 from p2pledger.gateway.upstream.client import Upstream
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 
 BASE = "http://fhir.internal/r4"
 
@@ -32,7 +32,7 @@ def flag(name: str) -> dict[str, Any]:
 )
 async def test_a_status_keeps_its_meaning_but_not_its_text(status: int, expected: tuple[int, int | None]) -> None:
     server = upstream(lambda _: httpx2.Response(status, text="Ann has HIV", headers={"Retry-After": "55"}))
-    with pytest.raises(Ended) as caught:
+    with pytest.raises(RequestError) as caught:
         await server.records_of(["Flag"], "ann")
     assert (caught.value.fault.status, caught.value.fault.retry_s) == expected
     assert b"HIV" not in caught.value.fault.body
@@ -42,7 +42,7 @@ async def test_a_status_keeps_its_meaning_but_not_its_text(status: int, expected
 async def test_a_lost_second_page_is_an_error_and_not_an_empty_result(status: int) -> None:
     first = page(flag("a"), following=f"{BASE}?page=2")
     server = upstream(lambda request: httpx2.Response(status) if "page" in request.url.params else first)
-    with pytest.raises(Ended, match="502"):
+    with pytest.raises(RequestError, match="502"):
         await server.records_of(["Flag", "Task"], "ann")
 
 
@@ -71,7 +71,7 @@ async def test_redirects_are_followed_only_within_the_server() -> None:
 
     assert (await upstream(answer).read("Flag", "old")).resource["id"] == "new"
     for name in ("away", "loop"):
-        with pytest.raises(Ended, match="502"):
+        with pytest.raises(RequestError, match="502"):
             await upstream(answer).read("Flag", name)
 
 

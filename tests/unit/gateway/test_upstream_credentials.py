@@ -18,7 +18,7 @@ from trio.testing import MockClock
 
 from p2pledger.gateway.config import checked
 from p2pledger.gateway.upstream.credentials import upstream_auth
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import ConfigError
 
 BASE, TOKEN_URL, NOW_S = "https://ehr.example/fhir", "https://login.example/token", 1_800_000_000
@@ -147,7 +147,7 @@ async def test_the_old_token_bridges_a_failure_while_it_lasts(servers: Servers, 
     mock_clock.jump(590)
     assert (await status(http), await status(http), len(servers.token_requests)) == (200, 200, 2)
     mock_clock.jump(10)
-    with pytest.raises(Ended, match="502") as failed:
+    with pytest.raises(RequestError, match="502") as failed:
         await status(http)
     assert failed.value.reason == "the token endpoint answered with status 401 (invalid_client); check overlay.oauth"
     servers.failure = None

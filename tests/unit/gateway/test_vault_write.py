@@ -11,7 +11,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.r4 import VAULT
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from tests.unit.gateway.vaults import VaultPlace, finding, vault_place
 from tests.unit.health.world import PID
 
@@ -85,7 +85,7 @@ async def test_of_a_transaction_with_one_wrong_record_nothing_is_kept(
     place: VaultPlace, data: bytes, scope: str, status: int
 ) -> None:
     before = stored(place)
-    with pytest.raises(Ended) as ended:
+    with pytest.raises(RequestError) as ended:
         await place.writing.transact(asked(place, scope), data)
     assert (ended.value.fault.status, stored(place)) == (status, before)
 

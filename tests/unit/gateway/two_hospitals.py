@@ -55,7 +55,7 @@ async def lakeside(city: Place, **remote: Any) -> AsyncIterator[Place]:
         other = RemoteGateway("city", city.home.card.organisation, city.url, "", "City", True, (NATIONAL,))
         houses = [replace(other, **remote)]
         config = checked(settings, "test")
-        setup = GatewaySetup(folder, config, home.founding, home.card, nodes, office, houses=houses, now_s=now_s)
+        setup = GatewaySetup(folder, config, home.founding, home.card, nodes, office, remotes=houses, now_s=now_s)
         async with opened(setup) as running:
             await served(nursery, public_app(setup, running), port)
             changed = {"behind": behind, "running": running, "url": url, "people": {}, "setup": setup}

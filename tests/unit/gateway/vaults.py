@@ -17,7 +17,7 @@ from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.issuer import Issuer
 from p2pledger.gateway.api.export import ExportHandler
-from p2pledger.gateway.api.middleware import Gate
+from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.api.pix import PixHandler
 from p2pledger.gateway.api.responses.bundles import Cursors, Writer
 from p2pledger.gateway.api.routes import Fhir
@@ -135,7 +135,7 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
         fhir = replace(
             fhir, beside=[*fhir.beside, SummaryHandler(directory, decisions, fhir=fhir, organisation="Berg")]
         )
-        await served(nursery, fhir.app("/r4", Gate(LimitsSection(request_s=120), CollectorRegistry())), port)
+        await served(nursery, fhir.app("/r4", Middleware(LimitsSection(request_s=120), CollectorRegistry())), port)
         yield VaultPlace(house, office, changes, issuer, http, base, details)
         details.close()
         nursery.cancel_scope.cancel()

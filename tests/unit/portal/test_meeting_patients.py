@@ -83,7 +83,7 @@ async def test_a_consent_and_a_block_follow_the_person_from_the_console_to_the_g
             patient = place.patient(name, observation(f"of-{name}"))
             grant, card = grant_consent(patient, weber, (), ("TREAT",), 0, 2**50, kind="group")
             place.submit(patient, grant)
-            await Cards(place.tables, consoles.routes.door.house.ledger).keep(card.dump())
+            await Cards(place.tables, consoles.routes.sessions.employer.ledger).keep(card.dump())
         place.submit(patient, ReaderBlock(bytes(16), patient.did, "patient", "person", laptop.did, 2**50))
         assert ids(await place.get("Observation?patient=ann")) == ["of-ann"]
         assert "of-bea" not in (await place.get("Observation?patient=bea")).text
@@ -91,7 +91,7 @@ async def test_a_consent_and_a_block_follow_the_person_from_the_console_to_the_g
 
 async def test_the_vault_keeps_only_true_notes_and_the_patients_own_keys(tmp_path: Path) -> None:
     async with consoles_in(tmp_path) as consoles:
-        place, ledger = consoles.place, consoles.routes.door.house.ledger
+        place, ledger = consoles.place, consoles.routes.sessions.employer.ledger
         old, new, custodian = place.patient("ann"), consoles.new_key(), place.organisation.custodian
         card, notes = place.consent("ann"), ReaderNotes(place.tables, ledger)
         note = ReaderNote(card.consent_id, card.actor, None)

@@ -44,7 +44,7 @@ class Api:
 
 @asynccontextmanager
 async def api_of(place: Place, *certificates: str) -> AsyncIterator[Api]:
-    ledger, vault = place.running.ledger.as_account(place.organisation.account), place.setup.office
+    ledger, vault = place.running.ledger.as_account(place.organisation.account), place.setup.custodian_address
     vaults = [vault, replace(vault, name="Impostor", node=place.homes[1].node)]
     async with NetworkApi(ledger, vaults, certificates, describe_proposals).running() as routes:
         http = httpx2.AsyncClient(

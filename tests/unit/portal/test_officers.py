@@ -57,7 +57,7 @@ class Hospital:
         return [row["reader"] for row in (await self.post("log", search=search)).json()["rows"]]
 
     async def at_vault(self, person: Persona, request: Any) -> Any:
-        async with open_vault(self.place.setup.office, person.signing, self.place.chain.chain) as vault:
+        async with open_vault(self.place.setup.custodian_address, person.signing, self.place.chain.chain) as vault:
             return await vault.ask(request, object)
 
     async def refusal(self, person: Persona, request: Any) -> Code:
@@ -74,14 +74,14 @@ class Hospital:
         await self.place.running.ledger.as_account(reader.signing).submit(request)
 
     async def publish_names(self) -> None:
-        await NamePublisher(self.consoles.routes.door.house, {}).publish()
+        await NamePublisher(self.consoles.routes.sessions.employer, {}).publish()
 
 
 @asynccontextmanager
 async def hospital_in(folder: Path) -> AsyncIterator[Hospital]:
     async with consoles_in(folder) as consoles:
         routes, place = consoles.routes, consoles.place
-        calls = OfficerCalls(routes.door.house, routes.devices, routes.papers.vault, place.home)
+        calls = OfficerCalls(routes.sessions.employer, routes.devices, routes.papers.vault, place.home)
         yield Hospital(consoles, place, calls, await consoles.approved("audit", "auditor"))
 
 
@@ -140,7 +140,7 @@ async def test_the_log_has_the_own_patients_and_staff_and_nobody_else(
         )
         await hospital.publish_names()
         service = PrivacyRequests(
-            place.tables, hospital.consoles.routes.door.house.ledger, place.organisation.custodian
+            place.tables, hospital.consoles.routes.sessions.employer.ledger, place.organisation.custodian
         )
         (name,) = read_names(
             sign_names(lakeside.account, lakeside.organisation, place.chain.chain, [(theirs.did, "=Keller")])
@@ -214,7 +214,7 @@ async def test_pruned_blocks_are_admitted_and_a_search_by_patient_is_still_whole
 async def test_an_officer_deletes_exactly_the_records_that_are_not_kept(tmp_path: Path) -> None:
     async with hospital_in(tmp_path) as hospital:
         place, routes = hospital.place, hospital.consoles.routes
-        luigi, custodian, ledger = place.enrol("luigi"), place.organisation.custodian, routes.door.house.ledger()
+        luigi, custodian, ledger = place.enrol("luigi"), place.organisation.custodian, routes.sessions.employer.ledger()
         batch = prepare_bundle(bundle_of("Luigi"), IngestContext(custodian), luigi.patient)
         routes.papers.vault.put_batch(batch.operation.batch_id, batch.sealed_manifest, batch.objects)
         await ledger.submit(batch.operation)

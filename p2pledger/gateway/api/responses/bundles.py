@@ -12,7 +12,7 @@ from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.http.errors import Ended, Fault
+from p2pledger.http.errors import Fault, RequestError
 
 PAGE, PAGE_MAX = 50, 200
 CURSOR = "_page"
@@ -92,13 +92,13 @@ class Cursors:
         return urlsafe_b64encode(SecretBox(self.key).encrypt(msgspec.json.encode(cursor))).decode()
 
     def open(self, text: str, subject: str, now_s: float) -> PageCursor:
-        """Decrypt a cursor. Raises Ended if it has expired or belongs to another reader."""
+        """Decrypt a cursor. Raises RequestError if it has expired or belongs to another reader."""
         try:
             cursor = msgspec.json.decode(SecretBox(self.key).decrypt(urlsafe_b64decode(text)), type=PageCursor)
         except (CryptoError, ValueError, msgspec.DecodeError) as error:
-            raise Ended(_WRONG_PAGE) from error
+            raise RequestError(_WRONG_PAGE) from error
         if cursor.subject != subject or cursor.ends_s < now_s:
-            raise Ended(_WRONG_PAGE)
+            raise RequestError(_WRONG_PAGE)
         return cursor
 
 

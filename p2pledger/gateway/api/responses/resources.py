@@ -13,7 +13,7 @@ from p2pledger.gateway.api.responses.bundles import Writer
 from p2pledger.gateway.disclosure.query import Visible
 from p2pledger.gateway.errors import LATER, NO_FORMAT, NO_UPSTREAM
 from p2pledger.gateway.search.definitions import values_at
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 
 _VERSION = re.compile(r"[A-Za-z0-9.-]{1,64}")
 _MEDIA_TYPE = re.compile(r"[\w.+-]+/[\w.+-]+(?:;[ -~]*)?", re.ASCII)
@@ -45,11 +45,11 @@ def binary_reply(request: Request, shown: Visible, writer: Writer) -> HttpReply:
     if "json" in (named or "") or (named is None and "fhir+json" in accepted):
         return resource_reply(request, shown, writer.resource(binary))
     if named is not None or "fhir+xml" in accepted:
-        raise Ended(NO_FORMAT)
+        raise RequestError(NO_FORMAT)
     try:
         content = b64decode(binary.resource["data"])
     except (KeyError, TypeError, ValueError) as error:
-        raise Ended(NO_UPSTREAM) from error
+        raise RequestError(NO_UPSTREAM) from error
     stated, reply = str(binary.resource.get("contentType")), resource_reply(request, shown, content)
     media_type = stated if _MEDIA_TYPE.fullmatch(stated) else "application/octet-stream"
     return HttpReply(reply.body, {**reply.headers, **_NO_SCRIPTS, "Content-Type": media_type}, status=reply.status)

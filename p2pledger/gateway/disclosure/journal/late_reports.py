@@ -24,7 +24,7 @@ from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.wallet.keyring import Persona
@@ -37,7 +37,7 @@ def signed_ms(transaction: Transaction) -> int:
 
 @dataclass(frozen=True, slots=True)
 class LateReports:
-    """Signs for the staff of one gateway. All methods may raise Ended, and what the custodian service does."""
+    """Signs for the staff of one gateway. All methods may raise RequestError, and what the custodian service does."""
 
     directory: MemberDirectory
     staff_keys: StaffKeys
@@ -48,43 +48,43 @@ class LateReports:
 
     async def report(self, transaction: Transaction, operation: AccessRequest, *, is_shown: bool) -> None:
         """Journal a late report of an access whose records were shown. `is_shown` is passed to `Journal.keep`."""
-        asker = await self._reader(transaction.body.sender, operation)
-        if asker is None:  # The reader never reached the chain. The access details still say who it was.
-            asker = _requester(self.staff_keys.persona("", GATEWAY), operation)
+        requester = await self._reader(transaction.body.sender, operation)
+        if requester is None:  # The reader never reached the chain. The access details still say who it was.
+            requester = _requester(self.staff_keys.of("", GATEWAY), operation)
         request = Request(operation, frozenset(), is_shown, await self._statement(operation))
-        await self._keep(transaction, asker, request, outage_access_id(operation.access_id, signed_ms(transaction)))
+        await self._keep(transaction, requester, request, outage_access_id(operation.access_id, signed_ms(transaction)))
 
     async def repeat_denial(self, transaction: Transaction, operation: AccessRequest) -> None:
         """Journal a refused request again, unless nobody can sign in the reader's name."""
-        asker = await self._reader(transaction.body.sender, operation)
-        if asker is not None:
+        requester = await self._reader(transaction.body.sender, operation)
+        if requester is not None:
             request = Request(operation, frozenset(), False, await self._statement(operation))
-            await self._keep(transaction, asker, request, operation.access_id)
+            await self._keep(transaction, requester, request, operation.access_id)
 
-    async def _keep(self, replaced: Transaction, asker: Requester, request: Request, access_id: bytes) -> None:
+    async def _keep(self, replaced: Transaction, requester: Requester, request: Request, access_id: bytes) -> None:
         """Journal the request. It takes over an expired transaction's nonce, because the chain refuses a large gap."""
         ledger, body = self.directory.ledger, replaced.body
-        is_free = body.sender == asker.persona.account and body.expires_ms < ledger.time.now_ms()
-        request = with_access_id(request, access_id, asker, ledger.founding.chain)
-        await self.decisions.journal(asker, request, body.nonce if is_free else None)
+        is_free = body.sender == requester.keys.account and body.expires_ms < ledger.time.now_ms()
+        request = with_access_id(request, access_id, requester, ledger.founding.chain)
+        await self.decisions.journal(requester, request, body.nonce if is_free else None)
 
     async def _reader(self, account: AccountKey, operation: AccessRequest) -> Requester | None:
         """Return the original reader, registering them if the outage prevented it, or None if that is impossible."""
         named = self.journal.reader(account) or await self._registered_reader(account)
         if named is None:
             return None
-        reader, persona = await self._roles(named), self.staff_keys.persona(named.issuer, named.subject)
-        if reader is None and not await self._is_registered(persona):
+        reader, keys = await self._roles(named), self.staff_keys.of(named.issuer, named.subject)
+        if reader is None and not await self._is_registered(keys):
             return None
         may_cosign = operation.purpose == "BTG" and reader is not None and reader.may_break_glass
         return replace(
-            _requester(persona, operation), colleague=self.directory.colleague(named.subject) if may_cosign else None
+            _requester(keys, operation), colleague=self.directory.colleague(named.subject) if may_cosign else None
         )
 
     async def _registered_reader(self, account: AccountKey) -> JournalledReader | None:
         """Ask the vault service who has a key. The journals of release 0.2.0 do not say."""
-        subject = await self.directory.office.staff_subject(account)
-        if subject is None or self.staff_keys.persona(self.issuer, subject).account != account:
+        subject = await self.directory.custodian.staff_subject(account)
+        if subject is None or self.staff_keys.of(self.issuer, subject).account != account:
             return None
         named = JournalledReader(self.issuer, subject, is_service=False)
         await trio.to_thread.run_sync(self.journal.keep_reader, account, named)
@@ -95,14 +95,14 @@ class LateReports:
         caller = Bearer(named.issuer, named.subject, Scopes.parse(""), None, False, None, 0, named.is_service)
         try:
             return (await self.directory.member(caller)).reader
-        except Ended as ended:
-            if ended.fault is not NOT_ENROLLED:
+        except RequestError as failure:
+            if failure.fault is not NOT_ENROLLED:
                 raise
             return None
 
-    async def _is_registered(self, persona: Persona) -> bool:
+    async def _is_registered(self, keys: Persona) -> bool:
         try:
-            await self.directory.office.reader(persona.account)
+            await self.directory.custodian.reader(keys.account)
         except Rejected as error:
             return error.code is not Code.E_UNKNOWN_ACTOR
         return True
@@ -111,10 +111,10 @@ class LateReports:
         """Return the written reason of an emergency access, which the custodian service kept when it cosigned."""
         if operation.reason_commit is None:
             return None
-        kept = map(AccessStatement.load, await self.directory.office.slips(operation.pid))
+        kept = map(AccessStatement.load, await self.directory.custodian.slips(operation.pid))
         return next((one for one in kept if stem_of(one.access_id) == stem_of(operation.access_id)), None)
 
 
-def _requester(persona: Persona, operation: AccessRequest) -> Requester:
-    reader = Reader(persona.did, persona.organisation, (), (), may_break_glass=False)
-    return Requester(persona, reader, operation.purpose, operation.not_after_ms)
+def _requester(keys: Persona, operation: AccessRequest) -> Requester:
+    reader = Reader(keys.did, keys.organisation, (), (), may_break_glass=False)
+    return Requester(keys, reader, operation.purpose, operation.not_after_ms)

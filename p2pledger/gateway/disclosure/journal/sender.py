@@ -16,7 +16,7 @@ from p2pledger.gateway.disclosure.journal.store import Journal
 from p2pledger.gateway.sources.access_log import proven_log
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.registry import decode_operations
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.wallet.consents import decision_of
@@ -31,7 +31,7 @@ _log = structlog.get_logger()
 
 
 async def send_always(
-    office: CustodianClient,
+    custodian: CustodianClient,
     ledger: LedgerClient,
     journal: Journal,
     decisions: Decisions,
@@ -44,13 +44,13 @@ async def send_always(
         if not decisions.is_degraded and not len(journal):
             continue
         try:
-            decisions.is_degraded = not await send_once(office, ledger, journal, known, decisions, reports)
-        except (P2PLedgerError, Ended):
+            decisions.is_degraded = not await send_once(custodian, ledger, journal, known, decisions, reports)
+        except (P2PLedgerError, RequestError):
             _log.warning("journal_not_sent", waiting=journal.shown, exc_info=True)
 
 
 async def send_once(
-    office: CustodianClient,
+    custodian: CustodianClient,
     ledger: LedgerClient,
     journal: Journal,
     known: set[AccountKey] | None = None,
@@ -63,14 +63,14 @@ async def send_once(
     gone, and `reports` the accesses that the log would otherwise lack.
     """
     everything, now_ms = await trio.to_thread.run_sync(journal.waiting), ledger.time.now_ms()
-    everything = await _of_enrolled(office, everything, set() if decisions is None else decisions.sendable)
+    everything = await _of_enrolled(custodian, everything, set() if decisions is None else decisions.sendable)
     old = [one for one in everything if one.body.expires_ms < now_ms]
-    is_done = await _send(old, _Settlement(office, ledger, journal, reports), decisions)
+    is_done = await _send(old, _Settlement(custodian, ledger, journal, reports), decisions)
     if not all(map(journal.has, old)):  # Their replacements go first, or later nonces could be too far ahead.
         return is_done
     fresh = [one for one in everything if one.body.expires_ms >= now_ms]
-    fresh = await _entered(office, fresh, set() if known is None else known)
-    return await _send(fresh, _Settlement(office, ledger, journal, reports), decisions) and is_done
+    fresh = await _entered(custodian, fresh, set() if known is None else known)
+    return await _send(fresh, _Settlement(custodian, ledger, journal, reports), decisions) and is_done
 
 
 async def _send(waiting: Sequence[Transaction], settlement: "_Settlement", decisions: Decisions | None) -> bool:
@@ -94,7 +94,7 @@ async def _send(waiting: Sequence[Transaction], settlement: "_Settlement", decis
 
 
 async def _of_enrolled(
-    office: CustodianClient, waiting: Sequence[Transaction], sendable: set[bytes]
+    custodian: CustodianClient, waiting: Sequence[Transaction], sendable: set[bytes]
 ) -> list[Transaction]:
     """Leave out the accesses to patients whose enrolment has yet to reach the chain, which would refuse them.
 
@@ -103,18 +103,18 @@ async def _of_enrolled(
     sendable.intersection_update(one.id for one in waiting)
     unknown = {one.id: decode_operations(one.envelope.operations)[0] for one in waiting if one.id not in sendable}
     pids = {name: request.pid for name, request in unknown.items() if isinstance(request, AccessRequest)}
-    early = await office.waiting_patients([*{*pids.values()}])
+    early = await custodian.waiting_patients([*{*pids.values()}])
     return [one for one in waiting if pids.get(one.id) not in early]
 
 
 async def _entered(
-    office: CustodianClient, waiting: Sequence[Transaction], known: set[AccountKey]
+    custodian: CustodianClient, waiting: Sequence[Transaction], known: set[AccountKey]
 ) -> list[Transaction]:
     """Leave out the accesses of readers who signed in during the outage, until they are registered."""
     strangers = set[AccountKey]()
     for sender in {one.body.sender for one in waiting} - known:
         try:
-            await office.reader(sender)
+            await custodian.reader(sender)
         except Rejected as error:
             if error.code is Code.E_UNKNOWN_ACTOR:
                 strangers.add(sender)
@@ -127,7 +127,7 @@ async def _entered(
 class _Settlement:
     """Decides what becomes of each journalled access in one round."""
 
-    office: CustodianClient
+    custodian: CustodianClient
     ledger: LedgerClient
     journal: Journal
     reports: LateReports | None
@@ -165,7 +165,7 @@ class _Settlement:
         if not isinstance(outcome, Rejected | Unavailable) and outcome.code == Code.OK and outcome.executed.events:
             return decision_of(outcome.executed).is_allowed
         if operation.pid not in self._logs:  # It may have been executed earlier, without our hearing of it.
-            log = await proven_log(self.office, self.ledger, operation.pid)
+            log = await proven_log(self.custodian, self.ledger, operation.pid)
             self._logs[operation.pid] = {one.access_id: one.decision == Code.OK for one in (*log.lines, *log.newer)}
         return self._logs[operation.pid].get(operation.access_id)
 

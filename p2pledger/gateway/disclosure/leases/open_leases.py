@@ -26,7 +26,7 @@ from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Chart, Request
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.http.errors import Ended
+from p2pledger.http.errors import RequestError
 from p2pledger.network.lease_api import WATCHED_MAX
 from p2pledger.primitives.errors import StoreError
 from p2pledger.records.chart_index import ChartIndex
@@ -38,14 +38,14 @@ _Key = tuple[bytes, str, str]
 class Visit:
     """One request's look into one patient's chart."""
 
-    asker: Requester
+    requester: Requester
     patient: str
     """The patient's id on the upstream server."""
     trail: Trail
 
     @property
     def key(self) -> _Key:
-        return self.asker.persona.account, self.asker.purpose, self.patient
+        return self.requester.keys.account, self.requester.purpose, self.patient
 
 
 @dataclass(slots=True)
@@ -143,19 +143,19 @@ class Leases:
         for lease in self.of(visit):
             others = [place for place in left if not lease.covers(index.entries[place])]
             is_useful = len(others) < len(left) and lease.request.pid == index.pid
-            if is_useful and may_lease(chart, visit.asker, lease.request) and await self.confirm(visit, lease):
+            if is_useful and may_lease(chart, visit.requester, lease.request) and await self.confirm(visit, lease):
                 used.append(lease)
                 left = others
         return used, left
 
     async def _open_new(self, visit: Visit, chart: Chart, index: ChartIndex) -> list[Lease] | None:
         """Ask the chain for leases on these records. Return those that it has allowed, or None without a decision."""
-        if not self._is_connected or visit.asker.is_waiting or chart.is_waiting:
+        if not self._is_connected or visit.requester.is_waiting or chart.is_waiting:
             return None
         opening = self._opening[visit.key] = _Opening()
         try:
-            requests = await self._requests(visit.asker, chart, index)
-            opened = await self._decided(visit.asker, chart, requests) if requests else None
+            requests = await self._requests(visit.requester, chart, index)
+            opened = await self._decided(visit.requester, chart, requests) if requests else None
             if opened:
                 opening.is_allowed = True
                 self._add(visit, opened)
@@ -164,37 +164,37 @@ class Leases:
             del self._opening[visit.key]
             opening.decided.set()
 
-    async def _requests(self, asker: Requester, chart: Chart, index: ChartIndex) -> list[Request]:
+    async def _requests(self, requester: Requester, chart: Chart, index: ChartIndex) -> list[Request]:
         ledger = self.directory.ledger
         ends_ms = ledger.time.now_ms() + self.length_ms
-        if asker.caller is not None:
-            ends_ms = min(ends_ms, int(asker.caller.ends_s * 1000))
+        if requester.caller is not None:
+            ends_ms = min(ends_ms, int(requester.caller.ends_s * 1000))
         # The log should not suggest that a program which is limited to claims could see the whole chart.
-        classes = () if asker.remit.types else await self.directory.handles.classes(index.pid)
-        planned = plan_leases(chart, asker, index, classes)
-        requests = [signed_lease(one, asker, chart.chain, ledger.account, ends_ms) for one in planned]
+        classes = () if requester.role_limits.types else await self.directory.handles.classes(index.pid)
+        planned = plan_leases(chart, requester, index, classes)
+        requests = [signed_lease(one, requester, chart.chain, ledger.account, ends_ms) for one in planned]
         # A policy that limits the number of records refuses every lease, but may allow the single answer.
-        checks = await chart.check(asker, [one.operation for one in requests])
+        checks = await chart.check(requester, [one.operation for one in requests])
         return [] if any(one.code for one in checks) else requests
 
-    async def _decided(self, asker: Requester, chart: Chart, requests: Sequence[Request]) -> list[Lease] | None:
+    async def _decided(self, requester: Requester, chart: Chart, requests: Sequence[Request]) -> list[Lease] | None:
         assert self.own is not None
         try:  # On disk first: after a crash, every lease that the chain has must still be closed.
             await self.details.with_chains(partial(_begin, requests))
         except StoreError as error:
-            raise Ended(NOT_RECORDED, str(error)) from error
+            raise RequestError(NOT_RECORDED, str(error)) from error
         asked_s = trio.current_time()
         try:
-            outcome = await self.decisions.on(asker, requests, may_wait=False)
-        except Ended as ended:
-            if ended.fault is NO_LEDGER:
+            outcome = await self.decisions.on(requester, requests, may_wait=False)
+        except RequestError as failure:
+            if failure.fault is NO_LEDGER:
                 return None
             raise
         self.pace.took(trio.current_time() - asked_s)
-        ledger = self.ledgers.of(asker.persona.signing)
+        ledger = self.ledgers.of(requester.keys.signing)
         allowed = [one.operation for one in requests if one.operation.access_id in outcome.access_ids]
         return [
-            Lease(one, ledger, self.own, self.settings.trust_s, asked_s, chart, chart.case_of(asker, one))
+            Lease(one, ledger, self.own, self.settings.trust_s, asked_s, chart, chart.case_of(requester, one))
             for one in allowed
         ]
 

@@ -21,39 +21,43 @@ ClassHandles = tuple[bytes, bytes]
 _COMPARTMENTS_MAX = 256
 
 
-def may_lease(chart: Chart, asker: Requester, request: AccessRequest) -> bool:
+def may_lease(chart: Chart, requester: Requester, request: AccessRequest) -> bool:
     """Return whether the chain should allow a request, and not by a consent that counts its uses."""
-    decision = chart.decide(asker, request)
+    decision = chart.decide(requester, request)
     is_counted = any(one.terms.max_uses and one.terms.consent_id == decision.consent_id for one in chart.consents)
     return decision.code is Code.OK and not is_counted
 
 
-def plan_leases(chart: Chart, asker: Requester, index: ChartIndex, classes: Sequence[ClassHandles]) -> list[Request]:
+def plan_leases(
+    chart: Chart, requester: Requester, index: ChartIndex, classes: Sequence[ClassHandles]
+) -> list[Request]:
     """Return unsigned requests for leases on all these records, or none if any needs a decision of its own."""
     requests = []
-    for trial in chart.trials(asker, index):
+    for trial in chart.trials(requester, index):
         request = replace(trial.operation, months=None, records=(), authors=(), encounters=())
-        if not may_lease(chart, asker, request):
+        if not may_lease(chart, requester, request):
             return []
         if not all(index.entries[place].labels for place in trial.places):
-            request = _widened(chart, asker, request, classes)
-        requests.append(Request(request, trial.places, is_foreseen=True))
+            request = _widened(chart, requester, request, classes)
+        requests.append(Request(request, trial.places, should_allow=True))
     return requests if sum(len(one.places) for one in requests) == len(index.entries) else []
 
 
-def _widened(chart: Chart, asker: Requester, request: AccessRequest, classes: Sequence[ClassHandles]) -> AccessRequest:
+def _widened(
+    chart: Chart, requester: Requester, request: AccessRequest, classes: Sequence[ClassHandles]
+) -> AccessRequest:
     for compartment, class_handle in classes:
         wider = replace(
             request,
             compartments=tuple(sorted({*request.compartments, compartment})),
             classes=tuple(sorted({*request.classes, class_handle})) if request.classes else (),
         )
-        if len(wider.compartments) <= _COMPARTMENTS_MAX and may_lease(chart, asker, wider):
+        if len(wider.compartments) <= _COMPARTMENTS_MAX and may_lease(chart, requester, wider):
             request = wider
     return request
 
 
-def signed_lease(planned: Request, asker: Requester, chain: ChainId, gateway: bytes, ends_ms: int) -> Request:
+def signed_lease(planned: Request, requester: Requester, chain: ChainId, gateway: bytes, ends_ms: int) -> Request:
     """Turn a planned request into a lease that the gateway with this account key will close."""
     access_id = LEASE + secrets.token_bytes(12)
     operation = replace(
@@ -61,7 +65,7 @@ def signed_lease(planned: Request, asker: Requester, chain: ChainId, gateway: by
         access_id=access_id,
         scope_commit=NO_SCOPE,
         reader_eph_x25519=gateway,
-        pop=sign_pop(asker.persona.signing, chain, gateway, access_id, NO_SCOPE),
+        pop=sign_pop(requester.keys.signing, chain, gateway, access_id, NO_SCOPE),
         not_after_ms=Millis(ends_ms),
     )
-    return Request(operation, planned.places, is_foreseen=True)
+    return Request(operation, planned.places, should_allow=True)
