@@ -15,6 +15,7 @@ from p2pledger.network.api import Question, Reply
 from p2pledger.network.dry_run_api import FORESEE_MAX, CheckPolicies, PoliciesReply, PolicyCheck
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Shape, decode, encode
+from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, ChainId, Millis, Nonce, Signature
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
@@ -27,6 +28,7 @@ from p2pledger.vault.custodian_wire import (
     AllowedReply,
     AskNode,
     CardsReply,
+    ChangedReply,
     ChartReply,
     CheckStaffList,
     CosignedReply,
@@ -48,6 +50,7 @@ from p2pledger.vault.custodian_wire import (
     KeepSlip,
     ListAllowed,
     ListCards,
+    ListChanged,
     ListIdentifiers,
     ListProposed,
     ListSlips,
@@ -101,7 +104,7 @@ _REPLY: Shape[Reply] = Shape(Reply)
 _FIRST = Nonce(1)
 _UPGRADE_S = 60.0
 """How long to avoid newer requests before testing whether an old custodian service has been upgraded."""
-R = TypeVar("R", bound=EnrolmentReply)
+R = TypeVar("R", bound=EnrolmentReply | ChangedReply)
 StaffKind = Literal["practitioner", "service"]
 """The kinds of staff: people, and programs that sign in on their own."""
 
@@ -181,8 +184,8 @@ class CustodianClient:
     address: VaultAddress
     organisation: bytes
     """The organisation that runs the service."""
-    _old_until_s: dict[VaultAddress, float] = field(default_factory=dict, kw_only=True, compare=False)
-    """For a service whose release has no enrolment: when to test that again."""
+    _old_until_s: dict[tuple[VaultAddress, bool], float] = field(default_factory=dict, kw_only=True, compare=False)
+    """For a service whose release lacks some requests: when to test that again."""
 
     async def allowed(self, reader: Persona, pid: bytes, purpose: Purpose) -> list[RequestableRecords]:
         """Return the groups of a chart's records that the reader would be allowed to read now.
@@ -192,6 +195,18 @@ class CustodianClient:
         question = ListAllowed(Bytes16(reader.organisation), Bytes16(pid), purpose)
         reply = await self.links.ask(self.address, question, AllowedReply, reader.signing)
         return [RequestableRecords.of(pid, self.organisation, part) for part in reply.parts]
+
+    async def changed(
+        self, reader: Persona, pid: bytes, purpose: Purpose, stamp: bytes
+    ) -> tuple[list[RequestableRecords] | None, bytes]:
+        """Return what `allowed` does, or None if the list with this stamp still holds, and the present stamp."""
+        question = ListChanged(ListAllowed(Bytes16(reader.organisation), Bytes16(pid), purpose), stamp)
+        reply = await self._ask_if_supported(question, ChangedReply, reader.signing)
+        if reply is None:
+            return await self.allowed(reader, pid, purpose), b""
+        if reply.allowed is None:
+            return None, reply.stamp
+        return [RequestableRecords.of(pid, self.organisation, part) for part in reply.allowed.parts], reply.stamp
 
     async def versions(
         self, reader: Persona, pid: bytes, purpose: Purpose, record: RecordRef
@@ -242,16 +257,19 @@ class CustodianClient:
             found.update(() if reply is None else reply.pids)
         return found
 
-    async def _ask_if_supported(self, question: EnrolmentRequest, kind: type[R]) -> R | None:
-        """Send a request that releases up to 0.2.0 do not know. Return None if the service runs one of those."""
-        if trio.current_time() < self._old_until_s.get(self.address, float("-inf")):
+    async def _ask_if_supported(
+        self, question: EnrolmentRequest | ListChanged, kind: type[R], reader: SigningKey | None = None
+    ) -> R | None:
+        """Send a request that older releases do not know. Return None if the service runs one of those."""
+        key = self.address, isinstance(question, ListChanged)  # Enrolment came with release 0.3.0, stamps later.
+        if trio.current_time() < self._old_until_s.get(key, float("-inf")):
             return None
         try:
-            return await self.links.ask(self.address, question, kind)
+            return await self.links.ask(self.address, question, kind, reader)
         except Rejected as error:
             if error.code is not Code.E_FORMAT:
                 raise
-            self._old_until_s[self.address] = trio.current_time() + _UPGRADE_S
+            self._old_until_s[key] = trio.current_time() + _UPGRADE_S
             return None
 
     async def propose(self, pid: bytes, patient: str, document: str, replaces: bytes | None = None) -> bytes:

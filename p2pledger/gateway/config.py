@@ -290,7 +290,9 @@ def checked(settings: dict[str, Any], source: str) -> GatewayConfig:
         _check_url("overlay.upstream", config.overlay.upstream, ("https", "http"))
         _check_credentials(config.overlay)
     elif config.mode == "overlay":
-        raise ConfigError("overlay.upstream is missing: set it to the base URL of your FHIR server")
+        raise ConfigError(
+            "overlay.upstream is missing: set it (--upstream) to the base URL of your FHIR server, or set mode to vault"
+        )
     _check_url("tokens.issuer", config.tokens.issuer, ("https",))
     for name, remote in config.houses.items():
         _check_url(f"houses.{name}.base", remote.base, ("https",))

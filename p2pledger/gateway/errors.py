@@ -3,8 +3,6 @@
 from p2pledger.http.errors import BUSY, Fault, RequestError
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, ProofError, Refused, Rejected, Unavailable
 
-LATER = {"Warning": '199 - "The ledger cannot decide just now; this access is logged later"'}
-"""The header of answers that leave before the chain has decided."""
 NOT_FOUND = Fault(404, "not-found", "There is no such resource, or you may not see it.")
 DENIED = Fault(403, "forbidden", "No consent allows you to see anything of this patient for this purpose.")
 NOT_ENROLLED = Fault(

@@ -25,10 +25,7 @@ cors_origins = ["*"]           # or only the origins of your browser application
 issuer = {issuer}
 audience = {base}
 
-[overlay]
-upstream = {upstream}
-
-[ledger]
+{overlay}[ledger]
 nodes = [{node}]               # add other members' nodes, for when our own is down
 office = {office}
 """
@@ -39,7 +36,8 @@ class Addresses:
     """The addresses of a gateway and of the services that it uses."""
 
     base: str
-    upstream: str
+    upstream: str | None
+    """None in vault mode."""
     issuer: str
     node: str
     office: str
@@ -54,7 +52,9 @@ def create(
     is written, and InvalidInput if the folder already holds a gateway.
     """
     names = ("base", "upstream", "issuer", "node", "office")
-    text = _TEXT.format(**{name: json.dumps(getattr(where, name), ensure_ascii=False) for name in names})
+    values = {name: json.dumps(getattr(where, name), ensure_ascii=False) for name in names}
+    overlay = "" if where.upstream is None else f"[overlay]\nupstream = {values['upstream']}\n\n"
+    text = _TEXT.format(overlay=overlay, **values)
     for name, value in (settings or {}).items():
         text = _with_setting(text, name.split("."), parse_value(value))
     checked(read_toml(text.encode(), "options"), "options")

@@ -126,7 +126,9 @@ async def check_gateway(setup: GatewaySetup) -> dict[str, str]:
             )
         found = await findings(running, others)
         if running.upstream is not None and setup.config.mode == "overlay":
-            read = partial(_read_chart, running.upstream, running.fhir.interface.chart_types, running.test_patient)
+            read = partial(
+                _read_chart, running.upstream, running.fhir.reads.interface.chart_types, running.test_patient
+            )
             found["a whole chart (overlay.test_patient)"] = await _finding(read, _CHART_S)
         return found
 

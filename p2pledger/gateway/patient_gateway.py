@@ -25,22 +25,25 @@ from p2pledger.client.links import Node
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.api.export import ExportHandler
 from p2pledger.gateway.api.middleware import Middleware
-from p2pledger.gateway.api.responses.bundles import Cursors, Writer
 from p2pledger.gateway.api.routes import Fhir
-from p2pledger.gateway.api.write import ReadOnly
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.journal.store import Journal
 from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.errors import DENIED, NOT_FOUND
+from p2pledger.gateway.operations.consents import ConsentHandler
+from p2pledger.gateway.operations.cursors import Cursors
 from p2pledger.gateway.operations.export_files import ExportFolder
 from p2pledger.gateway.operations.export_jobs import Exports
+from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.people.member_directory import Practitioner, deciding
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Colleague
 from p2pledger.gateway.r4 import VAULT
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReading
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
+from p2pledger.gateway.urls import BaseUrls
+from p2pledger.gateway.writes.stored import ReadOnly
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
@@ -171,24 +174,19 @@ async def _at(own: OwnGateway, holder: OwnCustodian, base: str, task_status: tri
         directory = WalletDirectory(custodian, ledger, keys, await _name_of(custodian, keys))
         ledgers, folder = Ledgers(ledger), own.folder / keys.organisation.hex()
         sessions = VaultSessions(founding.chain, ledgers, Decisions(ledgers, Journal(folder), None))
-        records, writer = (
+        records, urls = (
             VaultReading([VaultCustodian(custodian, holder.name, "")], directory, sessions),
-            Writer(base, None),
+            BaseUrls(base, None),
         )
-        exports = Exports(ExportFolder(folder / "exports", own.now_s), records, writer, nursery, own.now_s)
-        interface = VAULT.for_patients()
+        exports = Exports(ExportFolder(folder / "exports", own.now_s), records, nursery, own.now_s)
+        interface, cursors = VAULT.for_patients(), Cursors(blake2b(own.token.encode(), digest_size=32).digest())
         fhir = Fhir(
-            base=base,
-            interface=interface,
+            reads=Reads(interface, directory, records, urls, cursors, ReadOnly()),
             provider=OwnToken(own.token, directory.patient, own.now_s),
-            directory=directory,
-            records=records,
-            changes=ReadOnly(),
-            writer=writer,
-            cursors=Cursors(blake2b(own.token.encode(), digest_size=32).digest()),
+            consents=ConsentHandler(directory),
             started=datetime.now(UTC).isoformat(timespec="seconds"),
             now_s=own.now_s,
-            beside=[ExportHandler(exports, interface, writer)],
+            beside=[ExportHandler(exports, interface, urls)],
         )
         task_status.started(Mount(holder.path, fhir.app("", Middleware(LimitsSection(), CollectorRegistry()))))
         await trio.sleep_forever()

@@ -8,10 +8,10 @@ import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from p2pledger.gateway.api.responses.bundles import PAGE, PAGE_MAX
 from p2pledger.gateway.errors import NEEDS_PATIENT, NO_METHOD, NOT_FOUND
 from p2pledger.gateway.r4 import Interaction, Interface
 from p2pledger.gateway.search.definitions import PARAMETERS
+from p2pledger.gateway.search.paging import PAGE, PAGE_MAX
 from p2pledger.gateway.search.subsets import subset_in
 from p2pledger.http.errors import Fault, RequestError
 

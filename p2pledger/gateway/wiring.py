@@ -22,15 +22,15 @@ from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.gateway.api.export import ExportHandler
-from p2pledger.gateway.api.pix import PixHandler
-from p2pledger.gateway.api.responses.bundles import Cursors, Writer
+from p2pledger.gateway.api.handlers import Routed
+from p2pledger.gateway.api.members import MemberRoutes
+from p2pledger.gateway.api.patient_operations import PatientOperations
 from p2pledger.gateway.api.routes import Elsewhere, Fhir
 from p2pledger.gateway.api.subscription import SubscriptionHandler
-from p2pledger.gateway.api.summary import SummaryHandler
-from p2pledger.gateway.api.write import Routed
 from p2pledger.gateway.config import OWN_VAULT, GatewayConfig
+from p2pledger.gateway.disclosure.authoriser import Authoriser
 from p2pledger.gateway.disclosure.coalescing import SharedAccesses
-from p2pledger.gateway.disclosure.decisions import SIGNED_FOR_S, Decisions
+from p2pledger.gateway.disclosure.decisions import DENIAL_EVERY_MS, SIGNED_FOR_S, Decisions
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.journal.store import Journal
 from p2pledger.gateway.disclosure.leases.closer import LeaseCloser
@@ -38,37 +38,40 @@ from p2pledger.gateway.disclosure.leases.keeper import LeaseKeeper
 from p2pledger.gateway.disclosure.leases.lookups import LeaseLookups
 from p2pledger.gateway.disclosure.leases.open_leases import Leases
 from p2pledger.gateway.disclosure.ledgers import Ledgers
-from p2pledger.gateway.disclosure.query import RecordReading
-from p2pledger.gateway.disclosure.recent import DENIAL_EVERY_MS
 from p2pledger.gateway.federation.aliases import Aliases
-from p2pledger.gateway.federation.disclosures import Disclosures
-from p2pledger.gateway.federation.discovery import DiscoveryHandler
+from p2pledger.gateway.federation.discovery import PatientFinder
 from p2pledger.gateway.federation.guests import Guests
 from p2pledger.gateway.folder import LABELS, STAFF
 from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.labels.lookup import Labeller
+from p2pledger.gateway.operations.consents import ConsentHandler
+from p2pledger.gateway.operations.cursors import Cursors
+from p2pledger.gateway.operations.emergency_summary import EmergencySummaries
 from p2pledger.gateway.operations.export_files import Bounds, ExportFolder
 from p2pledger.gateway.operations.export_jobs import Exports
-from p2pledger.gateway.operations.member_requests import FederationHandler
+from p2pledger.gateway.operations.member_requests import MemberRequests
+from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.operations.subscription_sender import SubscriptionSender
 from p2pledger.gateway.operations.subscription_store import SubscriptionFolder, allowed_by
+from p2pledger.gateway.operations.subscriptions import Subscriptions
 from p2pledger.gateway.people.cached_directory import CachingCustodianClient
 from p2pledger.gateway.people.enrolment import UpstreamPatients
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.people.role_limits import RoleLimitTable
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.r4 import ELSEWHERE, OVERLAY, VAULT
-from p2pledger.gateway.sources.chart_changes import ChartChanges
 from p2pledger.gateway.sources.failover import Failover, FailoverLinks
 from p2pledger.gateway.sources.merged import MergedReading
 from p2pledger.gateway.sources.merged_source import ChartSource
 from p2pledger.gateway.sources.overlay import OverlayReading
 from p2pledger.gateway.sources.remote import RemoteGateway, RemoteGatewayReader
+from p2pledger.gateway.sources.source import RecordReading
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReading
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.credentials import upstream_auth
 from p2pledger.gateway.upstream.record_cache import RecordCache
+from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.overlay import OverlayWriting
 from p2pledger.gateway.writes.vault import ChainRules, VaultWriting
 from p2pledger.http.auth.tokens import Provider
@@ -117,7 +120,6 @@ class GatewaySetup:
     """The other vault services of the custodian at each address, our own included."""
     worker: int = 0
     """The number of this process among those that share the gateway's folder."""
-    chart_changes: ChartChanges = field(default_factory=ChartChanges)
 
     @property
     def journal_folder(self) -> Path:
@@ -146,6 +148,12 @@ class GatewaySetup:
         for address, others in self.further_services.items():
             links.add_services(address, others)
         return links
+
+    @property
+    def urls(self) -> BaseUrls:
+        """The gateway's public base URL, and the upstream server's."""
+        overlay = self.config.overlay
+        return BaseUrls(self.config.base.rstrip("/"), None if overlay is None else overlay.upstream.rstrip("/"))
 
     @property
     def people(self) -> str:
@@ -212,6 +220,20 @@ class Running:
         return self.fhir.details
 
 
+@dataclass(frozen=True, slots=True)
+class _Parts:
+    """What the sources of records are built from."""
+
+    directory: MemberDirectory
+    decisions: Decisions
+    sessions: VaultSessions
+    leases: Leases
+    details: DetailQueue
+    links: FailoverLinks
+    http: httpx2.AsyncClient
+    upstream: Upstream | None
+
+
 @asynccontextmanager
 async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
     """Build all parts of a gateway and open their connections. Raises ConfigError."""
@@ -235,38 +257,22 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
         decisions, sessions, leases = _deciders(setup, directory, journal, details)
         closer = LeaseCloser(leases, LeaseKeeper(leases, nursery), journal)
         nursery.start_soon(_enter, directory, staff_keys, closer.keeper, tried)
-        base = config.base.rstrip("/")
-        writer = Writer(base, None if upstream is None else upstream.base)
-        records: OverlayReading | VaultReading
-        changes: OverlayWriting | VaultWriting
-        guests: list[Routed] = []
-        if config.mode == "overlay" and upstream is not None:
-            labeller = Labeller(upstream, judges, limits.request_s / 2, limits.listed_records)
-            accesses, leased = SharedAccesses(decisions), LeaseLookups(leases)
-            records = OverlayReading(upstream, directory, decisions, labeller, accesses, leases.pace, leased=leased)
-            changes = OverlayWriting(upstream, directory, records, base)
-            guests = _guest_handlers(setup, upstream, labeller, directory, writer, details)
-        else:
-            records = VaultReading(list(_custodians(setup, links, custodian)), directory, sessions)
-            changes = VaultWriting(directory, records, ChainRules(ledger))
-        chart, remotes = _sources(setup, records, _Parts(directory, decisions, sessions, links, http))
-        interface = OVERLAY if config.mode == "overlay" else VAULT
-        exports = Exports(setup.export_folder(), records, writer, nursery, setup.now_s)
+        parts = _Parts(directory, decisions, sessions, leases, details, links, http, upstream)
+        own_records, writes, beside = _overlay(setup, parts, judges) or _vault(setup, parts)
+        exports = Exports(setup.export_folder(), own_records, nursery, setup.now_s)
         sender = _subscription_sender(setup, directory, http)
-        guests.append(PixHandler(directory, records, writer))
-        beside: list[Routed] = [ExportHandler(exports, interface, writer), *guests]
+        chart, remotes = _sources(setup, own_records, parts)
+        interface = OVERLAY if config.mode == "overlay" else VAULT
+        beside.append(ExportHandler(exports, interface, setup.urls))
         if config.subscriptions:
             interface = interface.with_subscriptions()
-            beside.append(SubscriptionHandler(sender, writer))
+            beside.append(SubscriptionHandler(Subscriptions(sender, setup.urls)))
+        reads = Reads(interface, directory, chart, setup.urls, Cursors(staff_keys.cursor_key()), writes)
+        beside.append(PatientOperations(reads, EmergencySummaries(directory, decisions), setup.card.name))
         fhir = Fhir(
-            base=base,
-            interface=interface,
+            reads=reads,
             provider=_provider(setup, http, upstream),
-            directory=directory,
-            records=chart,
-            changes=changes,
-            writer=writer,
-            cursors=Cursors(staff_keys.cursor_key()),
+            consents=ConsentHandler(directory, upstream if config.mode == "overlay" else None),
             started=datetime.now(UTC).isoformat(timespec="seconds"),
             now_s=setup.now_s,
             role_limits=RoleLimitTable.of(config),
@@ -274,12 +280,11 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
             has_cors=bool(config.cors_origins),
             details=details,
         )
-        beside.append(SummaryHandler(directory, decisions, fhir=fhir, organisation=setup.card.name))
         fhir = replace(fhir, beside=[*beside, *(_elsewhere(fhir, one.remote, one) for one in remotes)])
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
-        parts = fhir, directory, ledger, journal, decisions, upstream, registry, exports, sender
+        running = fhir, directory, ledger, journal, decisions, upstream, registry, exports, sender
         with closing(details):
-            yield Running(*parts, patient, tried, lease_closer=closer)
+            yield Running(*running, patient, tried, lease_closer=closer)
         nursery.cancel_scope.cancel()
 
 
@@ -299,22 +304,29 @@ def _subscription_sender(
     return SubscriptionSender(folder, directory, http, allowed_by(setup.config.subscriptions), setup.now_s)
 
 
-def _guest_handlers(
-    setup: GatewaySetup,
-    upstream: Upstream,
-    labeller: Labeller,
-    directory: MemberDirectory,
-    writer: Writer,
-    details: DetailQueue,
-) -> list[Routed]:
-    """Return the handlers for other members' gateways, if any are welcome."""
-    if not setup.welcome:
-        return []
-    key, log = setup.staff_keys().offer_key(), Disclosures(details, directory, setup.config.base.rstrip("/"))
-    return [
-        FederationHandler(upstream, directory, labeller, writer, setup.welcome, key, log),
-        DiscoveryHandler(upstream, directory, Guests(directory, setup.welcome)),
-    ]
+def _overlay(
+    setup: GatewaySetup, parts: _Parts, judges: LabellingPolicy
+) -> tuple[OverlayReading, OverlayWriting, list[Routed]] | None:
+    """Return what reads and writes the upstream server's records, and any routes for other members, in overlay mode."""
+    upstream, directory, limits, base = parts.upstream, parts.directory, setup.config.limits, setup.urls.base
+    if setup.config.mode != "overlay" or upstream is None:
+        return None
+    labeller = Labeller(upstream, judges, limits.request_s / 2, limits.listed_records)
+    accesses, leased = SharedAccesses(parts.decisions), LeaseLookups(parts.leases)
+    authoriser = Authoriser(directory, parts.decisions, labeller, accesses, parts.leases.pace, leased)
+    records, routes = OverlayReading(upstream, authoriser), list[Routed]()
+    if setup.welcome:
+        requests = MemberRequests(upstream, directory, labeller, setup.staff_keys().offer_key(), parts.details, base)
+        guests = Guests(directory, setup.welcome)
+        routes.append(MemberRoutes(guests, requests, PatientFinder(upstream, directory), setup.urls))
+    return records, OverlayWriting(upstream, directory, records, base), routes
+
+
+def _vault(setup: GatewaySetup, parts: _Parts) -> tuple[VaultReading, VaultWriting, list[Routed]]:
+    """Return what reads and writes the records in vaults, and no routes: other members ask the vault service."""
+    directory = parts.directory
+    records = VaultReading(list(_custodians(setup, parts.links, directory.custodian)), directory, parts.sessions)
+    return records, VaultWriting(directory, records, ChainRules(directory.ledger)), []
 
 
 def _deciders(
@@ -324,21 +336,8 @@ def _deciders(
     ledgers = Ledgers(directory.ledger)
     decisions = Decisions(ledgers, journal, setup.own_node)
     is_merged = setup.config.vault.merge or setup.custodians or any(one.is_merged for one in setup.remotes)
-    sessions = VaultSessions(
-        setup.founding.chain, ledgers, decisions, DENIAL_EVERY_MS if is_merged else 0, setup.chart_changes
-    )
+    sessions = VaultSessions(setup.founding.chain, ledgers, decisions, DENIAL_EVERY_MS if is_merged else 0)
     return decisions, sessions, Leases(setup.config.leases, directory, decisions, ledgers, details, setup.own_node)
-
-
-@dataclass(frozen=True, slots=True)
-class _Parts:
-    """What reading from other sources needs."""
-
-    directory: MemberDirectory
-    decisions: Decisions
-    sessions: VaultSessions
-    links: FailoverLinks
-    http: httpx2.AsyncClient
 
 
 def _sources(
@@ -397,9 +396,9 @@ async def _fetched(http: httpx2.AsyncClient, url: str) -> bytes:
 
 def _elsewhere(fhir: Fhir, other: RemoteGateway, records: RemoteGatewayReader) -> Elsewhere:
     """Return the routes through which the same callers read from another organisation."""
-    base = f"{fhir.base}/at/{other.name}"
-    writer = Writer(base, other.base)
-    there = replace(fhir, base=base, interface=ELSEWHERE, records=records, changes=None, writer=writer)
+    urls = BaseUrls(f"{fhir.reads.urls.base}/at/{other.name}", other.base)
+    reads = replace(fhir.reads, interface=ELSEWHERE, records=records, urls=urls, writes=None)
+    there = replace(fhir, reads=reads, consents=None)
     return Elsewhere(other.name, there)
 
 

@@ -211,6 +211,17 @@ class ReviseRecord(Record, frozen=True, tag=19):
     earlier: RecordRef
 
 
+class ListChanged(Record, frozen=True, tag=200):
+    """Like ListAllowed, unless an earlier reply still holds. Reply: ChangedReply.
+
+    Release 0.3.0 and earlier refuse it with E_FORMAT.
+    """
+
+    question: ListAllowed
+    stamp: Annotated[bytes, Meta(max_length=32)]
+    """The stamp of the earlier reply. Empty if there is none."""
+
+
 class ListVersions(Record, frozen=True, tag=20):
     """List the versions of one record that the reader would be allowed, like ListAllowed. Reply: VersionsReply."""
 
@@ -340,6 +351,7 @@ CustodianRequest: TypeAlias = (
     | ProposeEnd
     | ListProposed
     | ReviseRecord
+    | ListChanged
     | ListVersions
     | DescribeReader
     | ShowAccess
@@ -508,6 +520,15 @@ class ProposalsReply(Record, frozen=True, tag=37):
     proposals: tuple[ProposedConsent, ...]
 
 
+class ChangedReply(Record, frozen=True, tag=201):
+    """The reply to ListChanged."""
+
+    allowed: AllowedReply | None
+    """None if the earlier list still holds."""
+    stamp: Annotated[bytes, Meta(max_length=32)]
+    """Empty if the list is empty, or if a policy has limited it, since a policy's verdict can change at any time."""
+
+
 class VersionsReply(Record, frozen=True, tag=38):
     """The versions of a record that the reader would be allowed to read now."""
 
@@ -582,6 +603,7 @@ CustodianReply: TypeAlias = (
     | ProposedReply
     | EndReply
     | ProposalsReply
+    | ChangedReply
     | VersionsReply
     | ReaderReply
     | AccessReply

@@ -16,12 +16,12 @@ from p2pledger.fhir.code_tables import read_table, read_value_set
 from p2pledger.fhir.meta import with_meta
 from p2pledger.fhir.pcf import read_consent, read_ended
 from p2pledger.fhir.spans import extract_bundle, extract_ndjson
-from p2pledger.gateway.api.responses.bundles import Cursors, PageCursor
 from p2pledger.gateway.config import GatewayConfig, checked
 from p2pledger.gateway.operations.consents import WrittenConsent
+from p2pledger.gateway.operations.cursors import Cursors, PageCursor
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.requests import parse
-from p2pledger.gateway.writes.overlay import parsed
+from p2pledger.gateway.writes.stored import parsed
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import ConfigError, InvalidInput

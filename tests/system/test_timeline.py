@@ -21,9 +21,10 @@ from p2pledger.demo.gateway import RULES
 from p2pledger.demo.participants import DAY_MS, MEMBERS, A, B, now_ms
 from p2pledger.demo.service import DemoVaultService, vault_service
 from p2pledger.gateway.config import VaultsSection, load_config
-from p2pledger.gateway.disclosure.query import WHOLE, RecordQuery
+from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.folder import Addresses, create
+from p2pledger.gateway.search.paging import WHOLE
 from p2pledger.gateway.wiring import GatewaySetup, Neighbour, open_custodian_client, opened
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer

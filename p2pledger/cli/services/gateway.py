@@ -55,7 +55,9 @@ gateway.add_command(enrol)
 @gateway.command("init")
 @FOLDER
 @click.option("--base", required=True, metavar="URL", help="The URL at which clients reach the gateway.")
-@click.option("--upstream", required=True, metavar="URL", help="The URL of the upstream FHIR R4 server.")
+@click.option(
+    "--upstream", metavar="URL", help="The URL of the upstream FHIR R4 server. Leave it out with --set mode=vault."
+)
 @click.option(
     "--issuer",
     required=True,

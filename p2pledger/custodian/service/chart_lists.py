@@ -4,30 +4,35 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 import trio
+from cachetools import LRUCache
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.patients import patient_consents
 from p2pledger.custodian.ingest.exclusions import names_records
-from p2pledger.custodian.service.access_preview import AllowedGroup, PreviewQuery, RequestVariant, allowed
+from p2pledger.custodian.service.access_preview import AccessPreview
 from p2pledger.custodian.service.chart_pages import page_of
 from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.health import state_keys
-from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.records.erasure import NOTHING, ErasedOf
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
-from p2pledger.network.dry_run_api import Foresee, ForeseeReply
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import decode
-from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.crypto import sha256
+from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.manifest import Manifest, ManifestEntry
+from p2pledger.records.request_search import RecordGroup, RequestVariant, variants
 from p2pledger.records.vault import Vault
 from p2pledger.records.version_history import Lineage
 from p2pledger.vault.custodian_wire import (
     AllowedPart,
     AllowedRecord,
     AllowedReply,
+    ChangedReply,
     ListAllowed,
+    ListChanged,
     ListVersions,
     PageReply,
     VersionsReply,
@@ -42,23 +47,70 @@ _QUESTIONS_AT_ONCE = 64
 
 
 class ChartLists:
-    """The handler for `ListAllowed`, `ListPage` and `ListVersions` on one vault."""
+    """The handler for `ListAllowed`, `ListChanged`, `ListPage` and `ListVersions` on one vault."""
 
     def __init__(self, ledger: Callable[[], LedgerClient], vault: Vault, cards: Cards) -> None:
         self._ledger, self._vault, self._cards = ledger, vault, cards
         self._listing = trio.Semaphore(LISTS_MAX)
-        self._committed: set[bytes] = set()
+        self._committed = LRUCache[bytes, bool](COMMITTED_MAX)
         """Batches that the chain is known to have."""
+        self._batches = LRUCache[bytes, frozenset[bytes]](COMMITTED_MAX, lambda ids: min(len(ids) + 1, COMMITTED_MAX))
+        """The batches that are known to be in each chart, which spares a stamp from decrypting their manifests."""
 
     async def allowed(self, reader: AccountKey, question: ListAllowed) -> AllowedReply:
         """Return the records that the reader would be allowed. Raises Unavailable or StoreError."""
+        return await self._allowed(self._preview(reader, question), question.pid)
+
+    async def changed(self, reader: AccountKey, question: ListChanged) -> ChangedReply:
+        """Return the same records, unless the reader's list still holds. Raises Unavailable or StoreError."""
+        pid, preview = question.question.pid, self._preview(reader, question.question)
+        stamp = await self._stamp(reader, pid)  # First, so that a change during the listing is noticed next time.
+        if stamp == question.stamp:
+            return ChangedReply(None, stamp)
+        allowed = await self._allowed(preview, pid)
+        return ChangedReply(allowed, stamp if allowed.parts and Code.E_POLICY not in preview.codes else b"")
+
+    async def _allowed(self, preview: AccessPreview, pid: Bytes16) -> AllowedReply:
         async with self._listing:
-            chart, manifests = await self._chart(question.pid)
+            chart, manifests = await self._chart(pid)
             if not chart.entries:
                 return AllowedReply(())
-            parts = await self._parts(reader, question, chart)
+            parts = await preview.allowed(chart, await self._ways(pid))
         entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
         return AllowedReply(tuple(_told(part, chart, entries) for part in parts))
+
+    async def _stamp(self, reader: AccountKey, pid: Bytes16) -> bytes:
+        """Return a hash of everything, apart from policies, that can add a record to a list or remove one.
+
+        It leaves out how often a consent was used, because the reader's own access counts as a use.
+        """
+        ledger, known = self._ledger(), self._batches.get(pid, frozenset())
+        new, withheld = await trio.to_thread.run_sync(
+            lambda: ([one.batch_id for one in self._vault.chart(pid, known)], self._vault.withheld())
+        )
+        self._batches[pid] = batches = known.union([one for one in new if await self._is_committed(one)])
+        held, now_ms = await patient_consents(ledger, pid), ledger.time.now_ms()
+        identities = (held, *(other for _, other in held.merged))
+        consents = [(one.terms.consent_id, one.is_in_force(now_ms)) for each in identities for one in each.consents]
+        try:
+            described = encode(await ReaderDirectory(self._ledger).describe(reader))
+        except Rejected:  # This is a patient, or a reader who is allowed nothing.
+            described = b""
+        facts = (
+            sorted(batches),
+            sorted(withheld),
+            await ledger.erasures(pid),
+            consents,
+            [one.pid for one in identities],
+            held.paper_only_for,
+            [card.dump() for card in await self._cards.of(pid)],
+            ledger.epochs.charters.newest.parameters.default_policy,
+            described,
+        )
+        return sha256(encode(facts))
+
+    def _preview(self, reader: AccountKey, question: ListAllowed | ListPage | ListVersions) -> AccessPreview:
+        return AccessPreview(self._ledger(), reader, question.organisation, question.purpose)
 
     async def page(self, reader: AccountKey, question: ListPage, coverage: Mapping[str, Coverage]) -> PageReply:
         """Return some of the records that the reader would be allowed. Raises Unavailable or StoreError."""
@@ -108,16 +160,9 @@ class ChartLists:
         return VersionsReply(told, tuple(ref for ref in refs if ref in allowed))
 
     async def _parts(
-        self, reader: AccountKey, question: ListAllowed | ListPage | ListVersions, chart: ChartIndex
-    ) -> list[AllowedGroup]:
-        ledger = self._ledger()
-
-        async def foresee(requests: Sequence[AccessRequest]) -> Sequence[int]:
-            reply = await ledger.ask_unverified(Foresee(0, reader, tuple(requests)), ForeseeReply)
-            return [one.code for one in reply.decisions]
-
-        asked = PreviewQuery(ledger.founding.chain, question.organisation, question.purpose, chart)
-        return await allowed(asked, await self._ways(question.pid), foresee)
+        self, reader: AccountKey, question: ListPage | ListVersions, chart: ChartIndex
+    ) -> list[RecordGroup]:
+        return await self._preview(reader, question).allowed(chart, await self._ways(question.pid))
 
     async def _chart(self, pid: Bytes16, *, with_earlier: bool = False) -> tuple[ChartIndex, list[Manifest]]:
         """Return the index of the records that can be served, and their manifests."""
@@ -163,22 +208,16 @@ class ChartLists:
         if batch_id not in self._committed:
             if await self._ledger().current(state_keys.batch(batch_id)) is None:
                 return False
-            if len(self._committed) >= COMMITTED_MAX:
-                self._committed.clear()
-            self._committed.add(batch_id)
+            self._committed[batch_id] = True
         return True
 
     async def _ways(self, pid: bytes) -> list[RequestVariant]:
-        """Return all ways in which a request could be allowed, starting with those that declare the least."""
-        cards = [None, *await self._cards.of(pid)]
-        ways = [RequestVariant(card, declared) for declared in (False, True) for card in cards]
-        if any(names_records(consent.terms) for consent in await self._ledger().consents(pid)):
-            ways += [RequestVariant(card, declared=True, by_name=True) for card in cards]
-        return ways
+        cards = await self._cards.of(pid)
+        return variants(cards, by_name=any(names_records(one.terms) for one in await self._ledger().consents(pid)))
 
 
-def _told(part: AllowedGroup, chart: ChartIndex, entries: dict[tuple[bytes, int], ManifestEntry]) -> AllowedPart:
-    card = part.way.card
+def _told(part: RecordGroup, chart: ChartIndex, entries: dict[tuple[bytes, int], ManifestEntry]) -> AllowedPart:
+    card = part.variant.card
     records = []
     for place in part.places:
         one = chart.entries[place]
@@ -198,4 +237,6 @@ def _told(part: AllowedGroup, chart: ChartIndex, entries: dict[tuple[bytes, int]
                 one.encounter,
             )
         )
-    return AllowedPart(None if card is None else card.dump(), part.way.declared, part.way.by_name, tuple(records))
+    return AllowedPart(
+        None if card is None else card.dump(), part.variant.declared, part.variant.by_name, tuple(records)
+    )

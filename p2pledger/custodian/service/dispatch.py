@@ -59,6 +59,7 @@ from p2pledger.vault.custodian_wire import (
     KeepSlip,
     ListAllowed,
     ListCards,
+    ListChanged,
     ListIdentifiers,
     ListProposed,
     ListSlips,
@@ -160,7 +161,7 @@ class CustodianDispatcher:
     async def answer(self, caller: Caller, question: CustodianRequest) -> Answer:
         """Check that the caller may make this request, and handle it. Raises Rejected, Unavailable or StoreError."""
         is_for_readers = isinstance(
-            question, ListAllowed | ListPage | ListVersions | CheckCard | KeepSlip | KeepStaffNames
+            question, ListAllowed | ListChanged | ListPage | ListVersions | CheckCard | KeepSlip | KeepStaffNames
         )
         if caller.gateway not in self._own and not (caller.gateway is not None and is_for_readers):
             await self._require_own(caller.key, question)
@@ -171,16 +172,10 @@ class CustodianDispatcher:
         if isinstance(question, EnrolmentRequest):
             return await self._about_enrolment(question)
         match question:
-            case ListAllowed():
-                await self._proposals.settle(question.pid)
-                return await self._lists.allowed(caller.key, question)
-            case ListPage():
-                return await self._page(caller.key, question)
+            case ListAllowed() | ListChanged() | ListPage() | ListVersions():
+                return await self._list(caller.key, question)
             case IdentifyPatient():
                 return await self._identify(question.account)
-            case ListVersions():
-                await self._proposals.settle(question.pid)
-                return await self._lists.versions(caller.key, question)
             case KeepCard():
                 await self._cards.keep(question.card)
                 return Done()
@@ -244,12 +239,20 @@ class CustodianDispatcher:
                 return CardCheckReply(any(card.consent_id == question.consent_id for card in cards))
         assert_never(question)
 
-    async def _page(self, reader: AccountKey, question: ListPage) -> Answer:
-        await self._proposals.settle(question.pid)
-        query = CoverageQuery(
-            self._ledger(), self._wallet.custodian, self._cards, reader, question.organisation, question.purpose
-        )
-        return await self._lists.page(reader, question, await query.of(question.pid))
+    async def _list(self, reader: AccountKey, question: ListAllowed | ListChanged | ListPage | ListVersions) -> Answer:
+        await self._proposals.settle(question.question.pid if isinstance(question, ListChanged) else question.pid)
+        match question:
+            case ListAllowed():
+                return await self._lists.allowed(reader, question)
+            case ListChanged():
+                return await self._lists.changed(reader, question)
+            case ListVersions():
+                return await self._lists.versions(reader, question)
+            case ListPage():
+                custodian, organisation = self._wallet.custodian, question.organisation
+                query = CoverageQuery(self._ledger(), custodian, self._cards, reader, organisation, question.purpose)
+                return await self._lists.page(reader, question, await query.of(question.pid))
+        assert_never(question)
 
     async def _identify(self, account: AccountKey) -> PatientKeyReply:
         patient = await patient_with_key(account, self._ledger().current, self._ledger().time.now_ms())
@@ -379,6 +382,8 @@ def _patient_in(question: CustodianRequest) -> Bytes16 | None:
     match question:
         case ListAllowed() | ListVersions() | DescribeChart() | DescribePatient():
             return question.pid
+        case ListChanged():
+            return question.question.pid
         case ListCards() | ListSlips() | ListDetails():
             return question.pid
         case ListProposed() | ProposeConsent() | ProposeEnd():

@@ -17,7 +17,7 @@ from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.replica_vault import CopiedVault
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.vault_service import Judge, hand_out
-from p2pledger.vault.custodian_wire import ListAllowed
+from p2pledger.vault.custodian_wire import ListAllowed, ListChanged
 from p2pledger.vault.objects import ObjectStore
 from p2pledger.vault.service import Caller
 from p2pledger.vault.wire import (
@@ -76,4 +76,6 @@ class FailoverReplica:
             return await hand_out(caller.key, question, lambda refs: trio.to_thread.run_sync(sealed, refs), self._judge)
         if isinstance(question, ListAllowed):
             return await self._lists.allowed(caller.key, question)
+        if isinstance(question, ListChanged):
+            return await self._lists.changed(caller.key, question)
         return await self._lists.versions(caller.key, question)

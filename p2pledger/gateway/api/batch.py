@@ -1,6 +1,5 @@
 """Answer a `batch` Bundle, treating each of its requests as if it had been sent alone."""
 
-import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from urllib.parse import unquote, urlsplit
@@ -11,6 +10,8 @@ from starlette.responses import Response
 from starlette.routing import Match, Route
 from starlette.types import Message
 
+from p2pledger.gateway.api.responses.bundles import batch_reply
+from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.errors import NO_METHOD, NOT_FOUND
 from p2pledger.gateway.writes.sent_bundles import SentEntry
 from p2pledger.http.errors import FHIR_JSON
@@ -29,18 +30,18 @@ class Batches:
     """The public base URL of the interface."""
     routes: list[Route] = field(default_factory=list)
 
-    async def answer(self, request: Request, entries: Sequence[SentEntry]) -> bytes:
+    async def answer(self, request: Request, entries: Sequence[SentEntry]) -> HttpReply:
         """Return the batch-response. A failed entry does not affect the others."""
-        found, limit = [b""] * len(entries), trio.Semaphore(_AT_ONCE)
+        found, limit = dict[int, Response](), trio.Semaphore(_AT_ONCE)
 
         async def one(place: int, entry: SentEntry) -> None:
             async with limit:
-                found[place] = _entry(await self._asked(request, entry))
+                found[place] = await self._asked(request, entry)
 
         async with trio.open_nursery() as nursery:
             for place, entry in enumerate(entries):
                 nursery.start_soon(one, place, entry)
-        return b'{"resourceType":"Bundle","type":"batch-response","entry":[' + b",".join(found) + b"]}"
+        return batch_reply([found[place] for place in range(len(entries))])
 
     async def _asked(self, request: Request, entry: SentEntry) -> Response:
         scope, data = self._scope(request, entry), bytes(entry.resource)
@@ -75,15 +76,3 @@ class Batches:
         query = url.query.encode()
         about = {"method": entry.request.method, "path": path, "raw_path": path.encode(), "query_string": query}
         return {**request.scope, **about, "headers": headers, "root_path": "", "path_params": {}}
-
-
-def _entry(answer: Response) -> bytes:
-    """Return the response entry, with the resource or the OperationOutcome."""
-    body, headers = bytes(answer.body), answer.headers
-    said: dict[str, object] = {"status": str(answer.status_code)}
-    said |= {name: headers[name] for name in ("location", "etag") if name in headers}
-    is_resource = bool(body) and headers.get("content-type", FHIR_JSON).startswith(FHIR_JSON)
-    if answer.status_code >= 400 and is_resource:
-        said["outcome"] = json.loads(body)
-    response = b'"response":' + json.dumps(said).encode()
-    return b"{" + (b'"resource":' + body + b"," if is_resource and "outcome" not in said else b"") + response + b"}"

@@ -1,16 +1,12 @@
 """The routes of FHIR Bulk Data: start an export, poll its status, download its files, and delete it."""
 
-from collections.abc import Iterable
 from dataclasses import dataclass
-from email.utils import formatdate
 from functools import partial
-from typing import Any, Literal
+from typing import Literal
 
-import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
-from p2pledger.client.times import instant
 from p2pledger.gateway.api.export_request import (
     NDJSON,
     criteria_in,
@@ -19,15 +15,15 @@ from p2pledger.gateway.api.export_request import (
     require_known,
     types_in,
 )
-from p2pledger.gateway.api.middleware import Handler, HttpReply, Middleware
-from p2pledger.gateway.api.responses.bundles import Writer
-from p2pledger.gateway.api.write import Authenticate, body_of, preference
+from p2pledger.gateway.api.handlers import Authenticate, body_of, preference
+from p2pledger.gateway.api.middleware import Handler, Middleware
+from p2pledger.gateway.api.responses.exports import file_reply, manifest_reply
+from p2pledger.gateway.api.responses.reply import HttpReply, empty
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.operations.export_files import ExportFile, ExportManifest
 from p2pledger.gateway.operations.export_jobs import Exports, Order, owner_of
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import name_in
-from p2pledger.gateway.sources.export_source import OUTCOMES, PROOFS
+from p2pledger.gateway.urls import BaseUrls
 from p2pledger.http.errors import Fault, RequestError
 
 _Level = Literal["Patient", "Group", ""]
@@ -36,7 +32,6 @@ _BODY_BYTES_MAX = 64 * 1024
 _RETRY_S = 2
 _DOWNLOAD_S = 120.0
 """A download checks the consents of many patients, so it may take longer than other requests."""
-_WITHHELD = {"Warning": '199 - "Records that you may no longer see have been left out of this file"'}
 _NO_GLASS = Fault(400, "not-supported", "Records cannot be exported by breaking the glass. Search for them instead.")
 _NO_COHORTS = Fault(
     400, "not-supported", "Vaults can be exported only for named patients. POST their ids to Patient/$export."
@@ -54,26 +49,25 @@ class ExportHandler:
 
     exports: Exports
     interface: Interface
-    writer: Writer
+    urls: BaseUrls
 
     def routes(self, path: str, middleware: Middleware, authenticate: Authenticate) -> list[Route]:
         """Return the routes below a path."""
 
         async def kick_off(level: _Level, request: Request) -> HttpReply:
             job = await self.exports.start(await self._order(await authenticate(request, None, "s"), request, level))
-            return HttpReply(b"", {"Content-Location": self.writer.url(("$export", job))}, status=202)
+            return empty(202, {"Content-Location": self.urls.url(("$export", job))})
 
         async def status(request: Request) -> HttpReply:
             return await self._status(await authenticate(request, None, "s"), request.path_params["job"])
 
         async def download(request: Request) -> HttpReply:
             job, name = request.path_params["job"], request.path_params["file"]
-            data, is_whole = await self.exports.download(await authenticate(request, None, "s"), job, name)
-            return HttpReply(data, {} if is_whole else _WITHHELD, media_type=NDJSON[0])
+            return file_reply(self.urls, await self.exports.download(await authenticate(request, None, "s"), job, name))
 
         async def delete(request: Request) -> HttpReply:
             await self.exports.delete(owner_of(await authenticate(request, None, "s")), request.path_params["job"])
-            return HttpReply(b"", status=202)
+            return empty(202)
 
         handlers: list[tuple[list[str], str, Handler]] = [
             (["GET", "POST"], "/Patient/{id}/$export", partial(kick_off, "Patient")),
@@ -109,7 +103,7 @@ class ExportHandler:
         every = (*chart, *(name for name, one in self.interface.types.items() if one.source == "directory"))
         types = types_in(given, every, chart if level else every, query.caller.scopes, is_lenient=is_lenient)
         criteria = criteria_in(given, self.interface, named[0] if level == "Group" else None, types)
-        url = self.writer.url((*filter(None, [level]), *named, "$export"), in_url)
+        url = self.urls.url((*filter(None, [level]), *named, "$export"), in_url)
         order = Order(query, types, patients, url, criteria)
         if order.is_for_cohort:
             self._require_cohorts(query, is_group=level == "Group")
@@ -129,30 +123,5 @@ class ExportHandler:
         found = await self.exports.finished(owner_of(query), job)
         if found is None:
             progress = f"{self.exports.charts_written(job)} charts written"
-            return HttpReply(b"", {"Retry-After": str(_RETRY_S), "X-Progress": progress}, status=202)
-        manifest, expires_s = found
-        headers = {"Expires": formatdate(expires_s, usegmt=True)}
-        return HttpReply(self._manifest(manifest, job), headers, media_type="application/json")
-
-    def _manifest(self, manifest: ExportManifest, job: str) -> bytes:
-        def rows(files: Iterable[ExportFile]) -> list[dict[str, Any]]:
-            return [
-                {"type": one.type, "url": self.writer.url(("$export", job, one.name)), "count": one.count}
-                for one in files
-            ]
-
-        proofs = [{"url": row["url"], "count": row["count"]} for row in rows(_of(manifest, PROOFS))]
-        return msgspec.json.encode(
-            {
-                "transactionTime": instant(manifest.started_ms),
-                "request": manifest.request,
-                "requiresAccessToken": True,
-                "output": rows(one for one in manifest.files if one.type not in (PROOFS, OUTCOMES)),
-                "error": rows(_of(manifest, OUTCOMES)),
-                **({"extension": {"proofs": proofs}} if proofs else {}),
-            }
-        )
-
-
-def _of(manifest: ExportManifest, kind: str) -> list[ExportFile]:
-    return [one for one in manifest.files if one.type == kind]
+            return empty(202, {"Retry-After": str(_RETRY_S), "X-Progress": progress})
+        return manifest_reply(self.urls, job, *found)

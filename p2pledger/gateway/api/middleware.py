@@ -3,8 +3,7 @@
 The log line has the route, status and duration, but never an address, query, id or body.
 """
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from hashlib import blake2b
 from typing import TypeAlias
@@ -17,25 +16,16 @@ from starlette.responses import Response
 
 from p2pledger.gateway.api.admission import Admission
 from p2pledger.gateway.api.forwarding import Endpoint
+from p2pledger.gateway.api.responses.reply import HttpReply, refusal_reply
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.gateway.errors import NO_FORMAT, NO_METHOD, NOT_FOUND, OURS, TOO_SLOW, fault_of
-from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
+from p2pledger.http.errors import Fault, RequestError
 from p2pledger.network.tracing import HEADER, record_http_status, request_span
 
 _TAKEN = ("application/fhir+json", "application/json", "application/*", "*/*", "json")
 _GONE = Fault(400, "invalid", "The client disconnected before the request was complete.")
 """Nobody hears it."""
 _log = structlog.get_logger()
-
-
-@dataclass(frozen=True, slots=True)
-class HttpReply:
-    """What a handler found."""
-
-    body: bytes
-    headers: Mapping[str, str] = field(default_factory=dict)
-    media_type: str = FHIR_JSON
-    status: int = 200
 
 
 Handler: TypeAlias = Callable[[Request], Awaitable[HttpReply]]
@@ -76,11 +66,11 @@ class Middleware:
         try:
             return await endpoint(request)
         except Exception as error:
-            return _response(_refusal(self._told(error)))
+            return _response(refusal_reply(self._told(error)))
 
     async def unknown(self, request: Request, error: Exception) -> Response:
         """What no route leads to."""
-        return _response(_refusal(NO_METHOD if getattr(error, "status_code", 404) == 405 else NOT_FOUND))
+        return _response(refusal_reply(NO_METHOD if getattr(error, "status_code", 404) == 405 else NOT_FOUND))
 
     async def _answered(self, handler: Handler, request: Request, also: Sequence[str], limit_s: float) -> HttpReply:
         who = blake2b(request.headers.get("authorization", "").encode(), digest_size=16).digest()
@@ -89,11 +79,11 @@ class Middleware:
                 with trio.move_on_after(limit_s):
                     _require_json(request, also)
                     return await handler(request)
-            return _refusal(TOO_SLOW)
+            return refusal_reply(TOO_SLOW)
         except ClientDisconnect:
-            return _refusal(_GONE)
+            return refusal_reply(_GONE)
         except Exception as error:
-            return _refusal(self._told(error))
+            return refusal_reply(self._told(error))
 
     @staticmethod
     def _told(error: Exception) -> Fault:
@@ -116,10 +106,6 @@ def _require_json(request: Request, also: Sequence[str]) -> None:
         part.split(";")[0].strip() in (*_TAKEN, *also) for part in asked.replace(" json", "+json").split(",")
     ):
         raise RequestError(NO_FORMAT)
-
-
-def _refusal(fault: Fault) -> HttpReply:
-    return HttpReply(fault.body, fault.headers, status=fault.status)
 
 
 def _response(answer: HttpReply) -> Response:

@@ -1,6 +1,5 @@
-"""The routes of the FHIR interface: authenticate each request, and hand it to the code that reads or searches."""
+"""The routes of the FHIR interface: authenticate each request, and hand it to its operation."""
 
-import json
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -13,27 +12,29 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from p2pledger.gateway.api.batch import Batches
-from p2pledger.gateway.api.middleware import Handler, HttpReply, Middleware
-from p2pledger.gateway.api.responses.bundles import CURSOR, Cursors, Writer
-from p2pledger.gateway.api.responses.resources import binary_reply, resource_reply
-from p2pledger.gateway.api.smart import configuration, security
-from p2pledger.gateway.api.write import Authenticate, ReadOnly, Routed, Writing, body_of, preference
+from p2pledger.gateway.api.handlers import Authenticate, Routed, body_of, preference
+from p2pledger.gateway.api.middleware import Handler, Middleware
+from p2pledger.gateway.api.responses.bundles import page_reply
+from p2pledger.gateway.api.responses.metadata import (
+    capability_reply,
+    smart_configuration_reply,
+)
+from p2pledger.gateway.api.responses.reply import HttpReply
+from p2pledger.gateway.api.responses.resources import binary_reply, document_reply, resource_reply
+from p2pledger.gateway.api.write import Writing
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
-from p2pledger.gateway.disclosure.query import RecordQuery, RecordReading
-from p2pledger.gateway.disclosure.trail import Origin, Trail, cut
+from p2pledger.gateway.disclosure.grants import cut
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.trail import Origin, Trail
 from p2pledger.gateway.errors import NO_SCOPE, NOT_ENROLLED
 from p2pledger.gateway.operations.consents import ConsentHandler
-from p2pledger.gateway.operations.search import SearchPages
-from p2pledger.gateway.people.directory import PeopleDirectory
+from p2pledger.gateway.operations.cursors import CURSOR
+from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.people.role_limits import RoleLimitTable
-from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import name_in, require
 from p2pledger.gateway.search.definitions import values_at
-from p2pledger.gateway.search.page_orders import PageOrders
-from p2pledger.gateway.search.subsets import subset, subset_in
-from p2pledger.gateway.sources.ledger import LedgerRecords, whose
-from p2pledger.gateway.writes.overlay import MALFORMED, OverlayWriting, parsed
-from p2pledger.gateway.writes.vault import VaultWriting
+from p2pledger.gateway.search.subsets import subset_in
+from p2pledger.gateway.writes.stored import MALFORMED, parsed
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.auth.tokens import Bearer, TokenCheck
@@ -52,15 +53,10 @@ _APPLICATION_MAX = 256
 class Fhir:
     """One FHIR interface of the gateway."""
 
-    base: str
-    interface: Interface
+    reads: Reads
     provider: TokenCheck
-    directory: PeopleDirectory
-    records: RecordReading
-    changes: OverlayWriting | VaultWriting | ReadOnly | None
+    consents: ConsentHandler | None
     """None for another organisation's records, which are read-only."""
-    writer: Writer
-    cursors: Cursors
     started: str
     now_s: Callable[[], float]
     beside: Sequence[Routed] = ()
@@ -68,7 +64,6 @@ class Fhir:
     role_limits: RoleLimitTable = field(default_factory=RoleLimitTable)
     smart_capabilities: Sequence[str] = ()
     has_cors: bool = False
-    orders: PageOrders = field(default_factory=PageOrders)
     details: DetailQueue | None = None
     """Where requests are recorded. A patient's own gateway has none."""
 
@@ -84,7 +79,7 @@ class Fhir:
             "/metadata": self.metadata,
             "/.well-known/smart-configuration": self.smart_configuration,
             "/Patient/{id}/$everything": self.everything,
-            **({} if self.changes is None else {"/Patient/{id}/$accounting": self.accounting}),
+            **({} if self.consents is None else {"/Patient/{id}/$accounting": self.accounting}),
             "/{type}/{id}/_history/{version}": self.vread,
             "/{type}/{id}/_history": self.history,
             "/{type}/{id}": self.read,
@@ -100,13 +95,9 @@ class Fhir:
         found.insert(
             0, Route(path + "/Binary/{id}", middleware.wrap(self.binary, "/Binary/{id}", ["*/*"]), methods=["GET"])
         )
-        batches = Batches(path, self.base)
-        if self.changes is not None:
-            upstream = self.changes.upstream if isinstance(self.changes, OverlayWriting) else None
-            consents = ConsentHandler(self.directory, upstream)
-            writing = Writing(
-                self.interface, self._authenticate, consents, self.writer, self.changes, batches, self.records
-            )
+        batches = Batches(path, self.reads.urls.base)
+        if self.reads.writes is not None and self.consents is not None:
+            writing = Writing(self._authenticate, self.reads, self.reads.writes, self.consents, batches)
             found = [*writing.routes(path, middleware), *found]
         batches.routes += [
             route for one in self.beside for route in one.routes(path, middleware, self._authenticate)
@@ -119,89 +110,77 @@ class Fhir:
         described: Mapping[str, Any] = {}
         with suppress(RequestError), trio.move_on_after(_PROVIDER_S):
             described = await self.provider.described()
-        interface = await self._offered()
-        return HttpReply(interface.capability_statement(self.base, self.started, security(described, self.has_cors)))
-
-    async def _offered(self) -> Interface:
-        """Return the part of the interface that works at the moment."""
-        return self.interface if self.changes is None else await self.changes.offered(self.interface)
+        interface, base = await self.reads.offered(), self.reads.urls.base
+        return capability_reply(interface, base, self.started, described, has_cors=self.has_cors)
 
     async def smart_configuration(self, request: Request) -> HttpReply:
         """Tell clients where to get a token, based on the identity provider's discovery document."""
-        found = configuration(await self.provider.described(), self.smart_capabilities)
-        return HttpReply(json.dumps(found).encode(), media_type="application/json")
+        return smart_configuration_reply(await self.provider.described(), self.smart_capabilities)
 
-    # With one
+    # With a token
 
     async def read(self, request: Request) -> HttpReply:
         kind, identifier = request.path_params["type"], name_in(request.path_params["id"])
-        require(self.interface, kind, "read")
+        require(self.reads.interface, kind, "read")
         return await self._one(request, kind, identifier)
 
     async def vread(self, request: Request) -> HttpReply:
         kind, identifier = request.path_params["type"], name_in(request.path_params["id"])
         version = name_in(request.path_params["version"])
-        require(self.interface, kind, "vread")
+        require(self.reads.interface, kind, "vread")
         return await self._one(request, kind, identifier, "_history", version)
 
     async def binary(self, request: Request) -> HttpReply:
         """Return a Binary as a resource if the client asks for FHIR, and otherwise its content."""
-        require(self.interface, "Binary", "read")
+        require(self.reads.interface, "Binary", "read")
         identifier = name_in(request.path_params["id"])
         query = await self._authenticate(request, "Binary", "r")
-        shown = await self.records.read(query, "Binary", identifier)
-        reply = binary_reply(request, shown, self.writer)
-        await query.trail.shown("read", shown.items)
-        return reply
+        return binary_reply(request, self.reads.urls, await self.reads.read(query, "Binary", identifier))
 
     async def _one(self, request: Request, *path: str) -> HttpReply:
         query, asked = await self._authenticate(request, path[0], "r"), subset_in(request.query_params.multi_items())
-        shown = await self.records.read(query, *path)
-        await query.trail.shown("vread" if "_history" in path else "read", shown.items[:1])
-        return resource_reply(request, shown, self.writer.resource(subset(shown.items[0], asked)))
+        return resource_reply(request, self.reads.urls, await self.reads.read(query, *path), asked)
 
     async def history(self, request: Request) -> HttpReply:
         kind, identifier = request.path_params["type"], name_in(request.path_params["id"])
-        require(self.interface, kind, "history-instance")
-        pages = await self._pages(await self._authenticate(request, kind, "r"))
+        require(self.reads.interface, kind, "history-instance")
+        pages = await self.reads.pages(await self._authenticate(request, kind, "r"))
         if CURSOR in request.query_params:
-            return await pages.next_page(request.query_params[CURSOR])
-        return await pages.history(kind, identifier, request.query_params.multi_items())
+            return page_reply(self.reads.urls, await pages.next_page(request.query_params[CURSOR]))
+        return page_reply(self.reads.urls, await pages.history(kind, identifier, request.query_params.multi_items()))
 
     async def search(self, request: Request) -> HttpReply:
         kind = request.path_params["type"]
-        require(self.interface, kind, "search-type")
-        pages = await self._pages(await self._authenticate(request, kind, "s"))
+        require(self.reads.interface, kind, "search-type")
+        pages = await self.reads.pages(await self._authenticate(request, kind, "s"))
         if CURSOR in request.query_params:
-            return await pages.next_page(request.query_params[CURSOR])
+            return page_reply(self.reads.urls, await pages.next_page(request.query_params[CURSOR]))
         form = await _form(request)
         pages.query.trail.request += f"\n\n{urlencode(form)}" if form else ""
         given = [*request.query_params.multi_items(), *form]
-        return await pages.search(kind, given, is_strict=preference(request, "handling") != "lenient")
+        return page_reply(
+            self.reads.urls, await pages.search(kind, given, is_strict=preference(request, "handling") != "lenient")
+        )
 
     async def everything(self, request: Request) -> HttpReply:
         """Return a patient's whole chart, as far as the reader may see it."""
-        pages = await self._pages(await self._authenticate(request, "Patient", "r"))
+        pages = await self.reads.pages(await self._authenticate(request, "Patient", "r"))
         if CURSOR in request.query_params:
-            return await pages.next_page(request.query_params[CURSOR])
-        return await pages.everything(request.path_params["id"], request.query_params.multi_items())
+            return page_reply(self.reads.urls, await pages.next_page(request.query_params[CURSOR]))
+        return page_reply(
+            self.reads.urls, await pages.everything(request.path_params["id"], request.query_params.multi_items())
+        )
 
     async def docref(self, request: Request) -> HttpReply:
         """Return a patient's documents. A POST brings its arguments in a Parameters resource."""
-        pages = await self._pages(await self._authenticate(request, "DocumentReference", "s"))
+        pages = await self.reads.pages(await self._authenticate(request, "DocumentReference", "s"))
         posted = _arguments(await body_of(request, _FORM_BYTES_MAX)) if request.method == "POST" else []
-        return await pages.docref([*request.query_params.multi_items(), *posted])
-
-    async def _pages(self, query: RecordQuery) -> SearchPages:
-        interface = await self._offered()
-        return SearchPages(interface, self.directory, self.records, self.writer, self.cursors, self.orders, query)
+        return page_reply(self.reads.urls, await pages.docref([*request.query_params.multi_items(), *posted]))
 
     async def accounting(self, request: Request) -> HttpReply:
         """Return a document that lists who has accessed a patient's records."""
-        query, patient = await self._authenticate(request, "AuditEvent", "s"), request.path_params["id"]
-        pid = await whose(self.directory, query, patient)
-        ours = LedgerRecords(self.directory.custodian, self.directory.ledger)
-        return HttpReply(await ours.accounting(query, pid, await self.directory.chart(pid)), media_type="text/html")
+        query = await self._authenticate(request, "AuditEvent", "s")
+        return document_reply(await self.reads.accounting(query, request.path_params["id"]), "text/html")
 
     async def _authenticate(self, request: Request, kind: str | None, permission: Permission) -> RecordQuery:
         """Authenticate the caller and check the scope. Raises NO_TOKEN, BAD_TOKEN or NO_SCOPE."""
@@ -224,7 +203,7 @@ class Fhir:
         if self.details is None:
             return Trail()
         who = Requestor(
-            organisation=Bytes16(self.directory.custodian.organisation),
+            organisation=Bytes16(self.reads.directory.custodian.organisation),
             did=None if reader is None else Bytes16(reader.did),
             issuer=cut(caller.issuer),
             subject=cut(caller.subject),
@@ -233,12 +212,12 @@ class Fhir:
         )
         parameters = request.scope["query_string"].decode(errors="replace")
         sent = f"{request.method} {request.scope['path']}{'?' if parameters else ''}{parameters}"
-        return Trail(Origin(self.details, self.now_s, self.base, who), sent)
+        return Trail(Origin(self.details, self.now_s, self.reads.urls.base, who), sent)
 
     async def _reader(self, caller: Bearer) -> Reader | None:
         """Return who the caller is on the chain. Somebody who is not on the staff list is refused later."""
         try:
-            return (await self.directory.member(caller)).reader
+            return (await self.reads.directory.member(caller)).reader
         except RequestError as failure:
             if failure.fault is not NOT_ENROLLED:
                 raise

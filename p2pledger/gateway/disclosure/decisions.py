@@ -5,7 +5,6 @@ organisation's staff can read what its node's last state allows. The signed requ
 submitted as soon as the chain advances.
 """
 
-from collections import OrderedDict
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -13,6 +12,7 @@ from functools import partial
 
 import structlog
 import trio
+from cachetools import LRUCache, TTLCache
 from msgspec import structs
 
 from p2pledger.chain.transaction import Transaction, parse
@@ -23,6 +23,7 @@ from p2pledger.client.ledger import LedgerClient, Outcome
 from p2pledger.client.links import Node
 from p2pledger.client.requests import FAULTS
 from p2pledger.gateway.disclosure.journal.store import Journal, JournalledReader
+from p2pledger.gateway.disclosure.leases.lease import Lease
 from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.precheck.chart import Request
@@ -37,7 +38,11 @@ from p2pledger.wallet.consents import decision_of
 _log = structlog.get_logger()
 SIGNED_FOR_S = 23 * 3600.0
 """How long a signed access stays valid. The chain allows a day, but clocks differ."""
-_DENIED_S = 60.0
+DENIAL_EVERY_MS = 10 * 60_000
+"""In a merged chart, how often a reader's denial at one source is logged. The chain limits each reader's denials, and
+one chart view makes a dozen searches, so logging all of them would soon shut the reader out of every chart.
+"""
+_DENIED_S, _DENIED_MAX = 60.0, 100_000
 _DEFERRED_MAX = 1_024
 _AFTER_REGISTRATION = 2
 """The first nonce that is free: the registration has number 1, and may still wait."""
@@ -52,6 +57,8 @@ class AccessOutcome:
     is_journalled: bool = False
     """The chain has not decided yet."""
     access_ids: tuple[bytes, ...] = ()
+    leases: tuple[Lease, ...] = ()
+    """The leases among those accesses."""
 
 
 class Decisions:
@@ -64,9 +71,9 @@ class Decisions:
         """Accounts whose numbers begin after those that the journal has from an earlier life."""
         self._caught_up: set[bytes] = set()
         """Accounts about which our node was asked since the chain has last decided."""
-        self._denied: OrderedDict[object, float] = OrderedDict()
-        """Denials that were written down, and until when that is enough."""
-        self._deferred: OrderedDict[bytes, tuple[Requester, Request]] = OrderedDict()
+        self._denied = TTLCache[object, bool](_DENIED_MAX, _DENIED_S, trio.current_time)
+        """The denials that were logged within the last minute."""
+        self._deferred = LRUCache[bytes, tuple[Requester, Request]](_DEFERRED_MAX)
         """The newest denials that went into the journal, by transaction: what it takes to sign them again."""
         self.sendable: set[bytes] = set()
         """Journalled transactions about patients whom the chain is known to have."""
@@ -159,20 +166,15 @@ class Decisions:
         try:
             signed = await self._signed(self._ledgers.of(requester.keys.signing), requester, denials)
             self._deferred.update((parse(data).id, (requester, one)) for data, one in zip(signed, denials, strict=True))
-            while len(self._deferred) > _DEFERRED_MAX:
-                self._deferred.popitem(last=False)
             await self._keep(requester, signed, denials)
         except RequestError:
             _log.warning("denials_not_logged", requests=len(denials))
 
     def _is_new(self, requester: Requester, operation: AccessRequest) -> bool:
-        """Whether such a denial was not written down within the last minute."""
-        now_s, about = trio.current_time(), (operation.pid, operation.compartments, operation.labels)
-        while self._denied and next(iter(self._denied.values())) <= now_s:
-            self._denied.popitem(last=False)
-        name = (requester.keys.account, requester.purpose, about)
+        """Return whether no such denial was logged within the last minute, and note that this one is."""
+        name = (requester.keys.account, requester.purpose, operation.pid, operation.compartments, operation.labels)
         is_new = name not in self._denied
-        self._denied.setdefault(name, now_s + _DENIED_S)
+        self._denied.setdefault(name, True)
         return is_new
 
     async def _keep(self, requester: Requester, signed: Sequence[bytes], requests: Sequence[Request]) -> None:

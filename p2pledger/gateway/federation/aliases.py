@@ -5,9 +5,10 @@ patient's. In a merged chart, that encounter is `Encounter/at-NAME.5`, in its id
 """
 
 import re
-from collections import OrderedDict
 from collections.abc import Sequence
 from hashlib import sha256
+
+from cachetools import LRUCache
 
 from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import ExtractedResource
@@ -30,7 +31,7 @@ class Aliases:
     def __init__(self, name: str, base: str | None) -> None:
         """`base` is the URL that absolute references in the source's records begin with."""
         self.prefix, self.base = f"at-{name}.", base
-        self._long: OrderedDict[str, str] = OrderedDict()
+        self._long = LRUCache[str, str](_LONG_IDS_MAX)
         """The ids that are too long to take a prefix, by their hashes."""
 
     def alias(self, identifier: str) -> str:
@@ -39,9 +40,6 @@ class Aliases:
             return self.prefix + identifier
         hashed = f"-.{sha256(identifier.encode()).hexdigest()[:_HASH_LENGTH]}"
         self._long[hashed] = identifier
-        self._long.move_to_end(hashed)
-        if len(self._long) > _LONG_IDS_MAX:
-            self._long.popitem(last=False)
         return self.prefix + hashed
 
     def original(self, alias: str) -> str | None:

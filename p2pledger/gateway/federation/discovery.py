@@ -9,24 +9,14 @@ import re
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
-from starlette.requests import Request as HttpRequest
-from starlette.routing import Route
-
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.api.middleware import HttpReply, Middleware
-from p2pledger.gateway.api.write import Authenticate, body_of
-from p2pledger.gateway.disclosure.selection import PatientChart
+from p2pledger.gateway.disclosure.prediction import PatientChart
 from p2pledger.gateway.errors import NOT_FOUND
-from p2pledger.gateway.federation.guests import Guests
 from p2pledger.gateway.federation.wire import (
-    FIND_PATH,
     IDENTIFIERS_MAX,
-    OCTETS,
-    QUESTION_BYTES_MAX,
     TEXT_MAX,
     FindPatient,
     PatientFound,
-    read_signed,
 )
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.requester import Requester
@@ -35,7 +25,7 @@ from p2pledger.gateway.requests import NOBODY, name_in
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.http.errors import RequestError
-from p2pledger.primitives.codec import encode
+from p2pledger.moved import names_of
 from p2pledger.primitives.ids import Bytes16
 
 _NO_PID = bytes(16)
@@ -62,23 +52,14 @@ class Demographics:
 
 
 @dataclass(frozen=True, slots=True)
-class DiscoveryHandler:
+class PatientFinder:
     """Answers other members' `FindPatient` requests in overlay mode."""
 
     upstream: Upstream
     directory: MemberDirectory
-    guests: Guests
 
-    def routes(self, path: str, middleware: Middleware, authenticate: Authenticate) -> list[Route]:
-        """Return the route, which needs no token because the reader signs the request."""
-        return [Route(path + FIND_PATH, middleware.wrap(self._answer, FIND_PATH), methods=["POST"])]
-
-    async def _answer(self, request: HttpRequest) -> HttpReply:
-        data = await body_of(request, QUESTION_BYTES_MAX)
-        question = read_signed(FindPatient, data, self.directory.ledger.founding.chain)
-        return HttpReply(encode(await self._find(question, await self.guests.requester(question))), media_type=OCTETS)
-
-    async def _find(self, question: FindPatient, requester: Requester) -> PatientFound:
+    async def find(self, question: FindPatient, requester: Requester) -> PatientFound:
+        """Return the pid of the patient with these identifiers, if that chart is open to the reader."""
         matches = sorted(await self._matches(question.identifiers), key=_is_replaced)
         ids = [str(one.resource.get("id")) for one in matches]
         # Without a match, make the same requests as for a closed chart, so that the answer takes as long.
@@ -153,3 +134,6 @@ def _birth_date(patient: ExtractedResource) -> str:
 def _may_be_same(one: str, other: str) -> bool:
     """Return whether two birth dates agree as far as both are known."""
     return one.startswith(other) or other.startswith(one)
+
+
+__getattr__ = names_of(__name__)

@@ -38,6 +38,7 @@ from p2pledger.health.consent.contracts import AccessRequest, sign_pop
 from p2pledger.health.records.commitments import SALT_BYTES, commit
 from p2pledger.http.client import post
 from p2pledger.http.errors import Fault, RequestError
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import InvalidInput
@@ -143,3 +144,6 @@ def _decoded(read: Callable[[], T]) -> T:
         return read()
     except InvalidInput as error:
         raise RequestError(NO_MEMBER) from error
+
+
+__getattr__ = names_of(__name__)

@@ -17,6 +17,7 @@ from msgspec import Meta
 
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.purposes import Purpose
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Record, Shape, decode, encode
 from p2pledger.primitives.crypto import Domain, SigningKey, sha256, signed_bytes, verify
 from p2pledger.primitives.errors import InvalidInput
@@ -178,11 +179,6 @@ def signed_question(question: AskRecords | AskChart | FindPatient, reader: Signi
     return reader.sign(signed_bytes(Domain.HOUSE_QUESTION, chain, data)) + data
 
 
-def read_question(data: bytes, chain: ChainId) -> AskRecords:
-    """Decode a request of release 0.2.0. Raises as `read_signed` does."""
-    return read_signed(AskRecords, data, chain)
-
-
 def read_signed(kind: type[Q], data: bytes, chain: ChainId) -> Q:
     """Decode a request. Raises InvalidInput if it is malformed, or not signed by its reader."""
     signature, rest = data[:_SIGNATURE_BYTES], data[_SIGNATURE_BYTES:]
@@ -190,3 +186,6 @@ def read_signed(kind: type[Q], data: bytes, chain: ChainId) -> Q:
     if not verify(question.reader, signed_bytes(Domain.HOUSE_QUESTION, chain, rest), signature):
         raise InvalidInput("the request is not signed by its reader")
     return question
+
+
+__getattr__ = names_of(__name__)

@@ -4,13 +4,14 @@ Only the custodian can compute a handle, so the custodian service is asked for t
 depend on the records that the upstream server returned, never on the search that found them.
 """
 
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import lru_cache, partial
 from typing import TypeAlias, get_args
+
+from cachetools import LRUCache
 
 from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
 from p2pledger.custodian.ingest.seal import compartment_name
@@ -44,6 +45,8 @@ _COMMON: tuple[Names, ...] = (
     *(("label", one) for one in (*get_args(Label), UNRESOLVED) if one != "N"),
 )
 """The handles that suffice to check any record against plain consents."""
+_PREFETCHED: Names = ("class", "")
+"""The entry that marks a chart whose common handles are cached."""
 _NOBODY = NamedByConsents.of(())
 MakeHandles: TypeAlias = Callable[[bytes, Sequence[Names]], Awaitable[Sequence[bytes]]]
 """Returns the handles for a pid and some names, in the order of the names."""
@@ -54,9 +57,9 @@ class CompartmentHandles:
 
     def __init__(self, organisation: bytes, make: MakeHandles, upstream: Upstream | None = None) -> None:
         self._organisation, self._make, self._upstream = organisation, make, upstream
-        self._charts: OrderedDict[bytes, dict[Names, bytes]] = OrderedDict()
+        self._charts = LRUCache[bytes, dict[Names, bytes]](_CHARTS_MAX)
         """The handles of patients' records, which never change."""
-        self._prefetched, self._flights = set[bytes](), SingleFlight()
+        self._flights = SingleFlight()
 
     async def index(
         self,
@@ -100,14 +103,13 @@ class CompartmentHandles:
 
     def has(self, pid: bytes) -> bool:
         """Return whether `prefetch` would ask for nothing."""
-        return pid in self._prefetched
+        return _PREFETCHED in self._charts.get(pid, ())
 
     async def prefetch(self, pid: bytes) -> None:
         """Fetch the handles that every chart has. The request is the same whatever this chart contains."""
         if not self.has(pid):
             made = await self._flights.run(pid, partial(self._make, pid, _COMMON))
-            self._handles(pid).update(zip(_COMMON, made, strict=True))
-            self._prefetched.add(pid)
+            self._handles(pid).update([*zip(_COMMON, made, strict=True), (_PREFETCHED, b"")])
 
     async def classes(self, pid: bytes) -> list[tuple[bytes, bytes]]:
         """Return the handles of each class's normal compartment, and of the class itself."""
@@ -157,11 +159,7 @@ class CompartmentHandles:
         return _Marks(self._handles(pid), set(), (), (), _denials(consents), None, limits_classes(consents), _NOBODY)
 
     def _handles(self, pid: bytes) -> dict[Names, bytes]:
-        found = self._charts.setdefault(pid, {})
-        self._charts.move_to_end(pid)
-        if len(self._charts) > _CHARTS_MAX:
-            self._prefetched.discard(self._charts.popitem(last=False)[0])
-        return found
+        return self._charts.setdefault(pid, {})
 
 
 @lru_cache(maxsize=256)

@@ -23,7 +23,7 @@ import trio
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.fhir.code_tables import Labels, codings
 from p2pledger.fhir.inheritance import REFERRERS, Link, RecordLinks, identifiers_of, inherited, links
-from p2pledger.fhir.sensitivity import Label, restricted
+from p2pledger.fhir.sensitivity import Label, marks, restricted
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.search.definitions import patient_filter, values_at
@@ -85,6 +85,24 @@ class Labeller:
         )
         await lookup.judge_items()
         return lookup
+
+    async def are_marked(self, items: Sequence[ExtractedResource]) -> list[bool | None]:
+        """Return whether each directory record has a security label, or None if the labelling program has failed.
+
+        Code tables do not count here. A drug in the formulary says nothing about a patient, whatever it treats.
+        """
+        marked = [item.derived(_is_marked) for item in items]
+        if items and self.judges.program is not None:
+            with trio.move_on_after(self.time_limit_s), suppress(InvalidInput):
+                answers = await trio.to_thread.run_sync(self.judges.ask, items, abandon_on_cancel=True)
+                return [own or bool({*(answer or ())} - {"N"}) for own, answer in zip(marked, answers, strict=True)]
+            _log.warning("labels_not_resolved")
+            return [own or None for own in marked]
+        return [*marked]
+
+
+def _is_marked(item: ExtractedResource) -> bool:
+    return bool(marks(item.resource) - {"N"})
 
 
 @dataclass(slots=True)

@@ -1,17 +1,19 @@
-"""Routes for writing consents. Patients keep their own keys, so each consent waits for the patient's signature.
+"""Take down consents. Patients keep their own keys, so each consent waits for the patient's signature.
 
 A posted consent is `proposed` and grants nothing. `$draft` returns what the wallet must sign. Patients can post
 consents, and so can the organisation's clerks on their behalf.
 """
 
-import json
 import re
 from dataclasses import dataclass
 from typing import Any
 
 from p2pledger.fhir.pcf import read_consent
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.gate import Released
+from p2pledger.gateway.disclosure.grants import Basis, Grant
 from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import DENIED, NO_SCOPE, NOT_FOUND
 from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.r4 import OVERLAY
@@ -88,7 +90,7 @@ class ConsentHandler:
     upstream: Upstream | None = None
     """The server that has the records, unless they are in a vault."""
 
-    async def propose(self, query: RecordQuery, data: bytes, replaced: str | None = None) -> ExtractedResource | None:
+    async def propose(self, query: RecordQuery, data: bytes, replaced: str | None = None) -> Released | None:
         """The Consent as it waits now. None where it says that the one it replaces has ended."""
         written = WrittenConsent.parse(data)
         permission: Permission = "c" if replaced is None else "u"
@@ -109,29 +111,32 @@ class ConsentHandler:
             made = await propose(pid, f"Patient/{written.patient}", written.text, earlier)
         except Rejected as error:
             raise _told(error) from error
-        return await self._one(query, written.patient, made.hex())
+        return await self._one(query, written.patient, made.hex(), Basis.AUTHOR)
 
     async def end(self, query: RecordQuery, identifier: str) -> None:
         """Have the patient of the token asked to end a consent."""
         await self._end(await self._own(query), identifier)
 
-    async def read(self, query: RecordQuery, identifier: str) -> ExtractedResource:
+    async def read(self, query: RecordQuery, identifier: str) -> Released:
         """One of the consents of the patient whom the token names."""
         await self._own(query)
-        return await self._one(query, str(query.caller.patient), identifier)
+        return await self._one(query, str(query.caller.patient), identifier, Basis.LEDGER)
 
-    async def draft(self, query: RecordQuery, identifier: str) -> str:
-        """What the wallet of the patient whom the token names has to sign for it."""
-        return (await self._waiting(await self._own(query), identifier)).draft
+    async def draft(self, query: RecordQuery, identifier: str) -> Released:
+        """Return the transaction that the token's patient must sign for a proposed consent."""
+        pid = await self._own(query)
+        draft = (await self._waiting(pid, identifier)).draft.encode()
+        return await gate.release_document(query, LogEntry("operation"), Grant(Basis.LEDGER, pid), draft)
 
-    async def _one(self, query: RecordQuery, patient: str, identifier: str) -> ExtractedResource:
+    async def _one(self, query: RecordQuery, patient: str, identifier: str, basis: Basis) -> Released:
         pid = await self._pid(query, patient)
         records = LedgerRecords(self.directory.custodian, self.directory.ledger)
         every = await records.of_type(query, "Consent", patient, pid, await self.directory.chart(pid))
-        found = next((one for one in every if one.resource["id"] == identifier), None)
-        if found is None:
+        found = Grant(basis, pid).for_records([one for one in every if one.resource["id"] == identifier][:1], patient)
+        page = gate.select_granted(query, found)
+        if not page.records:
             raise RequestError(NOT_FOUND)
-        return found
+        return await gate.release(query, LogEntry("read"), page)
 
     async def _waiting(self, pid: bytes, identifier: str) -> ProposedConsent:
         wanted = _id_in(identifier)
@@ -182,13 +187,6 @@ async def _require_named(upstream: Upstream, written: WrittenConsent) -> None:
         is_shared = item is not None and named.kind == "author" and not upstream.owners(item)
         if owners != [written.patient] and not is_shared:
             raise RequestError(Fault(422, "not-found", _NOT_IN_CHART, element=named.element))
-
-
-def waits() -> bytes:
-    """Return an OperationOutcome which says that a change waits for the patient's signature."""
-    text = "This takes effect once the patient signs it. Only an unsigned proposal is deleted at once."
-    issue = {"severity": "information", "code": "informational", "details": {"text": text}}
-    return json.dumps({"resourceType": "OperationOutcome", "issue": [issue]}).encode()
 
 
 def _list(value: Any) -> list[Any]:

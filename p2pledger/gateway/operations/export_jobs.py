@@ -5,8 +5,8 @@ staff list and the consents are checked as it goes, and every download needs a v
 """
 
 import json
-from collections import OrderedDict, defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -14,15 +14,20 @@ from functools import partial
 import msgspec
 import structlog
 import trio
+from cachetools import LRUCache
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.api.responses.bundles import Writer, incomplete
+from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.gate import Released
+from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.disclosure.trail import Trail
+from p2pledger.gateway.disclosure.trail import LogEntry, Trail
 from p2pledger.gateway.errors import NOT_ENROLLED, NOT_FOUND, OURS, fault_of
+from p2pledger.gateway.operation_outcomes import issues_of, outcome
 from p2pledger.gateway.operations.export_files import (
     FULL,
     ORDER,
+    ExportFile,
     ExportFolder,
     ExportManifest,
     ExportOutput,
@@ -31,6 +36,7 @@ from p2pledger.gateway.operations.export_files import (
 from p2pledger.gateway.sources.export_source import (
     NO_PATIENT,
     OUTCOMES,
+    PROOFS,
     Cohort,
     ExportCriteria,
     ExportLine,
@@ -54,14 +60,10 @@ _OUTAGES_MAX = 8
 _ACCESS_S = 15 * 60
 _NOBODY = Fault(404, "not-found", "There is no such group, or none of these patients has allowed you to see anything.")
 _WITHDRAWN = Fault(410, "suppressed", "You may no longer see any record in this file. Start a new export.")
-_IGNORED = ExportLine(
-    OUTCOMES, incomplete(["Unsupported parameters or types were ignored, as you asked."], "not-supported").data
-)
-_CLOSED_DUPLICATE = ExportLine(
-    OUTCOMES,
-    incomplete(["An exported patient is merged with another Patient, whose records you may not see."]).data,
-)
+_IGNORED = issues_of(["Unsupported parameters or types were ignored, as you asked."], "not-supported")
+_CLOSED_DUPLICATE = issues_of(["An exported patient is merged with another Patient, whose records you may not see."])
 """This names neither Patient, and does not depend on whether the duplicate has any records."""
+_DOWNLOAD, _EXPORTED = LogEntry("operation"), Grant(Basis.EXPORTED)
 _log = structlog.get_logger()
 
 
@@ -85,6 +87,14 @@ class Order:
     def is_for_cohort(self) -> bool:
         """Whether the gateway finds the patients, so that the reader must not learn who was left out."""
         return self.criteria.group is not None or not self.patients
+
+
+@dataclass(frozen=True, slots=True)
+class Download:
+    """What may be sent of one file."""
+
+    released: Released
+    is_whole: bool
 
 
 class _SavedOrder(msgspec.Struct, frozen=True):
@@ -130,32 +140,39 @@ class _Job:
         order, self._transaction_ms = self.order, int(self.now_s() * 1000)
         # A few named patients are quickly ordered again, but a cohort takes long, so it waits for an outage to end.
         retried = (429, 502, 503) if order.is_for_cohort else (429,)
-        task = ExportTask(self._query, order.types, order.criteria, self.output.add, retried, self._note_search_time)
+        query = partial(self._query, order.query.trail.fork())
+        task = ExportTask(query, order.types, order.criteria, self._write, retried, self._note_search_time)
         cohort = await self.source.cohort(task) if order.is_for_cohort else Cohort(order.patients)
         patients = [one for one in cohort.patients if not order.patients or one in order.patients]
         self._patients, waiting = dict.fromkeys(patients), iter(patients)
+        await self.source.write_directory(task)
         async with trio.open_nursery() as nursery:
             for _ in range(_CHARTS_AT_ONCE):
                 nursery.start_soon(self._write_charts, task, cohort, waiting)
         failures = [(one, self._failures[one]) for one in self._patients if one in self._failures]
         if not self.charts_written:
             raise RequestError(failures[0][1] if failures else _NOBODY)
-        await self.source.write_directory(task)
         await self.output.add(NO_PATIENT, [ExportLine(OUTCOMES, _outcome(*one)) for one in failures])
-        await self.output.add(NO_PATIENT, [_IGNORED] if order.criteria.has_ignored else [])
-        await self.output.add(NO_PATIENT, [_CLOSED_DUPLICATE] if self._has_closed_duplicate else [])
+        await self.output.add(NO_PATIENT, _warning_lines(_IGNORED if order.criteria.has_ignored else []))
+        await self.output.add(NO_PATIENT, _warning_lines(_CLOSED_DUPLICATE if self._has_closed_duplicate else []))
         purpose, groups = order.query.named_purpose, cohort.sensitive_groups
         await self.output.finish(ExportManifest(order.request, self._transaction_ms, (), purpose, groups))
+
+    async def _write(self, patient: str, released: Released) -> None:
+        await self.output.add(NO_PATIENT, _warning_lines(issues_of(released.warnings)))
+        await self.output.add(
+            patient, [line for one in (*released.matches, *released.included) for line in _lines(one)]
+        )
 
     def _note_search_time(self, time_ms: int) -> None:
         """Move `transactionTime` back if the upstream server's clock is behind ours, so that `_since` loses nothing."""
         self._transaction_ms = min(self._transaction_ms, time_ms)
 
-    def _query(self, trail: Trail | None = None) -> RecordQuery:
+    def _query(self, trail: Trail) -> RecordQuery:
         """Return the reader's request as of now. Unlike care, an export never goes on without the chain."""
         query, now_s = self.order.query, self.now_s()
         caller = replace(query.caller, ends_s=now_s + _ACCESS_S)
-        return replace(query, caller=caller, now_ms=int(now_s * 1000), may_wait=False, trail=trail or Trail())
+        return replace(query, caller=caller, now_ms=int(now_s * 1000), may_wait=False, trail=trail)
 
     async def _write_charts(self, task: ExportTask, cohort: Cohort, waiting: Iterator[str]) -> None:
         for patient in waiting:
@@ -193,7 +210,6 @@ class Exports:
         self,
         files: ExportFolder,
         records: OverlayReading | VaultReading,
-        writer: Writer,
         nursery: trio.Nursery,
         now_s: Callable[[], float],
     ) -> None:
@@ -201,9 +217,9 @@ class Exports:
         self._source: ExportSource = (
             VaultExport(records) if isinstance(records, VaultReading) else OverlayExport(records)
         )
-        self._writer, self._nursery, self._now_s = writer, nursery, now_s
+        self._nursery, self._now_s = nursery, now_s
         self._running: dict[str, _Job] = {}
-        self._failed: OrderedDict[str, tuple[str, Fault]] = OrderedDict()
+        self._failed = LRUCache[str, tuple[str, Fault]](_FAILED_MAX)
         self._turn = trio.Semaphore(_JOBS_AT_ONCE)
         self._resuming = trio.Lock()
 
@@ -246,15 +262,16 @@ class Exports:
         """Return the progress of a running job."""
         return self._running[job].charts_written
 
-    async def download(self, query: RecordQuery, job: str, name: str) -> tuple[bytes, bool]:
-        """Return the lines of a file that the reader may see now, and whether those are all. Raises RequestError."""
+    async def download(self, query: RecordQuery, job: str, name: str) -> Download:
+        """Return the lines of a file that the reader may see now. Raises RequestError."""
         owner = owner_of(query)
         found = await self.finished(owner, job)
         file = None if found is None else next((one for one in found[0].files if one.name == name), None)
         if found is None or file is None:
             raise RequestError(NOT_FOUND)
         if not file.has_index:  # An earlier release wrote this file, and did not record whose lines these are.
-            return await trio.to_thread.run_sync(self.files.read, owner, job, name), True
+            data = await trio.to_thread.run_sync(self.files.read, owner, job, name)
+            return Download(await gate.release_document(query, _DOWNLOAD, _EXPORTED, data), is_whole=True)
         charts = await trio.to_thread.run_sync(read_lines, self.files, owner, job, file)
         allowed, limit = defaultdict[str, list[ExportLine]](list), trio.Semaphore(_CHARTS_AT_ONCE)
         query, groups = _for_purpose(query, found[0].purpose), found[0].sensitive_groups
@@ -268,10 +285,7 @@ class Exports:
         async with trio.open_nursery() as nursery:
             for patient, lines in charts.items():
                 nursery.start_soon(check, patient, lines)
-        shown = [line.data for patient in charts for line in allowed[patient]]
-        if not shown:
-            raise RequestError(_WITHDRAWN)
-        return self._writer.resource(ExtractedResource(0, b"\n".join((*shown, b"")), {})), len(shown) == file.count
+        return await _released(query, file, [line.data for patient in charts for line in allowed[patient]])
 
     async def delete(self, owner: str, job: str) -> None:
         """Stop a job, or delete its files. Raises NOT_FOUND."""
@@ -311,8 +325,6 @@ class Exports:
             with suppress(RequestError):
                 await trio.to_thread.run_sync(self.files.delete, job.order.owner, name)
                 self._failed[name] = job.order.owner, fault
-            if len(self._failed) > _FAILED_MAX:
-                self._failed.popitem(last=False)
         finally:
             self._running.pop(name, None)
 
@@ -321,3 +333,29 @@ def _outcome(patient: str, fault: Fault) -> bytes:
     outcome = json.loads(fault.body)
     outcome["issue"][0]["diagnostics"] = f"Patient/{patient}"
     return json.dumps(outcome).encode()
+
+
+async def _released(query: RecordQuery, file: ExportFile, lines: Sequence[bytes]) -> Download:
+    """Release the lines of a file that the consents still allow. Raise RequestError if there are none."""
+    if lines and file.type in (PROOFS, OUTCOMES):
+        released = await gate.release_document(query, _DOWNLOAD, _EXPORTED, b"\n".join((*lines, b"")))
+        return Download(released, len(lines) == file.count)
+    items = [ExtractedResource(0, line, json.loads(line)) for line in lines]
+    keys = [f"{file.type}/{number}" for number in range(len(items))]  # Two custodians can use the same id.
+    page = gate.select_granted(query, _EXPORTED.for_records(items, keys=keys))
+    if not page.records:
+        raise RequestError(_WITHDRAWN)
+    return Download(await gate.release(query, _DOWNLOAD, page), page.total == file.count)
+
+
+def _lines(record: GrantedRecord) -> list[ExportLine]:
+    """Return a record's line, followed by its proof if it has one."""
+    item = record.item
+    if not record.proof:
+        return [ExportLine(item.resource_type, item.data, record.referrer)]
+    version = item.resource["meta"]["versionId"]
+    return [ExportLine(item.resource_type, item.data, version), ExportLine(PROOFS, record.proof, version)]
+
+
+def _warning_lines(issues: Sequence[Mapping[str, object]]) -> list[ExportLine]:
+    return [ExportLine(OUTCOMES, outcome(issues).data)] if issues else []

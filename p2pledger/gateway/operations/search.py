@@ -3,15 +3,19 @@
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
+from dataclasses import replace as replace_field
 from hashlib import sha256
 
 from msgspec.structs import replace
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.api.middleware import HttpReply
-from p2pledger.gateway.api.responses.bundles import CURSOR, Cursors, PageCursor, Writer, incomplete, outcome
-from p2pledger.gateway.disclosure.query import RecordQuery, RecordReading, Slice, Visible, name_of
-from p2pledger.gateway.errors import LATER, NEEDS_PATIENT, NO_SCOPE
+from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.gate import Page, Released
+from p2pledger.gateway.disclosure.grants import GrantedRecord
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.trail import LogEntry
+from p2pledger.gateway.errors import NEEDS_PATIENT, NO_SCOPE
+from p2pledger.gateway.operations.cursors import CURSOR, Cursors, PageCursor
 from p2pledger.gateway.operations.includes import IncludedRecords
 from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.r4 import Interface
@@ -19,12 +23,15 @@ from p2pledger.gateway.requests import NOBODY, count_in, parse, types_of, unsupp
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.matching import LocalSearch, search_range
 from p2pledger.gateway.search.page_orders import PageOrders, fingerprint
-from p2pledger.gateway.search.subsets import subset, subset_in
-from p2pledger.gateway.sources.ledger import LedgerRecords, whose
+from p2pledger.gateway.search.paging import Parameters, Slice
+from p2pledger.gateway.search.references import name_of
+from p2pledger.gateway.search.subsets import subset_in
+from p2pledger.gateway.sources.ledger import search_ledger
+from p2pledger.gateway.sources.source import RecordReading
+from p2pledger.gateway.urls import BaseUrls
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.vault.details_wire import Action
 
-_Given = Sequence[tuple[str, str]]
 _PAGE_S = 900
 _INCLUDED_MAX = 100
 """How many directory records a page link remembers, so that `$everything` does not repeat them."""
@@ -36,7 +43,26 @@ _NO_TIMES = Fault(400, "not-supported", "_since is not supported, because these 
 _TOO_MANY_TO_COUNT = Fault(
     400, "too-costly", "More than 50 patients match, and they are not counted. Narrow the search."
 )
-_IGNORED = "Unknown search parameters were ignored, as you asked. The self link lists those that were used."
+
+
+_WARNINGS_MAX = 1_000
+"""How many characters of warnings a page link carries."""
+_SEE_FIRST_PAGE = "Records may be missing. The first page says why."
+
+
+@dataclass(frozen=True, slots=True)
+class ReleasedPage:
+    """A page that may be sent, and how to present it."""
+
+    released: Released
+    own_url: str
+    next_url: str | None = None
+    subset: Parameters = ()
+    """The `_elements` or `_summary` parameter."""
+    is_history: bool = False
+    has_provenance: bool = False
+    has_ignored: bool = False
+    """Whether the client asked for lenient handling, and a parameter was ignored."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,12 +73,12 @@ class SearchPages:
     """What works at the moment."""
     directory: PeopleDirectory
     records: RecordReading
-    writer: Writer
+    urls: BaseUrls
     cursors: Cursors
     orders: PageOrders
     query: RecordQuery
 
-    async def search(self, resource_type: str, given: _Given, *, is_strict: bool) -> HttpReply:
+    async def search(self, resource_type: str, given: Parameters, *, is_strict: bool) -> ReleasedPage:
         """Return the first page of a search."""
         relative = [(name, self._relative(resource_type, name, value)) for name, value in given]
         search = parse(self.interface, resource_type, relative, is_strict=is_strict, patient=self.query.caller.patient)
@@ -62,9 +88,9 @@ class SearchPages:
             patient = named if named is not None and patient in (None, named) else NOBODY
         first = self._first((resource_type,), (resource_type,), patient, search.parameters, search.count)
         first = replace(first, includes=search.includes, subset=search.subset)
-        return await self._page(first, [incomplete([_IGNORED], "not-supported")] if search.ignored else [])
+        return replace_field(await self._page(first), has_ignored=bool(search.ignored))
 
-    async def everything(self, patient: str, given: _Given) -> HttpReply:
+    async def everything(self, patient: str, given: Parameters) -> ReleasedPage:
         """Return the first page of a patient's whole chart, as far as the reader may see it."""
         _require_only(given, ("_type", "_since", "_count", "_elements", "_summary"))
         directory = [name for name, one in self.interface.types.items() if one.source == "directory"]
@@ -80,7 +106,7 @@ class SearchPages:
         first = self._first(("Patient", patient, "$everything"), types, patient, since, count_in(given))
         return await self._page(replace(first, subset=subset_in(given), directory=shared))
 
-    async def docref(self, given: _Given) -> HttpReply:
+    async def docref(self, given: Parameters) -> ReleasedPage:
         """Answer US Core's `$docref` from stored documents: those about care in a period, or else the current ones."""
         wanted = [(name, value) for name, value in given if value and (name, value) != ("on-demand", "false")]
         _require_only(wanted, ("patient", "type", "start", "end", "_count"))
@@ -91,14 +117,14 @@ class SearchPages:
         filters = [*rest, ("type", types), *(period or [("status", "current")])]
         return await self.search("DocumentReference", filters, is_strict=True)
 
-    async def history(self, resource_type: str, identifier: str, given: _Given) -> HttpReply:
+    async def history(self, resource_type: str, identifier: str, given: Parameters) -> ReleasedPage:
         """Return the first page of a record's versions."""
         _require_only(given, ("_since", "_count", "_elements", "_summary"))
         since = tuple(("_since", value) for value in _since(given))
         first = self._first((resource_type, identifier, "_history"), (resource_type,), None, since, count_in(given))
         return await self._page(replace(first, subset=subset_in(given)))
 
-    async def next_page(self, sealed: str) -> HttpReply:
+    async def next_page(self, sealed: str) -> ReleasedPage:
         """Return the page that a `next` link names."""
         caller = self.query.caller
         cursor = self.cursors.open(sealed, caller.subject, self.query.now_ms / 1000)
@@ -110,56 +136,60 @@ class SearchPages:
         """Remove the gateway's own base URL from a reference, since the upstream server does not know it."""
         served = self.interface.types.get(resource_type)
         is_reference = served is not None and served.parameters.get(name.partition(":")[0]) == "reference"
-        return value.replace(f"{self.writer.base}/", "") if is_reference else value
+        return value.replace(f"{self.urls.base}/", "") if is_reference else value
 
     def _covered(self, types: Sequence[str]) -> tuple[str, ...]:
         return tuple(one for one in types if self.query.caller.scopes.cover(one, "s"))
 
     def _first(
-        self, path: tuple[str, ...], types: tuple[str, ...], patient: str | None, parameters: _Given, count: int
+        self, path: tuple[str, ...], types: tuple[str, ...], patient: str | None, parameters: Parameters, count: int
     ) -> PageCursor:
         ends_s = self.query.now_ms // 1000 + _PAGE_S
         return PageCursor(path, types, patient, tuple(parameters), count, self.query.caller.subject, ends_s)
 
-    async def _page(self, cursor: PageCursor, remarks: Sequence[ExtractedResource] = ()) -> HttpReply:
+    async def _page(self, cursor: PageCursor) -> ReleasedPage:
         order = self.orders.get(cursor.order)
-        shown = await self._results(cursor, Slice(cursor.start, cursor.count or None, order))
-        total = shown.total if order is None else len(order)
-        has_more = cursor.count > 0 and cursor.start + cursor.count < total
-        if order is None:
-            key = fingerprint(shown.order, shown.total)
+        page = await self._results(cursor, Slice(cursor.start, cursor.count or None, order))
+        has_more = cursor.count > 0 and cursor.start + cursor.count < page.total
+        if order is not None:
+            page = page.warned(cursor.warnings)
+        else:
+            key = fingerprint(page.order, page.total)
             if cursor.order not in (b"", key):
                 raise RequestError(_CHANGED)
-            self.orders.keep(key, shown.order if has_more else ())
-            cursor = replace(cursor, order=key)
-        matches = shown.items if cursor.count else ()
-        included = await self._included(cursor, matches, shown.patients)
-        new = [item for item in included.items.values() if _mark(item) not in cursor.included]
-        marks = (*cursor.included, *map(_mark, new))[:_INCLUDED_MAX] if cursor.directory else ()
-        sealed = self.cursors.seal(replace(cursor.after(), included=marks)) if has_more else ""
-        following = self.writer.url(cursor.path, [(CURSOR, sealed)]) if has_more else None
-        own, items = self.writer.url(cursor.path, cursor.own), [subset(item, cursor.subset) for item in matches]
-        headers = LATER if shown.is_journalled or included.is_journalled else {}
-        await self.query.trail.shown(_action(cursor), (*matches, *new), own, may_name_others=_is_across_charts(cursor))
-        if cursor.path[-1] == "_history":
-            return HttpReply(self.writer.history(items, total, own, following), headers)
-        provenance = shown.provenance if cursor.count and (shown.is_merged or cursor.path[-1] == "$everything") else ()
-        beside = (*_merged([*remarks, *shown.remarks, *included.remarks]), *provenance, *new)
-        if not shown.may_tell_total and not cursor.count:
+            self.orders.keep(key, page.order if has_more else ())
+            cursor = replace(cursor, order=key, warnings=_for_later_pages(page))
+        page = page if cursor.count else replace_field(page, records=())
+        included = await self._included(cursor, page.records)
+        new = [one for one in included.found.values() if _mark(one.item) not in cursor.included]
+        marks = (*cursor.included, *(_mark(one.item) for one in new))[:_INCLUDED_MAX] if cursor.directory else ()
+        following = [(CURSOR, self.cursors.seal(replace(cursor.after(), included=marks)))] if has_more else None
+        own = self.urls.url(cursor.path, cursor.own)
+        entry = LogEntry(_action(cursor), own, may_name_others=_is_across_charts(cursor))
+        released = await gate.release(self.query, entry, page.warned(included.warnings), new)
+        if released.total is None and not cursor.count:
             raise RequestError(_TOO_MANY_TO_COUNT)
-        return HttpReply(
-            self.writer.searchset(items, total if shown.may_tell_total else None, own, following, beside), headers
+        return ReleasedPage(
+            released,
+            own,
+            None if following is None else self.urls.url(cursor.path, following),
+            cursor.subset,
+            is_history=cursor.path[-1] == "_history",
+            has_provenance=page.is_merged or cursor.path[-1] == "$everything",
         )
 
-    async def _results(self, cursor: PageCursor, part: Slice) -> Visible:
+    async def _results(self, cursor: PageCursor, part: Slice) -> Page:
         resource_type = cursor.types[0]
         if cursor.path[-1] == "_history":
             return await self._versions(cursor, part)
         served = self.interface.types.get(resource_type)
         if served is not None and served.source == "ledger":
-            return await self._from_ledger(cursor, part)
+            if cursor.patient is None:
+                raise RequestError(NEEDS_PATIENT)
+            search = LocalSearch.of(resource_type, cursor.parameters)
+            return await search_ledger(self.directory, self.query, resource_type, cursor.patient, search, part)
         if cursor.patient is not None:
-            on_page = {name.partition("/")[0] for name in part.names}  # Other types need not be fetched again.
+            on_page = {name.partition("/")[0] for name in part.keys}  # Other types need not be fetched again.
             types = [one for one in cursor.types if one in on_page or one == resource_type] if on_page else cursor.types
             if list(types) == ["Patient"]:  # That would be a search for one Patient, which leaves out merged ones.
                 types = cursor.types[:2]
@@ -169,39 +199,28 @@ class SearchPages:
         page = part if cursor.count else Slice(0, 0)  # A bare total shows no record.
         return await self.records.across_charts(self.query, resource_type, cursor.parameters, page)
 
-    async def _versions(self, cursor: PageCursor, part: Slice) -> Visible:
-        shown = await self.records.history(self.query, *cursor.path[:2])
-        if cursor.parameters and not all([*values_at(one.resource, ["meta", "lastUpdated"])] for one in shown.items):
+    async def _versions(self, cursor: PageCursor, part: Slice) -> Page:
+        page = await self.records.history(self.query, *cursor.path[:2])
+        if cursor.parameters and not all([*values_at(one.resource, ["meta", "lastUpdated"])] for one in page.items):
             raise RequestError(_NO_TIMES)
         since = LocalSearch.of(cursor.types[0], [("_lastUpdated", f"ge{value}") for _, value in cursor.parameters])
-        page = part.page(
-            since.results(shown.items, lambda item: item.resource), lambda one: sha256(one.data).hexdigest()
-        )
-        return Visible(page.items, page.total, shown.is_journalled, order=page.order)
+        versions = [
+            replace_field(one, key=f"{cursor.types[0]}/{sha256(one.item.data).hexdigest()}")
+            for one in since.results(page.records, lambda one: one.item.resource)
+        ]
+        return gate.select_granted(self.query, versions, part)
 
-    async def _from_ledger(self, cursor: PageCursor, part: Slice) -> Visible:
-        """Return a page of the patient's audit events or consents. Raises what `whose` raises."""
-        if cursor.patient is None:
-            raise RequestError(NEEDS_PATIENT)
-        search = LocalSearch.of(cursor.types[0], cursor.parameters)
-        pid = await whose(self.directory, self.query, cursor.patient)
-        ledger = LedgerRecords(self.directory.custodian, self.directory.ledger)
-        items = await ledger.of_type(self.query, cursor.types[0], cursor.patient, pid, await self.directory.chart(pid))
-        return part.page(search.results(items, lambda item: item.resource))
-
-    async def _included(
-        self, cursor: PageCursor, matches: Sequence[ExtractedResource], patients: Sequence[str]
-    ) -> IncludedRecords:
-        included = IncludedRecords(self.interface, self.records, self.query, self.writer.upstream)
-        by_patient = defaultdict[str | None, list[ExtractedResource]](list)
-        for place, item in enumerate(matches if cursor.includes else ()):
-            by_patient[patients[place] if patients else cursor.patient].append(item)
-        for patient, items in by_patient.items():
-            await included.add(cursor.includes, items, patient)
+    async def _included(self, cursor: PageCursor, matches: Sequence[GrantedRecord]) -> IncludedRecords:
+        included = IncludedRecords(self.interface, self.records, self.query, self.urls.upstream)
+        by_patient = defaultdict[str | None, list[GrantedRecord]](list)
+        for record in matches if cursor.includes else ():
+            by_patient[record.patient].append(record)  # A record may belong to a merged duplicate.
+        for patient, records in by_patient.items():
+            await included.add(cursor.includes, records, patient)
         if cursor.directory:
             await included.add_directory(matches, cursor.directory)
-        for item in matches:
-            included.items.pop(name_of(item), None)
+        for record in matches if included.found else ():
+            included.found.pop(name_of(record.item), None)
         return included
 
 
@@ -215,13 +234,13 @@ def _is_across_charts(cursor: PageCursor) -> bool:
     return cursor.patient is None and cursor.path[-1] != "_history"
 
 
-def _require_only(given: _Given, known: Sequence[str]) -> None:
+def _require_only(given: Parameters, known: Sequence[str]) -> None:
     for name, _ in given:
         if name not in (*known, "_format", "_pretty", "_total"):
             raise unsupported(name)
 
 
-def _since(given: _Given) -> list[str]:
+def _since(given: Parameters) -> list[str]:
     found = [value for name, value in given if name == "_since" and value]
     for value in found:
         search_range(value)  # Refuses a malformed date.
@@ -232,7 +251,7 @@ def _mark(item: ExtractedResource) -> bytes:
     return sha256(name_of(item).encode()).digest()[:6]
 
 
-def _merged(remarks: Sequence[ExtractedResource]) -> tuple[ExtractedResource, ...]:
-    """Return one OperationOutcome with the distinct issues of all of these, or none."""
-    issues = {issue["details"]["text"]: issue for one in remarks for issue in one.resource["issue"]}
-    return (outcome([*issues.values()]),) if issues else ()
+def _for_later_pages(page: Page) -> tuple[str, ...]:
+    if not page.is_merged:
+        return ()
+    return page.warnings if sum(map(len, page.warnings)) <= _WARNINGS_MAX else (_SEE_FIRST_PAGE,)

@@ -1,6 +1,5 @@
 """Collect the records of an International Patient Summary, by ordinary searches in the reader's name."""
 
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -8,12 +7,17 @@ from dataclasses import dataclass
 import trio
 
 from p2pledger.fhir.resources import local_id
-from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.api.responses.bundles import remarks_of
-from p2pledger.gateway.api.responses.ips import SECTIONS, Section, SectionContent, Summary, references_of
-from p2pledger.gateway.disclosure.query import WHOLE, RecordQuery, RecordReading, Slice, Visible
+from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.gate import Page, Released
+from p2pledger.gateway.disclosure.grants import GrantedRecord
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.trail import LogEntry
+from p2pledger.gateway.operations.includes import IncludedRecords
+from p2pledger.gateway.operations.summary_sections import SECTIONS, Section, references_of
 from p2pledger.gateway.r4 import Interface
-from p2pledger.gateway.search.references import comma_lists, target_of
+from p2pledger.gateway.search.paging import WHOLE, Slice
+from p2pledger.gateway.search.references import name_of, target_of
+from p2pledger.gateway.sources.source import RecordReading
 from p2pledger.http.errors import RequestError
 
 _ESSENTIAL = tuple(one for one in SECTIONS if one.most is None)
@@ -22,6 +26,30 @@ _SPARE_S = 1.0
 """The time that is kept for writing the summary, however slow a source is."""
 _FAILED = "Some records for this section could not be retrieved."
 _NO_SCOPE = "Your access token does not allow all record types of this section."
+
+
+@dataclass(frozen=True, slots=True)
+class SectionContent:
+    """What was found for one section."""
+
+    section: Section
+    names: Sequence[str]
+    """The `Type/id` of its records."""
+    warnings: Sequence[str]
+
+
+@dataclass(frozen=True, slots=True)
+class ReleasedSummary:
+    """The records of one summary, and the places that they have in it."""
+
+    released: Released
+    patient: str
+    sections: Sequence[SectionContent]
+    referenced: Sequence[str]
+    """The `Type/id` of the medications and devices that the sections' records refer to."""
+    author: Mapping[str, object]
+    """A Reference to the gateway's organisation."""
+    now_ms: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,64 +63,69 @@ class SummaryRecords:
     base: str | None
     """The base URL of the records' absolute references."""
 
-    async def collect(self, author: Mapping[str, object]) -> tuple[Summary, bool]:
-        """Return the summary, and whether an access is only journalled so far. Raises RequestError as a search does."""
+    async def collect(self, author: Mapping[str, object]) -> ReleasedSummary:
+        """Search for the records and release them. Raise RequestError as a search does."""
         types = ["Patient", *(kind for section in _ESSENTIAL for kind in self._allowed(section))]
         essential = await self.records.search(self.query, types, self.patient, (), WHOLE)
-        referenced = await self._referenced([item for one in _ESSENTIAL for item in one.select(essential.items)])
+        referenced = await self._referenced(
+            [one for section in _ESSENTIAL for one in section.select(essential.records)]
+        )
         found = dict.fromkeys(SECTIONS, essential)
         for section in (one for one in SECTIONS if one not in _ESSENTIAL):
-            found[section] = await self._optional(self._allowed(section), section.filters, Slice(0, section.most))
-        results = (*found.values(), *referenced)
-        summary = Summary(
+            found[section] = await self._optional(section)
+        listed = {section: section.select(page.records) for section, page in found.items()}
+        shown = (*self._patient_in(essential), *(one for some in listed.values() for one in some), *referenced)
+        page = gate.select_granted(self.query, [*{name_of(one.item): one for one in shown}.values()])
+        return ReleasedSummary(
+            await gate.release(self.query, LogEntry("operation"), page),
             self.patient,
-            self._patient_in(essential),
-            [self._content(section, shown) for section, shown in found.items()],
-            [item for one in referenced for item in one.items],
-            [item for one in results for item in one.provenance],
+            [self._content(section, found[section], records) for section, records in listed.items()],
+            [name_of(one.item) for one in referenced],
             author,
             self.query.now_ms,
         )
-        return summary, any(one.is_journalled for one in results)
 
-    def _patient_in(self, shown: Visible) -> ExtractedResource | None:
+    def _patient_in(self, page: Page) -> list[GrantedRecord]:
         """Return the Patient that was asked for. A chart may also have that of a merged duplicate or another vault."""
-        patients = [one for one in shown.items if one.resource_type == "Patient"]
-        return min(patients, key=lambda one: one.resource.get("id") != self.patient, default=None)
+        patients = [one for one in page.records if one.item.resource_type == "Patient"]
+        return sorted(patients, key=lambda one: one.item.resource.get("id") != self.patient)[:1]
 
     def _allowed(self, section: Section) -> list[str]:
         return [one for one in section.types if self.query.caller.scopes.cover(one, "s")]
 
-    def _content(self, section: Section, shown: Visible) -> SectionContent:
-        items = section.select(shown.items)
-        warnings = [issue["details"]["text"] for remark in shown.remarks for issue in remark.resource["issue"]]
+    def _content(self, section: Section, page: Page, records: Sequence[GrantedRecord]) -> SectionContent:
+        warnings = list(page.warnings)
         if len(self._allowed(section)) < len(section.types):
             warnings.append(_NO_SCOPE)
-        if section.most is not None and shown.total > section.most:
+        if section.most is not None and page.total > section.most:
             warnings.append(f"Only the newest {section.most} records were considered.")
-        return SectionContent(section, items, [*dict.fromkeys(warnings)])
+        return SectionContent(section, [name_of(one.item) for one in records], warnings)
 
-    async def _optional(self, types: Sequence[str], filters: Sequence[tuple[str, str]], part: Slice) -> Visible:
-        """Search for records that the summary can do without. A failure becomes a warning."""
+    async def _optional(self, section: Section) -> Page:
+        """Search for a section that the summary can do without. A failure becomes a warning."""
+        nothing, types = gate.select_granted(self.query, ()), self._allowed(section)
         if not types:
-            return Visible((), 0)
-        with trio.move_on_at(trio.current_effective_deadline() - _SPARE_S), suppress(RequestError):
-            if self.interface.types[types[0]].source == "directory":
-                return await self.records.shared(self.query, types[0], filters, part)
-            return await self.records.search(self.query, types, self.patient, filters, part)
-        return Visible((), 0, remarks=remarks_of([_FAILED]))
+            return nothing
+        with _in_spare_time(), suppress(RequestError):
+            return await self.records.search(self.query, types, self.patient, section.filters, Slice(0, section.most))
+        return nothing.warned([_FAILED])
 
-    async def _referenced(self, items: Sequence[ExtractedResource]) -> list[Visible]:
-        """Fetch the medications and devices that these records refer to."""
-        ids, scopes = defaultdict[str, list[str]](list), self.query.caller.scopes
-        for item in items:
+    async def _referenced(self, records: Sequence[GrantedRecord]) -> list[GrantedRecord]:
+        """Fetch the medications and devices that these records refer to, as far as that succeeds."""
+        targets, included = (
+            list[tuple[str, str]](),
+            IncludedRecords(self.interface, self.records, self.query, self.base),
+        )
+        for item in (one.item for one in records):
             kind = "Device" if item.resource_type == "DeviceUseStatement" else "Medication"
             for address in references_of(item.resource):
-                is_local = address.startswith("urn:uuid:") or target_of(address, self.base) is not None
-                if is_local and (scopes.cover(kind, "r") or scopes.cover(kind, "s")):
-                    ids[kind].append(local_id(address))
-        return [
-            await self._optional([kind], [("_id", some)], WHOLE)
-            for kind in sorted(ids)
-            for some in comma_lists(ids[kind])
-        ]
+                if address.startswith("urn:uuid:") or target_of(address, self.base) is not None:
+                    targets.append((kind, local_id(address)))
+        for kind in ("Device", "Medication"):
+            with _in_spare_time(), suppress(RequestError):
+                await included.add_by_id(records, [one for one in targets if one[0] == kind], self.patient)
+        return [*included.found.values()]
+
+
+def _in_spare_time() -> trio.CancelScope:
+    return trio.move_on_at(trio.current_effective_deadline() - _SPARE_S)

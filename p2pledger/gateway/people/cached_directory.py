@@ -3,7 +3,6 @@
 The cache grants no access. The chain still decides each access; the cached answers only say how to ask for it.
 """
 
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -11,6 +10,7 @@ from typing import Any, TypeVar
 
 import structlog
 import trio
+from cachetools import LRUCache
 
 from p2pledger.custodian.client import CustodianClient, DescribedChart
 from p2pledger.health.consent.contracts import AccessRequest
@@ -34,7 +34,7 @@ class ReplyCache:
     """What somebody has said to each question."""
 
     def __init__(self) -> None:
-        self._said: OrderedDict[Hashable, tuple[float, Any]] = OrderedDict()
+        self._said = LRUCache[Hashable, tuple[float, Any]](_KEPT)
         self._silent_until = float("-inf")
 
     @property
@@ -59,9 +59,6 @@ class ReplyCache:
                 _log.warning("office_silent", reason=str(error) or "no answer in time")
                 return last  # type: ignore[no-any-return]
         self._said[question] = trio.current_time(), found
-        self._said.move_to_end(question)
-        if len(self._said) > _KEPT:
-            self._said.popitem(last=False)
         return found
 
 

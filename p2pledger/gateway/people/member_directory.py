@@ -4,7 +4,6 @@ The gateway faces the network and has none of the organisation's keys. It checks
 the staff list. While the custodian service is down, the last reply counts for up to a day.
 """
 
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -12,6 +11,7 @@ from datetime import UTC, datetime
 from typing import Generic, TypeVar
 
 import trio
+from cachetools import LRUCache
 
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
@@ -46,7 +46,7 @@ from p2pledger.wallet.keyring import Persona
 K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")
 _KEPT_MS = 60_000
-_KEPT = 10_000
+_KEPT, _STAFF_MAX = 10_000, 100_000
 _SIGNED_FOR_MS = 23 * 3_600_000
 """A registration may wait for a day, as accesses do; clocks differ."""
 _NOBODY = bytes(16)
@@ -69,7 +69,7 @@ class _Kept(Generic[K, V]):
     """Answers that are good for a while."""
 
     def __init__(self) -> None:
-        self._found: OrderedDict[K, tuple[int, V]] = OrderedDict()
+        self._found = LRUCache[K, tuple[int, V]](_KEPT)
         self._flights = SingleFlight()
 
     async def get(self, key: K, now_ms: int, ask: Callable[[], Awaitable[tuple[int, V]]]) -> V:
@@ -79,8 +79,6 @@ class _Kept(Generic[K, V]):
             return value
         until_ms, found = await self._flights.run(key, ask)
         self._found[key] = until_ms, found
-        if len(self._found) > _KEPT:
-            self._found.popitem(last=False)
         return found
 
 
@@ -110,8 +108,8 @@ class MemberDirectory:
             people,
         )
         self._staff: _Kept[str, Practitioner] = _Kept()
-        self._enrolments: dict[str, EnrolledReply] = {}
-        self._groups: dict[bytes, tuple[bytes, ...]] = {}
+        self._enrolments = LRUCache[str, EnrolledReply](_STAFF_MAX)
+        self._groups = LRUCache[bytes, tuple[bytes, ...]](_STAFF_MAX)
         self._patients: _Kept[tuple[bytes, str, str], tuple[bytes | None]] = _Kept()
         self._ordinary: _Kept[tuple[bytes, str, int, int], ChartIndex] = _Kept()
 

@@ -1,11 +1,10 @@
-"""Predicts which records the chain will let a reader see, and builds the access requests for them.
+"""Predict which records the chain will let a reader see, and build the access requests for them.
 
-The contract's own `decide` is called for each kind of record under each consent that the reader can open. Records that
-are allowed together go into one request, so usually only one is sent. The prediction grants nothing: only the chain's
-decision does. It works on unsigned trials, because keys and signatures would cost far more than the decisions.
+The contract's own `decide` judges the requests that `records.request_search` tries. Records that are allowed together
+go into one request, so usually only one is sent. The prediction grants nothing: only the chain's decision does.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from msgspec import structs
@@ -19,23 +18,21 @@ from p2pledger.health.consent.evaluator import Decision, EvaluationContext
 from p2pledger.health.enrolment.decisions import PatientConsents
 from p2pledger.health.policies import forecast
 from p2pledger.health.policies.forecast import Case
-from p2pledger.health.records.commitments import record_handle
 from p2pledger.network.dry_run_api import PolicyCheck
 from p2pledger.primitives.errors import Code, InvalidInput
-from p2pledger.primitives.ids import ChainId, Millis
-from p2pledger.primitives.limits import BREAK_GLASS_RECORDS_MAX
-from p2pledger.records.chart_index import ChartIndex, IndexEntry
+from p2pledger.primitives.ids import ChainId
+from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.reader import ask_for
-from p2pledger.records.request_scope import DECLARED, declaration, months_of, needed
+from p2pledger.records.request_search import (
+    RecordGroup,
+    RequestSearch,
+    RequestTerms,
+    RequestVariant,
+    unsigned_request,
+    variants,
+)
 from p2pledger.records.tickets import Ticket
-from p2pledger.wallet.consents import EVERYTHING as WHOLE_SCOPE
 from p2pledger.wallet.consents import ConsentCard
-
-KINDS_MAX = 8_192
-"""Kinds of records in one answer that are told apart; those beyond are left out."""
-_NAMED_RECORDS_MAX = 256
-"""How many records one request can list."""
-_BLANK = b"\xff" * 32
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,22 +73,12 @@ class NamedByConsents:
 
 
 @dataclass(frozen=True, slots=True)
-class _Basis:
-    """What a request rests on, and how much it says."""
-
-    card: ConsentCard | None
-    declared: bool
-    """With months, authors and encounters: consents that are limited to such need it."""
-
-
-@dataclass(frozen=True, slots=True)
 class Trial:
-    """An unsigned request for some records, with the decision that the chain should make."""
+    """An unsigned request for some records."""
 
     operation: AccessRequest
     places: frozenset[int]
-    should_allow: bool
-    basis: _Basis
+    variant: RequestVariant
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +120,7 @@ class Chart:
             return False
         probes = [one.operation for one in self.trials(requester, ordinary)]
         for card in (None, *self.cards):  # A narrow consent does not cover the ordinary record.
-            request = _unsigned(requester, ordinary, _Basis(card, declared=False))
+            request = _unsigned(requester, ordinary, RequestVariant(card))
             meant = (one.terms for one in self.consents if card is None or card.consent_id == one.terms.consent_id)
             probes += (probe for terms in meant if self._allows(requester, probe := _within(terms, request)))
         return bool(probes) and all(one.code for one in await self.check(requester, probes))
@@ -157,7 +144,7 @@ class Chart:
         return any(self._says_something(requester, ordinary, card) for card in (None, *self.cards))
 
     def _says_something(self, requester: Requester, ordinary: ChartIndex, card: ConsentCard | None) -> bool:
-        request = _unsigned(requester, ordinary, _Basis(card, declared=False))
+        request = _unsigned(requester, ordinary, RequestVariant(card))
         if requester.purpose == "BTG":  # for which no consent is needed
             return self._allows(requester, request)
         if self._is_objected_to(requester, ordinary, card):
@@ -168,7 +155,7 @@ class Chart:
             meant = [consent for consent in self._candidates(requester) if consent.terms.consent_id == card.consent_id]
         if not meant:
             if self.held is not None:  # A merged identity's excluded period denies any request that declares no months.
-                request = _unsigned(requester, ordinary, _Basis(card, declared=True))
+                request = _unsigned(requester, ordinary, RequestVariant(card, declared=True))
             return self._allows(requester, request)
         return any(
             forecast.may_permit_part(consent, request, requester.reader, self.setting.time_ms) for consent in meant
@@ -178,7 +165,7 @@ class Chart:
         """Return whether a paper objection, or one under a merged identity, denies even an ordinary record."""
         if self.held is None:
             return False
-        request = _unsigned(requester, ordinary, _Basis(card, declared=True))
+        request = _unsigned(requester, ordinary, RequestVariant(card, declared=True))
         return self.decide(requester, request).code is Code.E_OBJECTION
 
     def _candidates(self, requester: Requester) -> Sequence[Consent]:
@@ -202,72 +189,26 @@ class Chart:
 
     def trials(self, requester: Requester, index: ChartIndex) -> list[Trial]:
         """Return as few unsigned requests as possible for all the records that the chain should allow."""
-        left, found = frozenset(range(len(index.entries))), list[Trial]()
-        for declared in (False, True):
-            for card in (None, *self.cards):
-                if not left:
-                    return found
-                basis = _Basis(card, declared)
-                for request in self._allowed(requester, index, left, basis):
-                    found.append(request)
-                    left -= request.places
-        return found
+        allowed = dict[tuple[int, ...], Trial]()
 
-    def _allowed(
-        self, requester: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis
-    ) -> Iterator[Trial]:
-        """As few requests as possible for those of the records that this basis allows."""
+        def is_allowed(group: RecordGroup) -> bool:
+            try:
+                operation = _unsigned(requester, index.at(group.places), group.variant)
+            except InvalidInput:
+                return False
+            if is_ok := self._allows(requester, operation):
+                allowed[group.places] = Trial(operation, frozenset(group.places), group.variant)
+            return is_ok
+
         named = NamedByConsents.of(self.consents).records
-        most = (
-            BREAK_GLASS_RECORDS_MAX
-            if requester.purpose == "BTG"
-            else _NAMED_RECORDS_MAX
-            if named
-            else len(index.entries)
-        )
-        kinds = [part for kind in _kinds(index, places, basis, named) for part in _parts(kind, most)]
-        allowed = [one for kind in kinds if (one := self._trial(requester, index, kind, basis)).should_allow]
-        if len(allowed) <= 1:
-            yield from allowed
-            return
-        kinds = [one.places for one in allowed]
-        whole = self._together(requester, index, frozenset[int]().union(*kinds), basis)
-        if whole is not None:
-            yield whole
-            return
-        yield from self._folded(requester, index, kinds, basis)
-
-    def _folded(
-        self, requester: Requester, index: ChartIndex, kinds: Sequence[frozenset[int]], basis: _Basis
-    ) -> Iterator[Trial]:
-        """Kinds that are allowed each, and not all together: an exception may touch only what two of them say."""
-        so_far = self._trial(requester, index, kinds[0], basis)
-        for kind in kinds[1:]:
-            wider = self._together(requester, index, so_far.places | kind, basis)
-            if wider is not None:
-                so_far = wider
-            else:
-                yield so_far
-                so_far = self._trial(requester, index, kind, basis)
-        yield so_far
-
-    def _together(self, requester: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Trial | None:
-        """Return one request for all these records, or None if it would be denied or would declare too much."""
-        try:
-            request = self._trial(requester, index, places, basis)
-        except InvalidInput:
-            return None
-        return request if request.should_allow else None
+        groups = RequestSearch(index, requester.purpose, variants(self.cards), named).run(is_allowed)
+        return [allowed[group.places] for group in groups]
 
     def _denied(self, requester: Requester, index: ChartIndex) -> Trial:
         if self.policies is not None and (by_consents := replace(self, policies=None).trials(requester, index)):
             return by_consents[0]  # The log then names the policy, and not a missing consent.
-        everything = frozenset(range(len(index.entries)))
-        return self._trial(requester, index, everything, _Basis(None, declared=False))
-
-    def _trial(self, requester: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Trial:
-        operation = _unsigned(requester, index.at(sorted(places)), basis)
-        return Trial(operation, places, self._allows(requester, operation), basis)
+        variant = RequestVariant(None)
+        return Trial(_unsigned(requester, index, variant), frozenset(range(len(index.entries))), variant)
 
     def _signed(self, requester: Requester, index: ChartIndex, trial: Trial) -> Request:
         operation, ticket = ask_for(
@@ -276,9 +217,9 @@ class Chart:
             index.at(sorted(trial.places)),
             requester.purpose,
             requester.not_after_ms,
-            card=trial.basis.card,
+            card=trial.variant.card,
             reason=requester.reason,
-            declared=trial.basis.declared,
+            declared=trial.variant.declared,
             access_id=gateway_access_id(),
         )
         slip = slip_of(ticket, requester.reason, with_records=False)  # which have names for this answer only
@@ -300,32 +241,9 @@ class Chart:
         return [*self.consents, *(one for _, other in merged for one in other.consents)]
 
 
-def _unsigned(requester: Requester, part: ChartIndex, basis: _Basis) -> AccessRequest:
-    """Return the request that `ask_for` would build, with blanks for its id, key, commitments and signature."""
-    card = basis.card
-    said = needed(card, part) | (DECLARED if basis.declared else frozenset())
-    named = declaration(part, said) if said else WHOLE_SCOPE
-    return AccessRequest(
-        access_id=bytes(16),
-        organisation=requester.keys.organisation,
-        pid=part.pid,
-        basis=None if card is None else card.consent_id,
-        purpose=requester.purpose,
-        actor_opening=None if card is None else card.actor,
-        scope_commit=_BLANK,
-        n_records=len(part.entries),
-        compartments=tuple(sorted({handle for entry in part.entries for handle in entry.compartments})),
-        labels=tuple(sorted({handle for entry in part.entries for handle in entry.labels})),
-        months=months_of(part) if "months" in said else None,
-        reader_eph_x25519=_BLANK,
-        pop=bytes(64),
-        not_after_ms=Millis(requester.not_after_ms),
-        reason_commit=None if requester.reason is None else _BLANK,
-        classes=tuple(sorted(named.classes)),
-        records=tuple(sorted(named.records)),
-        authors=tuple(sorted(named.authors)),
-        encounters=tuple(sorted(named.encounters)),
-    )
+def _unsigned(requester: Requester, index: ChartIndex, variant: RequestVariant) -> AccessRequest:
+    terms = RequestTerms(requester.keys.organisation, requester.purpose, requester.not_after_ms)
+    return unsigned_request(terms, index, variant)
 
 
 def _within(terms: ConsentGrant, request: AccessRequest) -> AccessRequest:
@@ -342,31 +260,7 @@ def _within(terms: ConsentGrant, request: AccessRequest) -> AccessRequest:
     )
 
 
-def _kinds(index: ChartIndex, places: frozenset[int], basis: _Basis, named: frozenset[bytes]) -> list[frozenset[int]]:
-    """Records that a request on this basis cannot tell apart, together."""
-    found: dict[object, set[int]] = {}
-    for place in sorted(places):
-        entry = index.entries[place]
-        handle = record_handle(entry.ref.batch_id, entry.ref.index) if named else None
-        key = _declaration(entry, basis), handle if handle in named else None
-        if key in found or len(found) < KINDS_MAX:
-            found.setdefault(key, set()).add(place)
-    return [frozenset(kind) for kind in found.values()]
-
-
-def _parts(places: frozenset[int], most: int) -> Iterator[frozenset[int]]:
-    """Records that one request could be about, if it were not too many for it."""
-    ordered = sorted(places)
-    for start in range(0, len(ordered), most):
-        yield frozenset(ordered[start : start + most])
-
-
 def slip_of(ticket: Ticket, reason: bytes | None, *, with_records: bool = True) -> AccessStatement | None:
     """What opens the reason that somebody gives for an access, and the list of its records."""
     records = ticket.scope if with_records else ()
     return None if reason is None else AccessStatement(ticket.access_id, ticket.salt, records, reason.decode())
-
-
-def _declaration(entry: IndexEntry, basis: _Basis) -> object:
-    plain = (entry.compartments, entry.labels)
-    return (*plain, entry.month, entry.authors, entry.encounter, entry.class_handle) if basis.declared else plain

@@ -5,9 +5,10 @@ search began. Only names are kept. A gateway that has forgotten the order, or ne
 as the results have the same fingerprint.
 """
 
-from collections import OrderedDict
 from collections.abc import Sequence
 from hashlib import sha256
+
+from cachetools import LRUCache
 
 _NAMES_MAX = 200_000
 """About 20 MB in all. The searches that were used least recently are forgotten first."""
@@ -22,19 +23,13 @@ class PageOrders:
     """The result orders of the searches that are being paged through, by fingerprint."""
 
     def __init__(self) -> None:
-        self._orders: OrderedDict[bytes, Sequence[str]] = OrderedDict()
-        self._names = 0
+        self._orders = LRUCache[bytes, Sequence[str]](_NAMES_MAX, len)
 
     def get(self, key: bytes) -> Sequence[str] | None:
         """Return a remembered order, or None."""
-        if key in self._orders:
-            self._orders.move_to_end(key)
         return self._orders.get(key)
 
     def keep(self, key: bytes, order: Sequence[str]) -> None:
-        """Remember an order, unless it is empty."""
-        if order and self.get(key) is None:
+        """Remember an order, unless it is empty or too long."""
+        if 0 < len(order) <= self._orders.maxsize:
             self._orders[key] = order
-            self._names += len(order)
-        while self._names > _NAMES_MAX:
-            self._names -= len(self._orders.popitem(last=False)[1])

@@ -4,6 +4,8 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
+from p2pledger.fhir.spans import ExtractedResource
+
 _LITERAL = re.compile(r"([A-Z][A-Za-z]+)/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?")
 _VALUE_LENGTH_MAX = 1_000
 """Short enough for any server's URL limit, and for a request to another organisation's gateway."""
@@ -39,3 +41,13 @@ def comma_lists(values: Iterable[str]) -> Iterator[str]:
         joined = f"{joined},{value}" if joined else value
     if joined:
         yield joined
+
+
+def name_of(item: ExtractedResource) -> str:
+    """Return a record's `Type/id`."""
+    return f"{item.resource_type}/{item.resource.get('id')}"
+
+
+def referred_to(item: ExtractedResource, base: str | None) -> frozenset[tuple[str, str]]:
+    """Return the type and id of each record on the same server that a record refers to."""
+    return frozenset(filter(None, (target_of(address, base) for address in addresses_in(item.resource, "reference"))))

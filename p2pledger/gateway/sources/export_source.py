@@ -1,14 +1,17 @@
 """What a bulk export needs from the place where records are stored: the upstream server, or vaults."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
 import msgspec
 import trio
 
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.gate import Page, Released
+from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import fault_of
 from p2pledger.http.memory import apart
 
@@ -46,7 +49,9 @@ class ExportLine:
     """A resource type, PROOFS or OUTCOMES."""
     data: bytes
     version: str = ""
-    """For a record in a vault and for its proof: the version id of the record."""
+    """What a download needs in order to check the line again. For a record in a vault and for its proof, this is the
+    record's version id. For a labelled directory record, it is the `Type/id` of the record that refers to it.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,18 +68,21 @@ class ExportTask:
     """A running export, as its source sees it."""
 
     query: Callable[[], RecordQuery]
-    """Returns the reader's request as if it had been sent just now."""
+    """Returns the reader's request as if it had been sent just now, always with the same trail."""
     types: Sequence[str]
     criteria: ExportCriteria
-    write: Callable[[str, Sequence[ExportLine]], Awaitable[None]]
-    """Adds one patient's lines to the export."""
+    write: Callable[[str, Released], Awaitable[None]]
+    """Adds one patient's records, and the warnings about them, to the export."""
     retried_statuses: Sequence[int]
     note_search_time: Callable[[int], None]
     """Is told when a search ran, in milliseconds by the clock that stamps the records."""
+    labelled: set[tuple[str, str]] = field(default_factory=set)
+    """The labelled directory records that have yet to be written beside a record that refers to them."""
 
-    async def record(self, items: Sequence[ExtractedResource]) -> None:
-        """Add the records that are about to be written to their patient's access details."""
-        await self.query().trail.shown("operation", items, may_name_others=True)
+    async def add(self, patient: str, page: Page, included: Sequence[GrantedRecord] = ()) -> None:
+        """Log one patient's records, and write them into the export."""
+        entry = LogEntry("operation", may_name_others=True)
+        await self.write(patient, await gate.release(self.query(), entry, page, included))
 
     async def attempt(self, step: Callable[[], Awaitable[T]]) -> T:
         """Run a step with a memory allowance of its own, and retry it after a temporary failure."""
@@ -100,14 +108,14 @@ class ExportSource(Protocol):
     async def includes(self, task: ExportTask, cohort: Cohort, patient: str) -> bool:
         """Return whether a member of the cohort has allowed the reader to see anything, without asking the chain."""
 
+    async def write_directory(self, task: ExportTask) -> None:
+        """Write the records of those of the task's types that belong to no patient. This comes before the charts."""
+
     async def write_chart(self, task: ExportTask, patient: str) -> Sequence[str]:
         """Write what the reader may see of one chart, each part after the chain has allowed it.
 
         Return the ids that the patient is merged with, whose charts belong in the export too.
         """
-
-    async def write_directory(self, task: ExportTask) -> None:
-        """Write the records of those of the task's types that belong to no patient."""
 
     async def still_allowed(
         self, query: RecordQuery, patient: str, lines: Sequence[ExportLine], sensitive_groups: Sequence[str]

@@ -23,11 +23,16 @@ from p2pledger.client.verify import VerifiedLog
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.access_log import proven_log
+from p2pledger.gateway.disclosure.gate import Page
+from p2pledger.gateway.disclosure.grants import Basis, Grant
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import DENIED
 from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.precheck.chart import Chart
-from p2pledger.gateway.sources.access_log import proven_log
+from p2pledger.gateway.search.matching import LocalSearch
+from p2pledger.gateway.search.paging import Slice
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.http.errors import RequestError
 from p2pledger.vault.custodian_wire import ProposedConsent
@@ -100,6 +105,17 @@ class LedgerRecords:
         openings = replace(openings, people=people, details=by_access(details))
         names = {identifier: name for identifier, (name, _) in (await self.ledger.organisations()).items()}
         return named(log.lines, names, self.custodian.organisation, openings, chart.consents, log.released)
+
+
+async def search_ledger(
+    directory: PeopleDirectory, query: RecordQuery, resource_type: str, patient: str, search: LocalSearch, part: Slice
+) -> Page:
+    """Return a page of a patient's audit events or consents. Raise what `whose` raises."""
+    pid = await whose(directory, query, patient)
+    records = LedgerRecords(directory.custodian, directory.ledger)
+    items = await records.of_type(query, resource_type, patient, pid, await directory.chart(pid))
+    found = search.results(items, lambda item: item.resource)
+    return gate.select_granted(query, Grant(Basis.LEDGER, pid).for_records(found, patient), part)
 
 
 async def whose(directory: PeopleDirectory, query: RecordQuery, patient: str) -> bytes:

@@ -10,12 +10,17 @@ import trio
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.break_glass import is_refusal
-from p2pledger.gateway.disclosure.query import RecordQuery, RecordReading, Slice, Visible, name_of
+from p2pledger.gateway.disclosure.gate import Page
+from p2pledger.gateway.disclosure.grants import GrantedRecord
+from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import OURS, TOO_SLOW, fault_of
 from p2pledger.gateway.federation.aliases import Aliases
+from p2pledger.gateway.search.paging import Slice
 from p2pledger.gateway.search.ranking import Rank
+from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.remote import DOUBTFUL
+from p2pledger.gateway.sources.source import RecordReading
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import P2PLedgerError
 
@@ -35,11 +40,12 @@ class ChartSearch:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What one source has contributed. Without `shown` and `fault`, the filters exclude all of its records."""
+    """What one source has contributed. Without `page` and `fault`, the filters exclude all of its records."""
 
     source: "ChartSource"
-    shown: Visible | None = None
+    page: Page | None = None
     ranks: dict[str, Rank] = field(default_factory=dict)
+    """The rank of each result, by its key in the merged order."""
     fault: Fault | None = None
 
     @property
@@ -53,15 +59,8 @@ class Answer:
         title = self.source.title
         if self.fault is not None:
             return [f"Records of {title} may be missing: {_reason(self.fault)}."] if self.has_failed else []
-        remarks = () if self.shown is None else self.shown.remarks
-        texts = [issue["details"]["text"] for remark in remarks for issue in remark.resource["issue"]]
+        texts = [] if self.page is None else [*self.page.warnings]
         return texts if self.source.aliases is None else [f"{title}: {text}" for text in texts]
-
-    def entries(self) -> dict[str, tuple[ExtractedResource, ExtractedResource]]:
-        """Return each record with its Provenance, by the record's name in the merged order."""
-        shown = self.shown or Visible((), 0)
-        names = map(self.source.merged_name, shown.names)
-        return dict(zip(names, zip(shown.items, shown.provenance, strict=True), strict=True))
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +114,8 @@ class ChartSource:
             return self._failed(
                 fault if isinstance(error, RequestError) or not is_refusal(fault) else replace(fault, text=_REFUSED)
             )
-        return Answer(self, self._ours(search, shown), {} if part.ranking is None else part.ranking.ranks)
+        ranks = {} if part.ranking is None else {self.merged_name(key): part.ranking.ranks[key] for key in shown.order}
+        return Answer(self, self._ours(search, shown), ranks)
 
     def _failed(self, fault: Fault) -> Answer:
         answer = Answer(self, fault=fault)
@@ -123,19 +123,22 @@ class ChartSource:
             _log.warning("source_failed", source=self.title, status=fault.status, issue=fault.issue)
         return answer
 
-    def _ours(self, search: ChartSearch, shown: Visible) -> Visible:
-        """Return the results with our ids, and with a name and a Provenance for each."""
-        names = shown.names or tuple(map(name_of, shown.items))
-        described = shown.provenance or tuple(self._provenance(item, search.query.now_ms) for item in shown.items)
-        if self.aliases is None:
-            return replace(shown, names=names, provenance=described)
-        aliases, patient = self.aliases, search.patient
+    def _ours(self, search: ChartSearch, page: Page) -> Page:
+        """Return the results with our ids, their keys in the merged order, and a Provenance for each."""
+        records = tuple(self._our_record(search, one) for one in page.records)
+        return replace(page, records=records, order=tuple(map(self.merged_name, page.order)))
+
+    def _our_record(self, search: ChartSearch, record: GrantedRecord) -> GrantedRecord:
+        aliases, key = self.aliases, self.merged_name(record.key)
+        described = record.provenance or self._provenance(record.item, search.query.now_ms)
+        if aliases is None:
+            return replace(record, key=key, provenance=described)
         return replace(
-            shown,
-            names=names,
-            items=tuple(aliases.record(item, patient) for item in shown.items),
-            provenance=tuple(aliases.provenance(one) for one in described),
-            referenced=tuple(aliases.record(item, patient) for item in shown.referenced),
+            record,
+            key=key,
+            item=aliases.record(record.item, search.patient),
+            provenance=aliases.provenance(described),
+            referenced=tuple(aliases.record(item, search.patient) for item in record.referenced),
         )
 
     def _provenance(self, item: ExtractedResource, now_ms: int) -> ExtractedResource:

@@ -1,92 +1,100 @@
-"""Read from the upstream server: fetch the records, check them against consents, and answer once the chain has decided.
+"""List the upstream server's records for a reader: by id, in one chart, across charts, and in the directory.
 
-A hidden record looks like one that does not exist. The answer is the same, and the gateway makes the same requests to
-the custodian service and waits as long, except where a decision needs further records from the upstream server.
+`Authoriser` says which of them the consents allow, and asks the chain about those that the gate puts on the page.
 """
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import NoReturn, TypeVar
 
 import trio
 
 from p2pledger.custodian.service.patient_index import identifiers_in
+from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.api.responses.bundles import PAGE, remarks_of
-from p2pledger.gateway.disclosure.break_glass import refusal, requester_for
-from p2pledger.gateway.disclosure.coalescing import SharedAccesses
-from p2pledger.gateway.disclosure.decisions import AccessOutcome, Decisions
-from p2pledger.gateway.disclosure.leases.lookups import LeaseLookups
-from p2pledger.gateway.disclosure.leases.open_leases import Visit
-from p2pledger.gateway.disclosure.query import WHOLE, RecordQuery, Slice, Visible, name_of
-from p2pledger.gateway.disclosure.selection import ChartSelection, PatientChart, decidable, deciding_consents
-from p2pledger.gateway.disclosure.timing import DecisionTiming
+from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.authoriser import Authoriser, Verdict
+from p2pledger.gateway.disclosure.gate import Opened, Page
+from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
+from p2pledger.gateway.disclosure.prediction import Prediction
+from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NEEDS_PATIENT, NOT_FOUND, STRANGERS
-from p2pledger.gateway.labels.handles import is_plain
-from p2pledger.gateway.labels.lookup import Labeller
-from p2pledger.gateway.people.member_directory import MemberDirectory, Practitioner
-from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.gateway.r4 import OVERLAY, finds
-from p2pledger.gateway.requests import NOBODY
-from p2pledger.gateway.upstream.charts import BinaryDocuments, ChartRecord, in_charts, in_search_order, patient_records
+from p2pledger.gateway.r4 import DIRECTORY, finds
+from p2pledger.gateway.search.paging import PAGE, WHOLE, Parameters, Slice
+from p2pledger.gateway.search.references import name_of, referred_to
+from p2pledger.gateway.sources.directory import DirectoryRecords, DirectoryResults
+from p2pledger.gateway.sources.locator import Location, Locator
+from p2pledger.gateway.upstream.charts import ChartRecord, in_charts, in_search_order, patient_records, still_there
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream, UpstreamResult
+from p2pledger.gateway.upstream.files import FileRecords, FileSearch
 from p2pledger.http.errors import RequestError
-from p2pledger.records.chart_index import ChartIndex
 
 MERGED_NOT_COVERED = "This patient is merged with another Patient, whose records this token does not cover."
 _PATIENTS_AT_ONCE = 16
-_ACCESS_MS = 60_000
-"""An access lasts only as long as its answer needs."""
+_LOCATED = frozenset({"Binary", *DIRECTORY})
+"""The types whose records do not name their patient, and are found through the records that refer to them."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Match:
+    """A record that the chain should allow."""
+
+    key: str
+    item: ExtractedResource
+    patient: str
+    place: int
+    """Its place in the prediction for its patient."""
+
+
+P = TypeVar("P", _Match, ChartRecord)
+V = TypeVar("V", _Match, GrantedRecord)
+
+
+@dataclass(frozen=True, slots=True)
+class Preview:
+    """The records that a reader would be allowed to see. They must not be shown on this basis."""
+
+    items: Sequence[ExtractedResource] = ()
+    warnings: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class OverlayReading:
-    """Serves the upstream server's records as far as consents allow."""
+    """Serves the upstream server's records as far as consents allow. All methods raise RequestError."""
 
     upstream: Upstream
-    directory: MemberDirectory
-    decisions: Decisions
-    labeller: Labeller
-    accesses: SharedAccesses
-    pace: DecisionTiming = field(default_factory=DecisionTiming)
-    documents: BinaryDocuments = field(default_factory=BinaryDocuments)
-    leased: LeaseLookups | None = None
+    authoriser: Authoriser
+    locator: Locator = field(default_factory=Locator)
 
-    async def read(self, query: RecordQuery, *path: str) -> Visible:
-        """Return a resource or one version of it. Raises NOT_FOUND whether it is hidden or does not exist."""
-        resource_type = path[0]
-        member = await self._member(query, resource_type)
-        is_shared = OVERLAY.types[resource_type].source == "directory"
+    @property
+    def directory(self) -> DirectoryRecords:
+        """The records that belong to no patient."""
+        return DirectoryRecords(self.upstream, self.authoriser.labeller)
+
+    # By id
+
+    async def read(self, query: RecordQuery, *path: str) -> Page:
+        """Return a resource or one version of it. Raise NOT_FOUND whether it is hidden or does not exist."""
+        kind = path[0]
+        if kind in DIRECTORY:
+            await self._require_staff_or_patient(query)
+            return _found(gate.select_granted(query, await self._granted(query, await self.directory.read(*path))))
+        requester = await self.authoriser.requester(query)
         try:
             item = await self.upstream.read(*path)
         except RequestError as failure:
-            if failure.fault in (NOT_FOUND, FORBIDDEN_UPSTREAM) and not is_shared:
-                await self._chart_of(member, None, resource_type)
+            if failure.fault in (NOT_FOUND, FORBIDDEN_UPSTREAM):
+                await self.authoriser.not_found(requester, kind)
             raise
-        if item.resource_type != resource_type:
+        if item.resource_type != kind:
             raise RequestError(STRANGERS)
-        if is_shared:
-            if not query.caller.scopes.show(item.resource):
-                raise RequestError(NOT_FOUND)
-            return Visible((item,), 1)
-        if resource_type == "Binary":
-            return await self._binary(query, member, item)
-        return await self._of_owner(query, member, [item])
+        return await (self._file(query, requester, item) if kind == "Binary" else self._read(query, requester, [item]))
 
-    async def _binary(self, query: RecordQuery, member: Practitioner | None, binary: ExtractedResource) -> Visible:
-        """Return a Binary if the reader may see every document that points to it, and log an access to those."""
-        documents = await self.documents.of(self.upstream, binary)
-        if not documents or not query.caller.scopes.show(binary.resource):
-            await self._chart_of(member, None, "DocumentReference")
-        shown = await self._of_owner(query, member, documents)
-        if len(shown.items) < len(documents):
-            raise RequestError(NOT_FOUND)
-        query.trail.opened_with(documents[0], binary)
-        return Visible((binary,), 1, shown.is_journalled)
-
-    async def history(self, query: RecordQuery, *path: str) -> Visible:
-        """Return the versions that the reader may see. Raises as `read` does."""
-        member = await self._member(query, path[0])
+    async def history(self, query: RecordQuery, *path: str) -> Page:
+        """Return the versions that the reader may see. Raise as `read` does."""
+        requester = await self.authoriser.requester(query)
         try:
             items = await self.upstream.search((*path, "_history"))
         except RequestError as failure:
@@ -94,201 +102,61 @@ class OverlayReading:
                 raise
             items = []
         if not items:
-            await self._chart_of(member, None, path[0])
-        return await self._of_owner(query, member, items)
+            await self.authoriser.not_found(requester, path[0])
+        return await self._read(query, requester, items)
 
-    async def _of_owner(
-        self, query: RecordQuery, member: Practitioner | None, items: Sequence[ExtractedResource]
-    ) -> Visible:
-        """Return the records that the reader may see. Raises NOT_FOUND if there are none, or if patients are mixed."""
-        self.documents.note(self.upstream, items)
-        records, kind = await in_charts(self.upstream, items), items[0].resource_type
+    async def _read(self, query: RecordQuery, requester: Requester | None, items: Sequence[ExtractedResource]) -> Page:
+        """Return the versions of a record that the reader may see, provided that all are about one patient."""
+        records = await in_charts(self.upstream, items)
         owners = {one.patient for one in records}.union(*map(self.upstream.owners, items))
-        patient = next(iter(owners), "")
-        items = (await self._eligible(query, member, records)).items if len(owners) == 1 else ()
-        is_theirs = bool(items) and len(owners) == 1 and query.is_about(patient)
-        if member is None and is_theirs:
-            _note_own(query, await self.directory.pid(patient), items)
-            return Visible(tuple(items), len(items))
-        visit = self._visit(query, member, patient) if is_theirs else None
-        if visit is not None and (leased := await self._under_lease(query, visit, items)) is not None:
-            return leased
-        pid, chart = await self._chart_of(member, patient if is_theirs else None, kind)
-        assert member is not None, "patients have no other chart"
-        requester = requester_for(query, member, self.directory, _ACCESS_MS)
-        items = [items[place] for place in decidable(chart, requester, items)]
-        if not items:
-            await self._chart_of(member, None, kind)
-        with self.accesses.coming(requester, pid):
-            lookup = await self.labeller.begin(patient, items, requester.purpose)
-            # Refuse a record that its own labels hide before any lookup, which would take time and so reveal it.
-            await self._planned(chart, requester, pid, items, lookup.own)
-            if await self.directory.merged(patient):  # A link that is new brings a duplicate's objections.
-                chart = await self.directory.chart(pid)
-            chart, allowed, index = await self._planned(
-                chart, requester, pid, items, await lookup.complete(range(len(items)))
-            )
-        selection = ChartSelection(chart, requester, index, allowed, frozenset(range(len(allowed))))
-        return await self._read_selected(query, patient, selection)
+        patient = min(owners, default="")
+        is_theirs = len(owners) == 1 and query.is_about(patient)
+        eligible = (await self._eligible(query, requester, records)).items if is_theirs else ()
+        if not eligible:
+            await self.authoriser.not_found(requester, items[0].resource_type)
+        if requester is None:
+            own = _numbered((await self._own_grant(patient)).for_records(eligible, patient))
+            return self._noted(query, gate.select_granted(query, own))
+        prediction = await self.authoriser.predict_by_id(query, requester, patient, eligible)
 
-    async def _under_lease(
-        self, query: RecordQuery, visit: Visit, items: Sequence[ExtractedResource]
-    ) -> Visible | None:
-        """Return the records if there is a lease and they are visible, and otherwise None.
+        async def open_page(wanted: Sequence[_Match], _: Sequence[_Match]) -> Opened:
+            return (await self._decided(query, prediction, patient, wanted, wanted))[0]
 
-        Nobody is asked before the records are known to have been visible. A hidden record thus takes the same way as
-        without a lease, on which it looks like a missing one.
-        """
-        assert self.leased is not None
-        requester, handles, lease = (
-            visit.requester,
-            self.directory.handles,
-            next(iter(self.leased.leases.of(visit)), None),
+        return self._noted(
+            query, _found(await gate.select(query, _numbered(_matches(prediction, patient)), WHOLE, open_page))
         )
-        if lease is None or not handles.has(lease.request.pid) or not is_plain(lease.last_chart.all_consents):
-            return None
-        pid, known = lease.request.pid, lease.last_chart
-        lookup = await self.labeller.begin(visit.patient, items, requester.purpose)
-        predicted = known.predict(requester, handles.draft_index(pid, items, known.consents, lookup.own))
-        if predicted.isdisjoint(decidable(known, requester, items)) or await self.directory.pid(visit.patient) != pid:
-            return None
-        await self.leased.merged(visit)
-        selection = await (await self._chart(visit, pid, items[0].resource_type)).select(requester, lookup, WHOLE)
-        return await self._read_selected(query, visit.patient, selection) if selection.items else None
 
-    async def _read_selected(self, query: RecordQuery, patient: str, selection: ChartSelection) -> Visible:
-        """Return the records of a read by id that the chain allows. Raises NOT_FOUND if there are none."""
-        decided = await self._decided(query, patient, selection)
-        shown = tuple(selection.shown(decided.places))
-        if not shown:
+    async def _file(self, query: RecordQuery, requester: Requester | None, binary: ExtractedResource) -> Page:
+        """Return a Binary if the consents allow every record that points to it, and log an access to those."""
+        location = self.locator.find(query, name_of(binary))
+        likely = [] if location is None else await still_there(self.upstream, location.referrer)
+        search = FileSearch(self.upstream, binary, self.authoriser.labeller.listed_max)
+        found = await search.records(likely, query.caller.patient, partial(self.authoriser.merged, query, requester))
+        if found is None or not query.is_about(found.patient) or not _covers_file(query, binary, found):
+            await self.authoriser.not_found(requester, "DocumentReference")
+        grant = await self._file_grant(query, requester, found)
+        return _found(gate.select_granted(query, grant.for_records([binary], found.patient)))
+
+    async def _file_grant(self, query: RecordQuery, requester: Requester | None, found: FileRecords) -> Grant:
+        """Return the grant for all of a file's records. A failed search is reported only if the others are visible."""
+        if requester is None:
+            found.require_complete()
+            return await self._own_grant(found.patient)
+        prediction = await self.authoriser.predict_by_id(query, requester, found.patient, found.items)
+        if prediction.hidden:
+            await self.authoriser.refuse_hidden(prediction)
+        found.require_complete()
+        verdict = await self.authoriser.decide(query, found.patient, prediction, range(len(found.items)))
+        if len(verdict.places) < len(found.items):
             raise RequestError(NOT_FOUND)
-        query.trail.opened(selection.index.pid, shown, decided.access_ids, is_journalled=decided.is_journalled)
-        return Visible(shown, len(shown), decided.is_journalled)
+        return verdict.grant
 
-    def _may_lease(self, query: RecordQuery) -> bool:
-        """Return False for writes, exports and emergencies, and wherever leases are switched off."""
-        is_eligible = query.may_lease and query.may_wait and query.named_purpose != "BTG"
-        is_recorded = query.trail.origin is not None
-        return is_eligible and is_recorded and self.leased is not None and self.leased.leases.length_ms > 0
-
-    def _visit(self, query: RecordQuery, member: Practitioner | None, patient: str) -> Visit | None:
-        """Return what identifies the leases that this request may use, or None if it may use none."""
-        if member is None or not self._may_lease(query):
-            return None
-        return Visit(query.as_requester(member, _ACCESS_MS), patient, query.trail)
-
-    async def _chart(self, visit: Visit | None, pid: bytes, resource_type: str) -> PatientChart:
-        if visit is None or self.leased is None:
-            return await PatientChart.of(self.directory, pid, resource_type)
-        rules = await self.leased.leases.admitted(visit, pid, await self.leased.chart(visit, pid))
-        return await PatientChart.for_lease(self.directory, pid, resource_type, rules)
-
-    async def _merged(self, visit: Visit | None, patient: str) -> tuple[str, ...]:
-        if visit is None or self.leased is None:
-            return await self.directory.merged(patient)
-        return await self.leased.merged(visit)
-
-    async def _planned(
-        self,
-        chart: Chart,
-        requester: Requester,
-        pid: bytes,
-        items: Sequence[ExtractedResource],
-        labels: Sequence[Sequence[str]],
-    ) -> tuple[Chart, list[ExtractedResource], ChartIndex]:
-        """Return the judged chart and the records that should be allowed, or queue the denial and raise NOT_FOUND."""
-        index = await self.directory.index(pid, items, deciding_consents(chart, requester), labels)
-        chart = await chart.judged(requester, index)
-        allowed = sorted(chart.predict(requester, index))
-        if not allowed:
-            await self.decisions.later(requester, chart.plan(requester, index))
-            await self.pace.wait()
-            raise RequestError(NOT_FOUND)
-        return chart, [items[place] for place in allowed], index.at(allowed)
-
-    async def _chart_of(
-        self, member: Practitioner | None, patient: str | None, resource_type: str
-    ) -> tuple[bytes, Chart]:
-        """Return the patient's pid and consents. Raises NOT_FOUND if the patient is None or unknown.
-
-        Before it raises, it asks the custodian service as often as it would for a hidden record.
-        """
-        if member is not None:
-            pid, chart = await self.directory.chart_of(patient or NOBODY)
-            if patient is not None and pid is not None:
-                return pid, chart
-            await self.directory.index_nothing(resource_type)
-        await self.pace.wait()
-        raise RequestError(NOT_FOUND)
-
-    def _shown(self, query: RecordQuery, items: Sequence[ExtractedResource], part: Slice) -> Visible:
-        """Apply only the token's scopes, as for the directory or a patient's own chart."""
-        return part.page([item for item in items if query.caller.scopes.show(item.resource)])
-
-    async def _eligible(
-        self, query: RecordQuery, member: Practitioner | None, records: Sequence[ChartRecord]
-    ) -> Visible:
-        """Return those of one patient's records that the scopes cover, and that depend on nothing hidden."""
-        needed = self._shown(query, [*{name_of(x): x for one in records for x in one.depends_on}.values()], WHOLE)
-        if needed.items and member is not None:
-            needed = await self.preview(query, member, records[0].patient, needed.items)
-        visible = set(map(name_of, needed.items))
-        eligible = [one.item for one in records if visible.issuperset(map(name_of, one.depends_on))]
-        return replace(self._shown(query, eligible, WHOLE), remarks=needed.remarks)
-
-    async def preview(
-        self, query: RecordQuery, member: Practitioner, patient: str, items: Sequence[ExtractedResource]
-    ) -> Visible:
-        """Return the records that the chain would allow, without asking it. They must not be shown on this basis."""
-        return await self._predicted(query, member, patient, items[0].resource_type if items else None, items)
-
-    async def _predicted(
-        self,
-        query: RecordQuery,
-        member: Practitioner,
-        patient: str,
-        resource_type: str | None,
-        items: Sequence[ExtractedResource],
-    ) -> Visible:
-        """Preview the results of a search for this type. Finding nothing costs as much as finding hidden records."""
-        pid, requester = await self.directory.pid(patient), requester_for(query, member, self.directory, _ACCESS_MS)
-        if pid is None or resource_type is None or not query.is_about(patient):
-            return Visible((), 0)
-        chart = await self._chart(self._visit(query, member, patient), pid, resource_type)
-        if not chart.is_open_to(requester):
-            return Visible((), 0)
-        selection = await self._select(chart, requester, patient, items, WHOLE)
-        return Visible(tuple(selection.shown(selection.page)), selection.total, remarks=selection.remarks)
-
-    async def allowed_now(self, query: RecordQuery, patient: str, items: Sequence[ExtractedResource]) -> Visible:
-        """Return those of a patient's records, which the chain has allowed earlier, that the reader may still see."""
-        member = await self._member(query, "Patient")
-        eligible = await self._eligible(query, member, await in_charts(self.upstream, items))
-        shown = eligible if member is None else await self.preview(query, member, patient, eligible.items)
-        return replace(shown, remarks=(*eligible.remarks, *shown.remarks))
-
-    async def is_open(self, query: RecordQuery, patient: str, resource_type: str) -> bool:
-        """Return whether a search of this chart would be answered, without asking the chain."""
-        member = await self._member(query, "Patient")
-        if member is None or not query.is_about(patient):
-            return query.is_about(patient)
-        pid, requester = await self.directory.pid(patient), requester_for(query, member, self.directory, _ACCESS_MS)
-        visit = self._visit(query, member, patient)
-        return pid is not None and await (await self._chart(visit, pid, resource_type)).is_open_by_policies(requester)
-
-    async def require_reader(self, query: RecordQuery) -> None:
-        """Raise RequestError unless the caller is a patient, or is on the staff list and has a usable purpose."""
-        await self._member(query, "Patient")
-
-    async def _select(
-        self, chart: PatientChart, requester: Requester, patient: str, items: Sequence[ExtractedResource], part: Slice
-    ) -> ChartSelection:
-        return await chart.select(requester, await self.labeller.begin(patient, items, requester.purpose), part)
+    # In one chart
 
     async def named(self, query: RecordQuery, identifier: str) -> str | None:
         """Resolve an identifier with both the patient index and the upstream server, if that supports the search."""
-        known = await self.directory.identifiers(identifier)
-        ids = {value for system, value in known if system == self.directory.people}
+        people = self.authoriser.directory
+        ids = {value for system, value in await people.identifiers(identifier) if system == people.people}
         if finds(await self.upstream.stated(), "Patient", "identifier"):
             found = (await self.upstream.find(("Patient",), [("identifier", identifier)])).items
             ids |= {str(one.resource.get("id")) for one in found if _is_called(one, identifier)}
@@ -299,236 +167,329 @@ class OverlayReading:
         query: RecordQuery,
         resource_types: Sequence[str],
         patient: str,
-        parameters: Sequence[tuple[str, str]],
+        parameters: Parameters,
         part: Slice,
         fetched: UpstreamResult | None = None,
-    ) -> Visible:
+    ) -> Page:
         """Search one patient's records, including those under the ids that the patient is merged with.
 
-        An export fetches a chart in batches, and passes each as `fetched` in place of the search's results.
+        Each record is decided, and logged, under its own patient's identity. An export fetches a chart in batches, and
+        passes each as `fetched` in place of the search's results.
         """
-        visit = self._visit(query, await self._member(query, resource_types[0]), patient)
-        others = await self._merged(visit, patient) if query.is_about(patient) else ()
-        if not others or fetched is not None or tuple(resource_types) == ("Patient",):
-            return await self._search_chart(query, resource_types, patient, parameters, part, fetched)
-        if query.caller.patient is not None:  # A merge must not widen a token that names one patient.
-            shown = await self._search_chart(query, resource_types, patient, parameters, part)
-            return replace(shown, remarks=(*shown.remarks, *remarks_of([MERGED_NOT_COVERED])))
-        if not await self.is_open(query, patient, resource_types[0]):
-            return await self._search_chart(query, resource_types, patient, parameters, part)
-        charts = [patient, *[one for one in others if await self.is_open(query, one, resource_types[0])]]
-        return await self._search_merged(query, resource_types, charts, parameters, part)
+        requester, warnings = await self.authoriser.requester(query), list[str]()
+        others = await self.authoriser.merged(query, requester, patient)
+        if fetched is not None or tuple(resource_types) == ("Patient",):
+            others = ()
+        elif others and query.caller.patient is not None:  # A merge must not widen a token that names one patient.
+            others, warnings = (), [MERGED_NOT_COVERED]
 
-    async def _search_merged(
+        async def find(whose: str) -> Sequence[ExtractedResource]:
+            records, incomplete = await patient_records(self.upstream, resource_types, whose, parameters, fetched)
+            eligible = await self._eligible(query, requester, records)
+            warnings.extend((*incomplete, *eligible.warnings))
+            return eligible.items
+
+        if requester is None:
+            grant = await self._own_grant(patient)
+            if not query.is_about(patient):
+                await self._refuse_unknown(query)
+            page = gate.select_granted(query, grant.for_records(await find(patient), patient), part, [grant])
+            return self._noted(query, page).warned(warnings)
+        charts = {patient: await self._predicted(query, requester, patient, resource_types[0], find)}
+        for other in others:
+            if await self.is_open(query, other, resource_types[0]):
+                charts[other] = await self._predicted(query, requester, other, resource_types[0], find)
+        matches = [one for whose, prediction in charts.items() for one in _matches(prediction, whose)]
+        if len(charts) > 1:
+            matches, unsorted = in_search_order(matches, resource_types, parameters)
+            warnings += unsorted
+        page = await gate.select(query, part.ranked(matches), part, partial(self._open_charts, query, charts))
+        return self._noted(query, page).warned([*warnings, *(text for one in charts.values() for text in one.warnings)])
+
+    async def _predicted(
         self,
         query: RecordQuery,
-        resource_types: Sequence[str],
-        patients: Sequence[str],
-        parameters: Sequence[tuple[str, str]],
-        part: Slice,
-    ) -> Visible:
-        """Return one page of several charts. Each record is decided, and logged, under its own patient's identity."""
-        member = await self.directory.member(query.caller)
-        fetched, visible, withheld = dict[str, UpstreamResult](), list[ChartRecord](), list[ExtractedResource]()
-        for patient in patients:
-            records, warnings = await patient_records(self.upstream, resource_types, patient, parameters)
-            fetched[patient] = UpstreamResult([one.item for one in records], warnings)
-            eligible = await self._eligible(query, member, records)
-            predicted = await self._predicted(query, member, patient, resource_types[0], eligible.items)
-            visible += [ChartRecord(item, patient) for item in predicted.items]
-            withheld += (*eligible.remarks, *predicted.remarks)  # The decisions below may not meet the same failure.
-        visible, remarks = in_search_order(visible, resource_types, parameters)
-        if (ranking := part.ranking) is not None:
-            visible = ranking.sorted(
-                visible, lambda one: name_of(one.item), lambda one: ranking.rank(one.item.resource)
-            )
-        page, decisions = part.of(visible, lambda one: name_of(one.item)), list[Visible]()
-        for patient, own in fetched.items():
-            names = Slice(order=[name_of(one.item) for one in page if one.patient == patient])
-            decisions.append(await self._search_chart(query, resource_types, patient, parameters, names, own))
-        decided = {name_of(item): item for one in decisions for item in one.items}
-        shown = [one for one in page if name_of(one.item) in decided]
-        return Visible(
-            tuple(decided[name_of(one.item)] for one in shown),
-            len(visible) - len(page) + len(shown),
-            any(one.is_journalled for one in decisions),
-            remarks=(*remarks_of(remarks), *withheld, *(remark for one in decisions for remark in one.remarks)),
-            order=tuple(name_of(one.item) for one in visible),
-            patients=tuple(one.patient for one in shown),
-        )
-
-    async def _search_chart(
-        self,
-        query: RecordQuery,
-        resource_types: Sequence[str],
+        requester: Requester,
         patient: str,
-        parameters: Sequence[tuple[str, str]],
-        part: Slice,
-        fetched: UpstreamResult | None = None,
-    ) -> Visible:
-        """Search the records under one id. An unknown patient is refused like one who has not consented."""
-        member = await self._member(query, resource_types[0])
-        pid = await self.directory.pid(patient)
-        if not query.is_about(patient) or (pid is None and member is not None):
-            await self.pace.wait()
-            raise refusal(query, member)
-        if member is None or pid is None:
-            items, remarks = await self._found(query, member, resource_types, patient, parameters, fetched)
-            _note_own(query, pid, items)
-            return replace(part.page(items), remarks=remarks)
-        requester = requester_for(query, member, self.directory, _ACCESS_MS)
-        with self.accesses.coming(requester, pid):
-            chart = await self._chart(self._visit(query, member, patient), pid, resource_types[0])
-            is_open = await chart.is_open_by_policies(requester)
-            if is_open:
-                items, remarks = await self._found(query, member, resource_types, patient, parameters, fetched)
-                selection = await self._select(chart, requester, patient, part.ranked(items), part)
-            else:
-                selection = chart.nothing(requester)
-        decided = await self._decided(query, patient, selection)
-        # If the chain denies what the consents allow, as for a suspended reader, an empty list would mislead.
-        if not is_open or (not decided.places and chart.rules.predict(requester, selection.index)):
-            raise refusal(query, member)
-        shown = selection.shown(decided.places)
-        query.trail.opened(pid, shown, decided.access_ids, is_journalled=decided.is_journalled)
-        total, remarks = selection.left(len(shown)), (*remarks, *selection.remarks)
-        return Visible(tuple(shown), total, decided.is_journalled, remarks=remarks, order=selection.order)
+        kind: str,
+        find: Callable[[str], Awaitable[Sequence[ExtractedResource]]],
+    ) -> Prediction:
+        """Return what the reader should be allowed of a search. A closed chart is not searched, but logs the denial."""
+        chart = await self.authoriser.chart(query, requester, patient, kind)
+        if chart is None:
+            await self._refuse_unknown(query)
+        with self.authoriser.accesses.coming(requester, chart.pid):
+            if await chart.is_open_by_policies(requester):
+                return await self.authoriser.predict(chart, requester, patient, await find(patient))
+        await self.authoriser.decide(query, patient, chart.nothing(requester), ())
+        await self.authoriser.refuse_chart(query)
 
-    async def _found(
-        self,
-        query: RecordQuery,
-        member: Practitioner | None,
-        resource_types: Sequence[str],
-        patient: str,
-        parameters: Sequence[tuple[str, str]],
-        fetched: UpstreamResult | None = None,
-    ) -> tuple[tuple[ExtractedResource, ...], tuple[ExtractedResource, ...]]:
-        """Return a patient's eligible matches, before consents are applied to them, and the server's warnings."""
-        records, warnings = await patient_records(self.upstream, resource_types, patient, parameters, fetched)
-        self.documents.note(self.upstream, [one.item for one in records])
-        eligible = await self._eligible(query, member, records)
-        return eligible.items, (*remarks_of(warnings), *eligible.remarks)
+    async def _refuse_unknown(self, query: RecordQuery) -> NoReturn:
+        await self.authoriser.pace.wait()
+        await self.authoriser.refuse_chart(query)
 
-    async def across_charts(
-        self, query: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
-    ) -> Visible:
+    async def _open_charts(
+        self, query: RecordQuery, charts: Mapping[str, Prediction], wanted: Sequence[_Match], counted: Sequence[_Match]
+    ) -> Opened:
+        """Have the chain decide on each chart's share of the page. A bare total is logged as an access to all."""
+        parts, on_page, in_total = list[Opened](), _by_patient(wanted), _by_patient(counted)
+        for patient, prediction in charts.items():
+            shown = on_page.get(patient, [])
+            opened, verdict = await self._decided(query, prediction, patient, shown or in_total.get(patient, []), shown)
+            if verdict.is_refusal:  # An empty list would mislead the reader.
+                await self.authoriser.refuse_chart(query)
+            parts.append(opened)
+        return _together(parts)
+
+    # Across charts
+
+    async def across_charts(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
         """Search without a patient, for example by name. The patients on the page or in the total get a log entry.
 
         Hidden matches are left out and are not logged as denials, or one search for a common name would fill the logs
         of strangers and use up the reader's allowance of denials.
         """
-        member = await self._member(query, resource_type)
-        if member is None or query.named_purpose == "BTG":
+        requester = await self.authoriser.requester(query)
+        if requester is None or query.named_purpose == "BTG":
             raise RequestError(NEEDS_PATIENT)  # Breaking the glass is for one patient, not for everybody who matches.
         found = await self.upstream.find((resource_type,), parameters)
         if any(item.resource_type != resource_type for item in found.items):
             raise RequestError(STRANGERS)
-        self.documents.note(self.upstream, found.items)
-        records, allowed, remarks = await in_charts(self.upstream, found.items), set[str](), remarks_of(found.warnings)
-        for patient, own in _by_patient(records).items():
-            eligible = await self._eligible(query, member, own)
-            predicted = await self.preview(query, member, patient, eligible.items)
-            allowed.update(map(name_of, predicted.items))
-            remarks += (*eligible.remarks, *predicted.remarks)
-        visible = [one for one in records if name_of(one.item) in allowed]
-        page = part.of(visible, lambda one: name_of(one.item))
-        asked = [*page, *_only_counted(visible, page, part)]
-        decisions = await self._decide_each(query, member, asked)
-        decided = {name_of(item) for one in decisions for item in one.items}
-        shown = [one for one in page if name_of(one.item) in decided]
-        return Visible(
-            tuple(one.item for one in shown),
-            len(visible) - sum(name_of(one.item) not in decided for one in asked),
-            any(one.is_journalled for one in decisions),
-            remarks=remarks,
-            order=tuple(name_of(one.item) for one in visible),
-            patients=tuple(one.patient for one in shown),
-            may_tell_total=not _is_long_list_of_patients(visible),
-        )
+        charts, warnings = dict[str, Prediction](), list(found.warnings)
+        for patient, own in _by_patient(await in_charts(self.upstream, found.items)).items():
+            eligible = await self._eligible(query, requester, own)
+            warnings += eligible.warnings
+            if (prediction := await self._prediction(query, requester, patient, eligible.items)) is not None:
+                charts[patient] = prediction
+                warnings += prediction.warnings
+        by_key = {one.key: one for whose, prediction in charts.items() for one in _matches(prediction, whose)}
+        matches = [by_key[key] for key in map(name_of, found.items) if key in by_key]
 
-    async def _decide_each(
-        self, query: RecordQuery, member: Practitioner, records: Sequence[ChartRecord]
-    ) -> list[Visible]:
+        async def open_page(wanted: Sequence[_Match], counted: Sequence[_Match]) -> Opened:
+            return await self._open_each(query, charts, [*wanted, *_only_counted(counted, wanted, part)], wanted)
+
+        page = self._noted(query, await gate.select(query, matches, part, open_page))
+        return replace(page.warned(warnings), may_tell_total=not _is_long_list_of_patients(matches))
+
+    async def _open_each(
+        self, query: RecordQuery, charts: Mapping[str, Prediction], asked: Sequence[_Match], wanted: Sequence[_Match]
+    ) -> Opened:
         """Have the chain decide on each patient's records, several patients at a time."""
-        decisions, limit = list[Visible](), trio.Semaphore(_PATIENTS_AT_ONCE)
+        parts, limit, on_page = list[Opened](), trio.Semaphore(_PATIENTS_AT_ONCE), {one.key for one in wanted}
 
-        async def decide(own: Sequence[ChartRecord]) -> None:
+        async def decide(patient: str, own: Sequence[_Match]) -> None:
             async with limit:
+                prediction, left = await self._after_links(query, charts[patient], own)
+                shown = [one for one in left if one.key in on_page]
+                opened, verdict = (
+                    await self._decided(query, prediction, patient, left, shown) if left else (Opened(), None)
+                )
+            allowed = {one.key for one in left if verdict is not None and one.place in verdict.places}
+            refused = {one.key for one in own} - allowed - on_page
+            parts.append(replace(opened, refused=refused) if allowed else Opened(refused=refused))
+
+        if not asked:
+            await self.authoriser.pace.wait()
+        async with trio.open_nursery() as nursery:
+            for patient, own in _by_patient(asked).items():
+                nursery.start_soon(decide, patient, own)
+        return _together(parts)
+
+    async def _after_links(
+        self, query: RecordQuery, prediction: Prediction, matches: Sequence[_Match]
+    ) -> tuple[Prediction, Sequence[_Match]]:
+        """Follow the patient's links. If there are any, predict again, because a duplicate's objections apply too."""
+        patient, requester = matches[0].patient, prediction.requester
+        if not await self.authoriser.merged(query, requester, patient):
+            return prediction, matches
+        again = await self._prediction(query, requester, patient, [one.item for one in matches])
+        return (prediction, ()) if again is None else (again, _matches(again, patient))
+
+    # In the directory
+
+    async def shared(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
+        """Search the directory. Only a search by `_id` alone finds labelled records, as a read does."""
+        await self._require_staff_or_patient(query)
+        found = await self.directory.search(resource_type, parameters)
+        records = await self._granted(query, found) if [name for name, _ in parameters] == ["_id"] else found.public
+        return gate.select_granted(query, records, part).warned(found.warnings)
+
+    async def referenced(
+        self, query: RecordQuery, referrers: Sequence[GrantedRecord], resource_type: str, ids: Collection[str]
+    ) -> Page:
+        """Return the directory records with these ids, which the reader's records refer to."""
+        return await self.directory.referenced(query, referrers, resource_type, ids)
+
+    async def _granted(self, query: RecordQuery, found: DirectoryResults) -> list[GrantedRecord]:
+        """Return the public records, and the labelled ones for which the reader may read a referring record now."""
+        records = list(found.public)
+        for item in found.labelled:
+            if (referrer := await self._visible_referrer(query, item)) is not None:
                 try:
-                    decisions.append(await self._of_owner(query, member, [one.item for one in own]))
+                    page = await self._read(query, await self.authoriser.requester(query), [referrer])
+                    records += self.directory.beside(page.records, [item])
                 except RequestError as failure:
                     if failure.fault is not NOT_FOUND:  # The consent has just been withdrawn.
                         raise
+        return records
 
-        if not records:
-            await self.pace.wait()
-        async with trio.open_nursery() as nursery:
-            for own in _by_patient(records).values():
-                nursery.start_soon(decide, own)
-        return decisions
+    async def _visible_referrer(self, query: RecordQuery, item: ExtractedResource) -> ExtractedResource | None:
+        """Return a record that refers to a labelled one, in the chart in which the reader has met it.
 
-    async def shared(
-        self, query: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
-    ) -> Visible:
-        """Search the directory, whose records belong to no patient."""
-        await self._member(query, resource_type)
-        found = await self.upstream.find((resource_type,), parameters)
-        if any(item.resource_type != resource_type for item in found.items):
-            raise RequestError(STRANGERS)
-        return replace(self._shown(query, found.items, part), remarks=remarks_of(found.warnings))
-
-    async def _member(self, query: RecordQuery, resource_type: str) -> Practitioner | None:
-        """Return the staff member, or None if the caller is a patient. Raises RequestError for an unusable purpose.
-
-        The purpose is checked first, because a later refusal would reveal that the record exists.
+        If that chart is not known, the records must all be one patient's, or the read would be logged for a stranger.
         """
-        if query.caller.is_patient:
+        location, target = self.locator.find(query, name_of(item)), (item.resource_type, item.resource.get("id"))
+        found = [] if location is None else await still_there(self.upstream, location.referrer)
+        found += await self.directory.prescriptions(item)
+        found = [one for one in found if target in referred_to(one, self.upstream.base)]
+        charts = _by_patient(await in_charts(self.upstream, found))
+        patient = query.caller.patient or (location.patient if location is not None else None)
+        if patient is None and len(charts) == 1:
+            (patient,) = charts
+        if patient is None or patient not in charts:
             return None
-        member = await self.directory.member(query.caller)
-        if OVERLAY.types[resource_type].source != "directory":
-            requester_for(query, member, self.directory, _ACCESS_MS)
-        return member
+        try:
+            return next(iter((await self.preview(query, patient, [one.item for one in charts[patient]])).items), None)
+        except RequestError as failure:
+            if failure.fault.status >= 429:
+                raise
+            return None  # The caller has no usable purpose. Saying so would reveal that the record exists.
 
-    async def _decided(self, query: RecordQuery, patient: str, selection: ChartSelection) -> AccessOutcome:
-        """Cover the records with leases if possible, and otherwise have the chain decide on this answer."""
-        requester, chart, query.trail.purpose = selection.requester, selection.rules, selection.requester.purpose
-        if self.leased is not None and self._may_lease(query):
-            leased = await self.leased.leases.cover(Visit(requester, patient, query.trail), chart, selection.index)
-            if leased is not None:
-                return leased
-        began = trio.current_time()
-        decided = await self.accesses.on(requester, chart, selection.asked, may_wait=query.may_wait)
-        self.pace.took(trio.current_time() - began)
-        return decided
+    async def _require_staff_or_patient(self, query: RecordQuery) -> None:
+        if not query.caller.is_patient:
+            await self.authoriser.directory.member(query.caller)
+
+    # Without asking the chain
+
+    async def preview(self, query: RecordQuery, patient: str, items: Sequence[ExtractedResource]) -> Preview:
+        """Return those of a patient's records that the reader would be allowed to see now."""
+        requester = await self.authoriser.requester(query)
+        records = [one for one in await in_charts(self.upstream, items) if one.patient == patient]
+        eligible = await self._eligible(query, requester, records)
+        allowed = await self.by_consents(query, requester, patient, eligible.items)
+        return Preview(allowed.items, (*eligible.warnings, *allowed.warnings))
+
+    async def by_consents(
+        self, query: RecordQuery, requester: Requester | None, patient: str, items: Sequence[ExtractedResource]
+    ) -> Preview:
+        """Like `preview`, but by the patient's consents alone."""
+        if requester is None:
+            return Preview(items if query.is_about(patient) else ())
+        prediction = await self._prediction(query, requester, patient, items)
+        return Preview() if prediction is None else Preview(prediction.items, prediction.warnings)
+
+    async def is_open(self, query: RecordQuery, patient: str, resource_type: str) -> bool:
+        """Return whether a search of this chart would be answered."""
+        requester = await self.authoriser.requester(query)
+        if requester is None or not query.is_about(patient):
+            return query.is_about(patient)
+        chart = await self.authoriser.chart(query, requester, patient, resource_type)
+        return chart is not None and await chart.is_open_by_policies(requester)
+
+    async def _prediction(
+        self, query: RecordQuery, requester: Requester, patient: str, items: Sequence[ExtractedResource]
+    ) -> Prediction | None:
+        """Return what the chain should allow of these records, or None if the chart is closed to the reader."""
+        chart = await self.authoriser.chart(query, requester, patient, items[0].resource_type) if items else None
+        if chart is None or not chart.is_open_to(requester):
+            return None
+        return await self.authoriser.predict(chart, requester, patient, items)
+
+    async def _eligible(
+        self, query: RecordQuery, requester: Requester | None, records: Sequence[ChartRecord]
+    ) -> Preview:
+        """Return those of one patient's records that lie within the reader's limits, and depend on nothing hidden."""
+        records = gate.within_limits(query, records)
+        needed = {name_of(item): ChartRecord(item, one.patient) for one in records for item in one.depends_on}
+        if not needed:
+            return Preview([one.item for one in records])
+        covered = [one.item for one in gate.within_limits(query, [*needed.values()])]
+        allowed = await self.by_consents(query, requester, records[0].patient, covered)
+        visible = set(map(name_of, allowed.items))
+        return Preview([one.item for one in records if visible >= {*map(name_of, one.depends_on)}], allowed.warnings)
+
+    # Granting
+
+    async def _own_grant(self, patient: str) -> Grant:
+        """Return the grant for a patient's own token, which needs no decision by the chain."""
+        return Grant(Basis.OWN_CHART, await self.authoriser.directory.pid(patient))
+
+    async def _decided(
+        self,
+        query: RecordQuery,
+        prediction: Prediction,
+        patient: str,
+        asked: Sequence[_Match],
+        shown: Sequence[_Match],
+    ) -> tuple[Opened, Verdict]:
+        """Ask the chain about some of a chart's records, and open those among `shown` that it allows."""
+        verdict = await self.authoriser.decide(query, patient, prediction, [one.place for one in asked])
+        allowed = [one for one in shown if one.place in verdict.places]
+        records = verdict.grant.for_records([one.item for one in allowed], patient, [one.key for one in allowed])
+        return Opened(records, [verdict.grant]), verdict
+
+    def _noted(self, query: RecordQuery, page: Page) -> Page:
+        """Remember the files and directory records that a page refers to, so that the reader can then read them."""
+        targets = {name: one for one in page.records for name in one.item.derived(_located_targets)}
+        for name, one in targets.items():
+            self.locator.note(query, name, Location(one.patient or "", name_of(one.item)))
+        return page
 
 
-def _only_counted(visible: Sequence[ChartRecord], page: Sequence[ChartRecord], part: Slice) -> list[ChartRecord]:
+def _located_targets(item: ExtractedResource) -> tuple[str, ...]:
+    return tuple(f"{kind}/{name}" for kind, name in item.derived(RecordLinks.of).references if kind in _LOCATED)
+
+
+def _covers_file(query: RecordQuery, binary: ExtractedResource, found: FileRecords) -> bool:
+    """Return whether the reader's scopes and role limits cover a file, and at least one record that points to it."""
+    file, *records = (ChartRecord(item, found.patient) for item in (binary, *found.items))
+    return bool(gate.within_limits(query, [file]) and gate.within_limits(query, records))
+
+
+def _matches(prediction: Prediction, patient: str) -> list[_Match]:
+    return [_Match(name_of(item), item, patient, place) for place, item in enumerate(prediction.items)]
+
+
+def _numbered(versions: Sequence[V]) -> list[V]:
+    """Give the versions of one record keys that differ."""
+    return [replace(one, key=f"{one.key}/{number}") for number, one in enumerate(versions)]
+
+
+def _found(page: Page) -> Page:
+    if not page.records:
+        raise RequestError(NOT_FOUND)
+    return page
+
+
+def _together(parts: Sequence[Opened]) -> Opened:
+    return Opened(
+        [record for one in parts for record in one.records],
+        [grant for one in parts for grant in one.grants],
+        [key for one in parts for key in one.refused],
+    )
+
+
+def _only_counted(counted: Sequence[_Match], wanted: Sequence[_Match], part: Slice) -> list[_Match]:
     """Return the matches of the patients who are not on the page, but whose log must have the search all the same.
 
     A total tells whether a record matches the filters, so repeated counts can read its values. A long list of Patient
     resources gets no total, or a search for a common name would write to the logs of all who have that name. It still
     tells that the list is long, and whether another page follows, so the matches that decide this are logged.
     """
-    counted = list(visible) if part.order is None else []
-    if _is_long_list_of_patients(visible):
+    logged = list(counted) if part.order is None else []
+    if _is_long_list_of_patients(counted):
         following = replace(part, start=part.start + (part.count or 0), count=1)
-        counted = [*counted[: PAGE + 1], *following.of(visible, lambda one: name_of(one.item))]
-    on_page = {one.patient for one in page}
-    return list({name_of(one.item): one for one in counted if one.patient not in on_page}.values())
+        logged = [*logged[: PAGE + 1], *following.of(counted, lambda one: one.key)]
+    on_page = {one.patient for one in wanted}
+    return list({one.key: one for one in logged if one.patient not in on_page}.values())
 
 
-def _is_long_list_of_patients(visible: Sequence[ChartRecord]) -> bool:
-    return len(visible) > PAGE and visible[0].item.resource_type == "Patient"
+def _is_long_list_of_patients(matches: Sequence[_Match]) -> bool:
+    return len(matches) > PAGE and matches[0].item.resource_type == "Patient"
 
 
-def _note_own(query: RecordQuery, pid: bytes | None, items: Sequence[ExtractedResource]) -> None:
-    """Note that a patient's application has opened their own records, which needs no decision by the chain."""
-    if pid is not None:
-        query.trail.opened(pid, items)
-
-
-def _by_patient(records: Sequence[ChartRecord]) -> dict[str, list[ChartRecord]]:
-    found: dict[str, list[ChartRecord]] = {}
+def _by_patient(records: Sequence[P]) -> dict[str, list[P]]:
+    found: dict[str, list[P]] = {}
     for one in records:
         found.setdefault(one.patient, []).append(one)
     return found

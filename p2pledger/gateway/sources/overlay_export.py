@@ -14,15 +14,18 @@ from typing import Any
 
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.api.responses.bundles import remarks_of
-from p2pledger.gateway.disclosure.query import WHOLE, RecordQuery, name_of
+from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.grants import GrantedRecord
+from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, STRANGERS
-from p2pledger.gateway.r4 import OVERLAY
+from p2pledger.gateway.r4 import DIRECTORY, OVERLAY
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.matching import search_range
-from p2pledger.gateway.search.references import target_of
+from p2pledger.gateway.search.paging import WHOLE
+from p2pledger.gateway.search.references import comma_lists, name_of, referred_to, target_of
 from p2pledger.gateway.sources.export_source import NO_PATIENT, OUTCOMES, Cohort, ExportLine, ExportTask
 from p2pledger.gateway.sources.overlay import MERGED_NOT_COVERED, OverlayReading
+from p2pledger.gateway.upstream.charts import still_there
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, UpstreamResult
 from p2pledger.http.errors import Fault, RequestError
 
@@ -43,16 +46,15 @@ class OverlayExport:
 
     def __init__(self, records: OverlayReading) -> None:
         # Care goes on with cached consents while the custodian service is down. Exports and downloads must not.
-        directory, custodian = copy(records.directory), records.directory.custodian
+        authoriser, custodian = records.authoriser, records.authoriser.directory.custodian
+        directory, labeller = copy(authoriser.directory), replace(authoriser.labeller, time_limit_s=_LOOKUPS_S)
         directory.custodian = CustodianClient(custodian.links, custodian.address, custodian.organisation)
-        self._records = replace(
-            records, directory=directory, labeller=replace(records.labeller, time_limit_s=_LOOKUPS_S)
-        )
-        self._upstream = records.upstream
+        self._authoriser = replace(authoriser, directory=directory, labeller=labeller)
+        self._records, self._upstream = replace(records, authoriser=self._authoriser), records.upstream
 
     async def cohort(self, task: ExportTask) -> Cohort:
         """Return the current members of the task's group, or all patients. An unknown group has no members."""
-        await self._records.require_reader(task.query())
+        await self._authoriser.requester(task.query())
         if task.criteria.group is not None:
             return await self._members(task, task.criteria.group)
         patients = dict[str, None]()
@@ -79,7 +81,7 @@ class OverlayExport:
                     raise
                 continue
             rest = {name: value for name, value in group.resource.items() if name not in ("id", "member")}
-            labels = await self._records.labeller.begin("", [_item(rest)], "")
+            labels = await self._authoriser.labeller.begin("", [_item(rest)], "")
             if labels.has_failed or labels.own != [("N",)]:
                 sensitive.append(json.dumps(rest, default=str))
             for entity in _current_members(group.resource, task.query().now_ms):
@@ -114,7 +116,7 @@ class OverlayExport:
 
     async def _follow_links(self, query: RecordQuery, patient: str) -> Sequence[str]:
         """Return the ids that the patient is merged with by now. Their objections apply from here on."""
-        return await self._records.directory.merged(patient) if query.is_about(patient) else ()
+        return await self._authoriser.merged(query, None, patient)
 
     async def _shows_membership(self, query: RecordQuery, patient: str, groups: Sequence[str]) -> bool:
         """Treat being in a sensitive group, such as an HIV register, as a record of the member."""
@@ -122,7 +124,7 @@ class OverlayExport:
             return True
         member = [{"entity": {"reference": f"Patient/{patient}"}}]
         items = [_item({**json.loads(group), "member": member}) for group in groups]
-        shown = await self._records.preview(query, await self._records.directory.member(query.caller), patient, items)
+        shown = await self._records.by_consents(query, await self._authoriser.requester(query), patient, items)
         return len(shown.items) == len(items)
 
     async def write_chart(self, task: ExportTask, patient: str) -> Sequence[str]:
@@ -142,20 +144,26 @@ class OverlayExport:
         return others
 
     async def _disclose(self, task: ExportTask, patient: str, types: Sequence[str], found: UpstreamResult) -> None:
-        shown = await task.attempt(lambda: self._records.search(task.query(), types, patient, (), WHOLE, fetched=found))
-        await task.write(NO_PATIENT, [ExportLine(OUTCOMES, item.data) for item in shown.remarks])
-        await task.record(shown.items)
-        await task.write(patient, [ExportLine(item.resource_type, item.data) for item in shown.items])
+        page = await task.attempt(lambda: self._records.search(task.query(), types, patient, (), WHOLE, fetched=found))
+        targets = (referred_to(item, self._upstream.base) for item in (page.items if task.labelled else ()))
+        wanted, included = task.labelled & frozenset().union(*targets), list[GrantedRecord]()
+        for kind in sorted({kind for kind, _ in wanted}):
+            ids = {identifier for one, identifier in wanted if one == kind}
+            beside = await task.attempt(partial(self._records.referenced, task.query(), page.records, kind, ids))
+            page, included = page.warned(beside.warnings), [*included, *beside.records]
+        included = [one for one in included if (one.item.resource_type, one.item.resource["id"]) in task.labelled]
+        task.labelled.difference_update((one.item.resource_type, one.item.resource["id"]) for one in included)
+        await task.add(patient, page, included)
 
     async def write_directory(self, task: ExportTask) -> None:
-        """Write all organisations, practitioners and the like, which every member of staff may read."""
+        """Write the public organisations, practitioners and the like, and note which ones are labelled."""
 
         async def write(found: UpstreamResult) -> None:
-            shows = task.query().caller.scopes.show
-            items = [*remarks_of(found.warnings), *(item for item in found.items if shows(item.resource))]
-            await task.write(NO_PATIENT, [ExportLine(item.resource_type, item.data) for item in items])
+            results = await self._records.directory.sorted_out(found)
+            task.labelled.update((item.resource_type, str(item.resource.get("id"))) for item in results.labelled)
+            await task.add(NO_PATIENT, gate.select_granted(task.query(), results.public).warned(results.warnings))
 
-        await self._records.require_reader(task.query())
+        await self._authoriser.requester(task.query())
         batch = _Batch(write)
         for resource_type in await self._types(task, "directory"):
             await self._fetch(task, resource_type, [], batch)
@@ -204,18 +212,34 @@ class OverlayExport:
         self, query: RecordQuery, patient: str, lines: Sequence[ExportLine], sensitive_groups: Sequence[str]
     ) -> list[bool]:
         """Check exported records against the present consents, and the labels that the records have by now."""
-        await self._records.require_reader(query)
-        if patient == NO_PATIENT:
+        await self._authoriser.requester(query)
+        if lines[0].kind == OUTCOMES:
             return [True] * len(lines)
+        items = [ExtractedResource(0, line.data, json.loads(line.data)) for line in lines]
+        if patient == NO_PATIENT:
+            return await self._still_public(items)
         await self._follow_links(query, patient)
         if not await self._shows_membership(query, patient, sensitive_groups):
             return [False] * len(lines)
-        items = [ExtractedResource(0, line.data, json.loads(line.data)) for line in lines]
-        shown = await self._records.allowed_now(query, patient, items)
-        if shown.remarks:  # A lookup has failed, so the reader should try again instead of getting less.
+        names = [line.version or name_of(item) for line, item in zip(lines, items, strict=True)]
+        if lines[0].kind in DIRECTORY:  # Each is as visible as the record that refers to it.
+            items = [item for name in dict.fromkeys(names) for item in await still_there(self._upstream, name)]
+        shown = await self._records.preview(query, patient, items)
+        if shown.warnings:  # A lookup has failed, so the reader should try again instead of getting less.
             raise RequestError(NO_UPSTREAM)
         allowed = set(map(name_of, shown.items))
-        return [name_of(item) in allowed for item in items]
+        return [name in allowed for name in names]
+
+    async def _still_public(self, items: Sequence[ExtractedResource]) -> list[bool]:
+        """Return whether each directory record is without a label, both as it was exported and as it is now."""
+        directory = self._records.directory
+        results = [await directory.sorted_out(UpstreamResult([*items]))]
+        for some in comma_lists(str(item.resource.get("id")) for item in items):
+            results.append(await directory.search(items[0].resource_type, [("_id", some)]))
+        if any(one.warnings for one in results):
+            raise RequestError(NO_UPSTREAM)
+        labelled = {name_of(item) for one in results for item in one.labelled}
+        return [name_of(item) not in labelled for item in items]
 
 
 @dataclass(slots=True)

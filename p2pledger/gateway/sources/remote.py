@@ -6,20 +6,22 @@ A record can be read by its id only after a search has shown it, because an id d
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from dataclasses import replace as replace_field
-from functools import partial
 from secrets import token_bytes
 
 import httpx2
 import trio
+from cachetools import TTLCache
 from msgspec.structs import replace
 
 from p2pledger.fhir.inheritance import sources
 from p2pledger.fhir.spans import REMARK, ExtractedResource, LeftOut, read
-from p2pledger.gateway.api.responses.bundles import remarks_of
+from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.authoriser import ACCESS_MS
 from p2pledger.gateway.disclosure.break_glass import refusal, requester_for
-from p2pledger.gateway.disclosure.decisions import Decisions
-from p2pledger.gateway.disclosure.query import WHOLE, RecordQuery, Slice, Visible, name_of
-from p2pledger.gateway.disclosure.recent import DENIAL_EVERY_MS, Recent
+from p2pledger.gateway.disclosure.decisions import DENIAL_EVERY_MS, Decisions
+from p2pledger.gateway.disclosure.gate import Opened, Page, Unopened
+from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
+from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.errors import DENIED, NEEDS_PATIENT, NO_METHOD, NOT_FOUND
 from p2pledger.gateway.federation.discovery import Demographics
@@ -36,9 +38,11 @@ from p2pledger.gateway.federation.wire import (
 )
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.r4 import DIRECTORY, ELSEWHERE, SHARED_TYPES
+from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
+from p2pledger.gateway.search.references import name_of, referred_to
+from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.http.errors import Fault, RequestError
-from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16, Millis
 
@@ -52,11 +56,7 @@ _NO_DISCOVERY = Fault(
     400, "not-supported", "The other organisation's gateway is too old to find patients by identifier."
 )
 _INCOMPLETE = "The other organisation reports that these results may be incomplete."
-_ACCESS_MS = 60_000
-READ_MS = 15 * 60_000
-"""How long after a search its records can be read by their ids."""
 _KEPT = 100_000
-_Parameters = Sequence[tuple[str, str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +82,7 @@ class _Search:
     """One search, and the exchange that carries it out."""
 
     query: RecordQuery
+    patient: str
     exchange: Exchange
     question: AskRecords
     part: Slice
@@ -100,36 +101,42 @@ class RemoteGatewayReader:
     pace: DecisionTiming = field(default_factory=DecisionTiming)
     upstream: Upstream | None = None
     """Our own server, which knows our patients' identifiers."""
-    _whose: Recent[tuple[str, str | None, str], str] = field(default_factory=lambda: Recent(READ_MS, _KEPT))
-    """The patient of each record that was shown or referred to, by reader, type and id."""
-    _denied: Recent[tuple[bytes, str, bytes], bool] = field(default_factory=lambda: Recent(DENIAL_EVERY_MS, _KEPT))
+    _locator: Locator = field(default_factory=Locator)
+    _denied: TTLCache[tuple[bytes, str, bytes], bool] = field(init=False)
     """The denials that were logged, by reader, purpose and pid."""
 
-    async def read(self, query: RecordQuery, *path: str) -> Visible:
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "_denied", TTLCache(_KEPT, DENIAL_EVERY_MS, self.directory.ledger.time.now_ms))
+
+    async def read(self, query: RecordQuery, *path: str) -> Page:
         """Return a record of a chart that the caller is reading. Raises NOT_FOUND for all others."""
         resource_type, identifier = path
-        known = (self._whose.get((query.caller.subject, one, identifier), query.now_ms) for one in (path[0], None))
-        patient = identifier if resource_type == "Patient" else next(filter(None, known), None)
-        if patient is None:
+        known = self._locator.find(query, "/".join(path)) or self._locator.find(query, f"/{identifier}")
+        patient = identifier if resource_type == "Patient" else known and known.patient
+        if not patient:
             await self.pace.wait()
             raise RequestError(NOT_FOUND)
         parameters = () if resource_type == "Patient" else (("_id", identifier),)
-        shown = await self.search(query, (resource_type,), patient, parameters, WHOLE)
-        if len(shown.items) != 1:
+        page = await self.search(query, (resource_type,), patient, parameters, WHOLE)
+        if len(page.records) != 1:
             raise RequestError(NOT_FOUND)
-        return shown
+        return page
 
-    async def history(self, query: RecordQuery, *path: str) -> Visible:
+    async def referenced(
+        self, query: RecordQuery, referrers: Sequence[GrantedRecord], resource_type: str, ids: Collection[str]
+    ) -> Page:
+        """Refuse, because another organisation's directory records come only with the records that refer to them."""
+        raise RequestError(NO_METHOD)
+
+    async def history(self, query: RecordQuery, *path: str) -> Page:
         """Refuse, because another organisation is only asked for current versions."""
         raise RequestError(NO_METHOD)
 
-    async def shared(self, query: RecordQuery, resource_type: str, parameters: _Parameters, part: Slice) -> Visible:
+    async def shared(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
         """Refuse, because another organisation's directory cannot be searched."""
         raise RequestError(NO_METHOD)
 
-    async def across_charts(
-        self, query: RecordQuery, resource_type: str, parameters: _Parameters, part: Slice
-    ) -> Visible:
+    async def across_charts(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
         """Refuse, because another organisation is only asked about one patient."""
         raise RequestError(NEEDS_PATIENT)
 
@@ -138,13 +145,13 @@ class RemoteGatewayReader:
         return None
 
     async def search(
-        self, query: RecordQuery, resource_types: Sequence[str], patient: str, parameters: _Parameters, part: Slice
-    ) -> Visible:
+        self, query: RecordQuery, resource_types: Sequence[str], patient: str, parameters: Parameters, part: Slice
+    ) -> Page:
         """Search one patient's records. An unknown patient is refused like one who has not consented."""
         if query.caller.is_patient:  # Patients ask that organisation themselves.
             raise RequestError(DENIED)
         member = await self.directory.member(query.caller)
-        requester = requester_for(query, member, self.directory, _ACCESS_MS)
+        requester = requester_for(query, member, self.directory, ACCESS_MS)
         if not query.is_about(patient):
             await self.pace.wait()
             raise refusal(query, member)
@@ -162,15 +169,15 @@ class RemoteGatewayReader:
             custodian, asked_ms = Bytes16(self.remote.organisation), Millis(query.now_ms)
             about = Bytes16(pid or token_bytes(16))
             question = AskRecords(custodian, requester.keys.account, about, requester.purpose, asked_ms, types, given)
-            shown = await self._search(_Search(query, exchange, question, part, pid is not None))
+            shown = await self._search(_Search(query, patient, exchange, question, part, pid is not None))
         if shown is None:
             raise refusal(query, member)
         for item in shown.items:
             for kind, name in ((item.resource_type, str(item.resource.get("id"))), *sources(item)):
-                self._whose.put((query.caller.subject, kind, name), patient, query.now_ms)
+                self._locator.note(query, f"{kind or ''}/{name}", Location(patient))
         return shown
 
-    def _sendable(self, patient: str, parameters: _Parameters, part: Slice) -> tuple[tuple[str, str], ...]:
+    def _sendable(self, patient: str, parameters: Parameters, part: Slice) -> tuple[tuple[str, str], ...]:
         """Return the parameters to send. Raises NOT_SUPPORTED if they do not fit into a request."""
         if part.ranking is not None:  # The chart is merged, so `patient` is our id, and the ranking replaces `_sort`.
             ours = f"Patient/{patient}"
@@ -202,22 +209,22 @@ class RemoteGatewayReader:
             raise RequestError(DOUBTFUL)
         return found.pid
 
-    async def _search(self, search: _Search) -> Visible | None:
+    async def _search(self, search: _Search) -> Page | None:
         """Return a page of results, or None if the reader may see nothing."""
         part, question = search.part, search.question
         sort = None if part.ranking is None else part.ranking.sort
         try:
-            if search.query.caller.scopes.has_conditions:  # The other gateway does not know the token's scopes.
+            if search.query.caller.scopes.depend_on_content:  # The other gateway does not know the reader's limits.
                 return self._paged_here(search, await self._fetch(search, AskChart(question, sort)))
             if part.order is not None:
-                page = await self._fetch(search, AskChart(question, sort, tuple(part.names)))
+                page = await self._fetch(search, AskChart(question, sort, tuple(part.keys)))
                 return self._paged_here(search, page)
             page = await self._fetch(search, AskChart(replace(question, start=part.start, count=part.count), sort))
         except OldRelease:
             return await self._search_old_release(search)
-        return None if page is None else self._first_page(search, page)
+        return None if page is None else await self._first_page(search, page)
 
-    async def _search_old_release(self, search: _Search) -> Visible | None:
+    async def _search_old_release(self, search: _Search) -> Page | None:
         """Fetch all results from a gateway of release 0.2.0, whose own pages could lose or repeat a record."""
         question = search.question
         types = tuple(one for one in question.types if one in ELSEWHERE.types)
@@ -229,7 +236,7 @@ class RemoteGatewayReader:
             return shown
         missing = ", ".join(one for one in question.types if one not in types)
         warning = f"The other organisation's gateway is too old to serve these types: {missing}."
-        return replace_field(shown, remarks=(*shown.remarks, *remarks_of([warning])))
+        return shown.warned([warning])
 
     async def _fetch(self, search: _Search, question: AskChart | AskRecords) -> ChartPage | None:
         """Go through the exchange, and return the reply. Return None if the reader may see nothing."""
@@ -249,40 +256,45 @@ class RemoteGatewayReader:
 
     def _is_logged(self, search: _Search) -> bool:
         """Return whether this reader's denial was logged a short while ago. If not, the caller must log it."""
-        key, now_ms = (search.question.reader, search.question.purpose, search.question.pid), search.query.now_ms
-        if self._denied.get(key, now_ms):
+        key = (search.question.reader, search.question.purpose, search.question.pid)
+        if key in self._denied:
             return True
-        self._denied.put(key, True, now_ms)
+        self._denied[key] = True
         return False
 
-    def _first_page(self, search: _Search, reply: ChartPage) -> Visible:
+    async def _first_page(self, search: _Search, reply: ChartPage) -> Page:
         """Return a page that the other gateway has cut from the results, all of which it lists."""
-        ranking, order = search.part.ranking, tuple(name for name, _ in reply.listing)
+        ranking, (records, warnings) = search.part.ranking, self._granted(search, reply)
         if ranking is not None:
             if any(len(rank) != ranking.width for _, rank in reply.listing):
                 raise RequestError(NO_MEMBER)
             ranking.ranks.update(reply.listing)
-        items, remarks = _records(reply.page.items, search.question.types)
-        names = tuple(_listed(search, item) for item in items)
-        referenced = _records(reply.directory, DIRECTORY)[0]
-        return Visible(tuple(items), len(order), remarks=remarks, order=order, names=names, referenced=(*referenced,))
 
-    def _paged_here(self, search: _Search, reply: ChartPage | None) -> Visible | None:
+        async def open_page(wanted: Sequence[Unopened], counted: Sequence[Unopened]) -> Opened:
+            return Opened(records)
+
+        listed = [Unopened(key) for key, _ in reply.listing]
+        return (await gate.select(search.query, listed, search.part, open_page)).warned(warnings)
+
+    def _paged_here(self, search: _Search, reply: ChartPage | None) -> Page | None:
         """Return the page from a reply that has at least all of the page's records."""
         if reply is None:
             return None
-        found, remarks = _records(reply.page.items, search.question.types)
-        items, name = (
-            [one for one in found if search.query.caller.scopes.show(one.resource)],
-            partial(_listed, search),
-        )
-        page = search.part.page(search.part.ranked(items, name), name)
-        referenced = tuple(_records(reply.directory, DIRECTORY)[0]) if len(items) == len(found) else ()
-        return replace_field(page, remarks=remarks, names=tuple(map(name, page.items)), referenced=referenced)
+        records, warnings = self._granted(search, reply)
+        return gate.select_granted(search.query, search.part.ranked(records), search.part).warned(warnings)
 
-
-def _listed(search: _Search, item: ExtractedResource) -> str:
-    return listed_name(search.question.pid, name_of(item))
+    def _granted(self, search: _Search, reply: ChartPage) -> tuple[list[GrantedRecord], list[str]]:
+        """Return the records in a reply, each with the directory records that it refers to, and any warning."""
+        items, warnings = _records(reply.page.items, search.question.types)
+        keys = [listed_name(search.question.pid, name_of(item)) for item in items]
+        records = Grant(Basis.OTHER_CUSTODIAN).for_records(items, search.patient, keys)
+        directory = {name_of(item): item for item in _records(reply.directory, DIRECTORY)[0]}
+        for place, record in enumerate(records if directory else ()):
+            names = sorted(map("/".join, referred_to(record.item, self.remote.base)))
+            records[place] = replace_field(
+                record, referenced=tuple(directory[one] for one in names if one in directory)
+            )
+        return records, warnings
 
 
 def _without_filters(question: AskChart | AskRecords) -> AskChart | AskRecords:
@@ -291,9 +303,7 @@ def _without_filters(question: AskChart | AskRecords) -> AskChart | AskRecords:
     return replace(question, parameters=())
 
 
-def _records(
-    encoded: Sequence[bytes], resource_types: Collection[str]
-) -> tuple[list[ExtractedResource], tuple[ExtractedResource, ...]]:
+def _records(encoded: Sequence[bytes], resource_types: Collection[str]) -> tuple[list[ExtractedResource], list[str]]:
     """Parse the records in a reply, and return them with a warning if an OperationOutcome follows them."""
     try:
         seen = [one for data in encoded for one in read([data.decode()])]
@@ -303,7 +313,4 @@ def _records(
     items = [one for one in kept if isinstance(one, ExtractedResource) and one.resource_type in resource_types]
     if len(items) < len(kept):
         raise RequestError(NO_MEMBER)
-    return items, remarks_of([_INCOMPLETE] if len(kept) < len(seen) else [])
-
-
-__getattr__ = names_of(__name__)
+    return items, [_INCOMPLETE] if len(kept) < len(seen) else []

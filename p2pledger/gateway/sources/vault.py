@@ -1,8 +1,9 @@
-"""Reads a patient's encrypted records from the vaults of one or more custodians, as one chart."""
+"""List and open a patient's encrypted records in the vaults of one or more custodians, as one chart."""
 
+import json
 import math
-from collections import Counter, OrderedDict
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
@@ -13,22 +14,28 @@ from p2pledger.custodian.client import CustodianClient
 from p2pledger.fhir.compartments import RELATED_CLASSES
 from p2pledger.fhir.meta import with_meta
 from p2pledger.fhir.spans import ExtractedResource, read
-from p2pledger.gateway.api.responses.bundles import remarks_of
+from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.break_glass import refusal, requester_for
-from p2pledger.gateway.disclosure.query import RecordQuery, Slice, Visible
+from p2pledger.gateway.disclosure.gate import Opened, Page, Unopened
+from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
+from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.errors import NEEDS_PATIENT, NO_LEDGER, NO_METHOD, NOT_FOUND
 from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.search.matching import LocalSearch
+from p2pledger.gateway.search.paging import Parameters, Slice
 from p2pledger.gateway.search.ranking import Rank, clinical_rank, date_text
+from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.failover import Failover
+from p2pledger.gateway.sources.locator import Locator
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.vault_sessions import Readable, VaultSessions, VaultUnreachable, served_part
 from p2pledger.gateway.sources.vault_sketches import CodeSketches
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
+from p2pledger.records.lost_labels import dump
 from p2pledger.records.reader import OpenedRecord
 from p2pledger.records.staff_access import SESSION_MS
 
@@ -45,7 +52,6 @@ _CLASSES_LIMITED = (
     "Types without a consent class of their own, such as Invoice, Flag or Media, may be missing, because the consent "
     "covers only part of the chart."
 )
-_WRITTEN_MAX = 10_000
 _PART = 50
 """Records of an export that are opened together."""
 _NO_PID = bytes(16)
@@ -80,74 +86,71 @@ class VaultReading:
     sessions: VaultSessions
     pace: DecisionTiming = field(default_factory=DecisionTiming)
     _sketches: CodeSketches = field(default_factory=CodeSketches)
-    _written: OrderedDict[tuple[str, str, str], str] = field(default_factory=OrderedDict)
-    """The patient of each record that was created recently, by its writer's subject, its type and its id."""
+    locator: Locator = field(default_factory=Locator)
+    """Lets a writer read a new record by its id without searching first."""
 
-    def note_created(self, query: RecordQuery, resource_type: str, identifier: str, patient: str) -> None:
-        """Remember whose a new record is, so that its writer can read it by id without searching first."""
-        self._written[query.caller.subject, resource_type, identifier] = patient
-        if len(self._written) > _WRITTEN_MAX:
-            self._written.popitem(last=False)
+    async def read(self, query: RecordQuery, *path: str) -> Page:
+        """Return a record of a chart that the caller is reading, or one version of it. Raise NOT_FOUND for others."""
+        page = await _retried(lambda: self._versions(query, path[0], path[1], *path[3:]))
+        return gate.select_granted(query, page.records[:1])
 
-    async def read(self, query: RecordQuery, *path: str) -> Visible:
-        """A record of a chart that the caller is reading, or a version of it; raises NOT_FOUND for all others."""
-        found = await _in_last_version(lambda: self._versions(query, path[0], path[1], *path[3:]))
-        return Visible(tuple(found[:1]), 1)
-
-    async def history(self, query: RecordQuery, *path: str) -> Visible:
-        """The versions that the caller may see: the last one, and earlier ones for those who keep records or judge."""
-        found = await _in_last_version(lambda: self._versions(query, path[0], path[1], "*"))
-        return Visible(tuple(found), len(found))
+    async def history(self, query: RecordQuery, *path: str) -> Page:
+        """Return the versions that the caller may see. Only some purposes of use get more than the last one."""
+        return await _retried(lambda: self._versions(query, path[0], path[1], "*"))
 
     async def held(
         self, query: RecordQuery, patient: str, names: Collection[tuple[str | None, str]]
     ) -> list[tuple[Readable, ExtractedResource]]:
-        """Those of these records of a patient that the caller may see; by id, and by type where that is known."""
-        return await _in_last_version(lambda: self._held(query, patient, names))
+        """Return those of a patient's records that the caller may see, by id, and by type where that is known."""
+        return await _retried(lambda: self._held(query, patient, names))
 
     async def _held(
         self, query: RecordQuery, patient: str, names: Collection[tuple[str | None, str]]
     ) -> list[tuple[Readable, ExtractedResource]]:
-        requester, found = await self._requester(query), list[tuple[Readable, ExtractedResource]]()
-        readable, _ = await self._readable(query, requester, patient)
-        for one in readable:
-            record = one.record
-            if (record.resource_type, record.resource_id) in names or (None, record.resource_id) in names:
-                found += [(one, item) for item in await self._opened(query, requester, [one])]
-        return found
-
-    async def _versions(
-        self, query: RecordQuery, resource_type: str, identifier: str, which: str = ""
-    ) -> list[ExtractedResource]:
-        """One version of a record, the last one or all (`*`)."""
         requester = await self._requester(query)
-        only = query.caller.patient
-        patient = only or self._written.get((query.caller.subject, resource_type, identifier))
-        if resource_type == "Patient" or patient is not None:
-            await self._readable(query, requester, patient or identifier)
-        pids = None if only is None else {pid for _, pid in await self._charts(only)}
-        await self.sessions.renew(requester, query.now_ms)
-        for one in self.sessions.open_to(requester, query.now_ms, pids):
-            if (one.record.resource_type, one.record.resource_id) == (resource_type, identifier):
+        wanted = {
+            _version_key(one): one
+            for one in (await self._readable(query, requester, patient))[0]
+            if (one.record.resource_type, one.record.resource_id) in names or (None, one.record.resource_id) in names
+        }
+        page = gate.select_granted(query, await self._open(query, requester, patient, wanted))
+        return [(wanted[one.key], one.item) for one in page.records]
+
+    async def _versions(self, query: RecordQuery, resource_type: str, identifier: str, which: str = "") -> Page:
+        """Return the last version of a record, the version `which`, or all versions for `*`."""
+        requester = await self._requester(query)
+        for patient in self._patients_with(query, requester, resource_type, identifier):
+            for one in (await self._readable(query, requester, patient))[0]:
+                if (one.record.resource_type, one.record.resource_id) != (resource_type, identifier):
+                    continue
                 wanted: Sequence[Readable] = [one]
                 if which and which != version_id(one.record.ref):
                     versions = await self.sessions.versions(requester, one)
                     wanted = [each for each in versions if which in ("*", version_id(each.record.ref))]
-                items = await self._opened(query, requester, wanted)
-                if items:
-                    return items
+                opened = await self._open(query, requester, patient, {_version_key(each): each for each in wanted})
+                if (page := gate.select_granted(query, opened)).records:
+                    return page
         await self.pace.wait()
         raise RequestError(NOT_FOUND)
 
-    async def shared(
-        self, query: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
-    ) -> Visible:
-        """Every record in a vault belongs to a chart."""
+    def _patients_with(self, query: RecordQuery, requester: Requester, resource_type: str, name: str) -> Sequence[str]:
+        """Return the patients in whose charts to look for a record, since its id does not say whose it is."""
+        if query.caller.patient is not None or resource_type == "Patient":
+            return [query.caller.patient or name]
+        location = self.locator.find(query, f"{resource_type}/{name}")
+        return self.sessions.patients_with(requester, resource_type, name) if location is None else [location.patient]
+
+    async def referenced(
+        self, query: RecordQuery, referrers: Sequence[GrantedRecord], resource_type: str, ids: Collection[str]
+    ) -> Page:
+        """Refuse, because every record in a vault belongs to a chart."""
         raise RequestError(NO_METHOD)
 
-    async def across_charts(
-        self, query: RecordQuery, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
-    ) -> Visible:
+    async def shared(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
+        """Refuse, because every record in a vault belongs to a chart."""
+        raise RequestError(NO_METHOD)
+
+    async def across_charts(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
         """Refuse, because a vault can only be searched for one patient."""
         raise RequestError(NEEDS_PATIENT)
 
@@ -161,92 +164,74 @@ class VaultReading:
         query: RecordQuery,
         resource_types: Sequence[str],
         patient: str,
-        parameters: Sequence[tuple[str, str]],
+        parameters: Parameters,
         part: Slice,
-    ) -> Visible:
+    ) -> Page:
         """A patient's records at all custodians, the newest first. Raises DENIED where nothing may be seen."""
-        return await _in_last_version(lambda: self._search(query, resource_types, patient, parameters, part))
+        return await _retried(lambda: self._search(query, resource_types, patient, parameters, part))
 
     async def _search(
-        self,
-        query: RecordQuery,
-        resource_types: Sequence[str],
-        patient: str,
-        parameters: Sequence[tuple[str, str]],
-        part: Slice,
-    ) -> Visible:
+        self, query: RecordQuery, resource_types: Sequence[str], patient: str, parameters: Parameters, part: Slice
+    ) -> Page:
         filters = [(name, value) for name, value in parameters if name != "_id"]
         if any(name.partition(":")[0] == "_lastUpdated" for name, _ in filters):
             raise RequestError(_NO_TIMES)
         search, requester = LocalSearch.of(resource_types[0], filters), await self._requester(query)
-        readable, silent = await self._readable(query, requester, patient)
-        remarks = self._remarks(silent, readable, resource_types)
-        if not readable:
-            raise refusal(query, await self.directory.member(query.caller))
-        self._note(query, requester, [(one, None) for one in readable[:1]])  # A search without results counts too.
+        readable, warnings = await self._listed(query, requester, patient, resource_types)
         found = [one for one in readable if one.record.resource_type in resource_types and _is_named(one, parameters)]
-        name, ranking = _names(found), part.ranking
+        key, looked = _keys(found), [self._grant(requester, readable[0])]  # A search without results is logged too.
         found.sort(key=lambda one: date_text(one.record.clinical_date), reverse=True)
         if filters or query.caller.scopes.has_conditions:
             if len(found) > _OPENED_MAX:
                 raise RequestError(_TOO_MANY_TO_OPEN)
             async with self._sketches.turn((requester.keys.account, patient, resource_types[0])):
-                candidates = self._sketches.candidates(found, resource_types[0], filters, query.now_ms)
-                opened = await self._paired(query, requester, candidates)
-                self._sketches.note(opened, query.now_ms)
-            fitting = search.results(opened, lambda pair: pair[1].resource)
-            if ranking is not None:
-                fitting = ranking.sorted(
-                    fitting, lambda pair: name(pair[0]), lambda pair: ranking.rank(pair[1].resource)
-                )
-            found, shown = [one for one, _ in fitting], part.of(fitting, lambda pair: name(pair[0]))
-        else:
-            if ranking is not None:  # The chart index has the dates, so only the page's records are opened.
-                found = ranking.sorted(found, name, _clinical_rank)
-            shown = await self._paired(query, requester, part.of(found, name))
-        return Visible(
-            tuple(item for _, item in shown),
-            len(found),
-            provenance=tuple(self._provenance(one, query) for one, _ in shown),
-            remarks=remarks,
-            order=tuple(map(name, found)),
-            names=tuple(name(one) for one, _ in shown),
-            is_merged=len(self.vaults) > 1,
-        )
+                by_key = {key(one): one for one in self._sketches.candidates(found, resource_types[0], filters)}
+                opened = await self._open(query, requester, patient, by_key)
+                self._sketches.note((by_key[one.key], one.item) for one in opened)
+            fitting = part.ranked(search.results(opened, lambda one: one.item.resource))
+            page = gate.select_granted(query, fitting, part, looked)
+        else:  # The chart index has the dates, so only the page's records are opened.
+            found = found if part.ranking is None else part.ranking.sorted(found, key, _clinical_rank)
+            by_key = {key(one): one for one in found}
 
-    def _remarks(
-        self, silent: Collection[str], readable: Sequence[Readable], resource_types: Sequence[str]
-    ) -> tuple[ExtractedResource, ...]:
-        """One OperationOutcome about all that may be missing, or none."""
-        texts = [f"{name} does not answer just now." for name in sorted(silent)]
-        copied = (vault.name for vault in self.vaults if vault.is_from_copies and vault.name not in silent)
-        texts += [f"Records of {name} may come from a copy, which can lack the newest." for name in copied]
-        if any(one.may_limit_classes for one in readable) and not RELATED_CLASSES.keys().isdisjoint(resource_types):
-            texts.append(_CLASSES_LIMITED)
-        return remarks_of(texts)
+            async def open_page(wanted: Sequence[Unopened], _: Sequence[Unopened]) -> Opened:
+                opened = await self._open(query, requester, patient, {one.key: by_key[one.key] for one in wanted})
+                return Opened(opened, looked)
 
-    async def committed(
-        self, query: RecordQuery, resource_types: Sequence[str], patient: str
-    ) -> AsyncIterator[Sequence[tuple[ExtractedResource, OpenedRecord | None]]]:
-        """Yield warnings, and then a patient's records of these types in parts, each as it was committed to.
+            listed = [Unopened(name, one.record.month) for name, one in by_key.items()]
+            page = await gate.select(query, listed, part, open_page)
+        return replace(page.warned(warnings), is_merged=len(self.vaults) > 1)
 
-        Raises what `search` does.
-        """
-        requester = await self._requester(query)
-        for _, pid in await self._charts(patient):
-            self.sessions.outdate(pid)  # An access that is already in use would not list the newest records.
+    async def _listed(
+        self, query: RecordQuery, requester: Requester, patient: str, resource_types: Sequence[str]
+    ) -> tuple[list[Readable], list[str]]:
+        """Return what the reader may read of a chart, with warnings about what may be missing, or refuse."""
         readable, silent = await self._readable(query, requester, patient)
         if not readable:
             raise refusal(query, await self.directory.member(query.caller))
-        yield [(one, None) for one in self._remarks(silent, readable, resource_types)]
+        warnings = [f"{name} does not answer just now." for name in sorted(silent)]
+        copied = (vault.name for vault in self.vaults if vault.is_from_copies and vault.name not in silent)
+        warnings += [f"Records of {name} may come from a copy, which can lack the newest." for name in copied]
+        if any(one.may_limit_classes for one in readable) and not RELATED_CLASSES.keys().isdisjoint(resource_types):
+            warnings.append(_CLASSES_LIMITED)
+        return readable, warnings
+
+    async def committed(
+        self,
+        query: RecordQuery,
+        resource_types: Sequence[str],
+        patient: str,
+        is_wanted: Callable[[GrantedRecord], bool],
+    ) -> AsyncIterator[Page]:
+        """Yield a patient's records of these types in parts, each with its proof. Raise what `search` does."""
+        requester = await self._requester(query)
+        readable, warnings = await self._listed(query, requester, patient, resource_types)
         found = [one for one in readable if one.record.resource_type in resource_types]
-        for start in range(0, len(found), _PART):
-            opened = await self.sessions.open(requester, found[start : start + _PART])
-            items = [(_item(one), one) for one in opened]
-            self._note(
-                query, requester, list(zip(found[start : start + _PART], (one for one, _ in items), strict=True))
-            )
-            yield [(item, one) for item, one in items if item is not None and query.caller.scopes.show(item.resource)]
+        for start in range(0, len(found) or 1, _PART):
+            part = {_version_key(one): one for one in found[start : start + _PART]}
+            opened = await self._open(query, requester, patient, part, _with_proof)
+            looked = [self._grant(requester, one) for one in ([*part.values()] or readable)[:1]]
+            yield gate.select_granted(query, [*filter(is_wanted, opened)], grants=looked).warned(warnings)
 
     async def allowed_versions(self, query: RecordQuery, patient: str) -> set[str]:
         """Return the version ids of the records that the reader could request now, without asking the chain."""
@@ -273,7 +258,9 @@ class VaultReading:
             try:
                 with trio.fail_after(vault.patience_s):
                     if pid is not None:
-                        found[vault.name] = await self.sessions.records(requester, vault.custodian, pid, query.now_ms)
+                        found[vault.name] = await self.sessions.records(
+                            requester, vault.custodian, (patient, pid), query.now_ms
+                        )
                     elif vault.is_foreign:
                         with suppress(Rejected):
                             await vault.custodian.allowed(requester.keys, _NO_PID, requester.purpose)
@@ -303,51 +290,54 @@ class VaultReading:
         ]
         return [(vault, pid) for vault, pid in pids if pid is not None]
 
-    async def _opened(
-        self, query: RecordQuery, requester: Requester, wanted: Sequence[Readable]
-    ) -> list[ExtractedResource]:
-        return [item for _, item in await self._paired(query, requester, wanted)]
-
-    async def _paired(
-        self, query: RecordQuery, requester: Requester, wanted: Sequence[Readable]
-    ) -> list[tuple[Readable, ExtractedResource]]:
-        """Those that the token's scopes show, each with its content."""
-        items = zip(wanted, map(_item, await self.sessions.open(requester, wanted)), strict=True)
-        found = [(one, item) for one, item in items if item is not None and query.caller.scopes.show(item.resource)]
-        self._note(query, requester, found)
+    async def _open(
+        self,
+        query: RecordQuery,
+        requester: Requester,
+        patient: str,
+        wanted: Mapping[str, Readable],
+        finish: Callable[[GrantedRecord, OpenedRecord], GrantedRecord] = lambda record, _: record,
+    ) -> list[GrantedRecord]:
+        """Decrypt the records under these keys. Documents that are not FHIR resources are left out."""
+        found, opened = list[GrantedRecord](), await self.sessions.open(requester, [*wanted.values()])
+        for (key, one), content in zip(wanted.items(), opened, strict=True):
+            if (item := _item(content)) is not None:
+                (record,) = self._grant(requester, one).for_records([item], patient, [key])
+                found.append(finish(replace(record, provenance=self._provenance(one, query)), content))
         return found
 
-    def _note(
-        self, query: RecordQuery, requester: Requester, opened: Sequence[tuple[Readable, ExtractedResource | None]]
-    ) -> None:
-        """Tell the trail about our own vault's records. Other custodians see their key releases on the chain."""
-        query.trail.purpose = requester.purpose
-        for one, item in opened:
-            if one.custodian.organisation == self.directory.custodian.organisation:
-                query.trail.opened(one.ticket.pid, [] if item is None else [item], [one.ticket.access_id])
+    def _grant(self, requester: Requester, one: Readable) -> Grant:
+        """Return the grant of a record's access. Other custodians see their key releases on the chain."""
+        is_ours = one.custodian.organisation == self.directory.custodian.organisation
+        basis = Basis.DECISION if is_ours else Basis.OTHER_CUSTODIAN
+        return Grant(basis, one.ticket.pid, requester.purpose, (one.ticket.access_id,))
 
     def _provenance(self, one: Readable, query: RecordQuery) -> ExtractedResource:
-        """Return a Provenance that names a record's custodian and its commitment on the chain."""
+        """Return a Provenance that names a record's custodian, and the version by its handle on the chain.
+
+        The record's place in its batch would tell how many hidden records lie between two visible ones.
+        """
         record, vault = one.record, next(vault for vault in self.vaults if vault.custodian is one.custodian)
+        version = version_id(record.ref)
         return provenance(
-            f"{record.ref.batch_id.hex()}-{record.ref.index}",
-            f"{record.resource_type}/{record.resource_id}/_history/{version_id(record.ref)}",
+            version,
+            f"{record.resource_type}/{record.resource_id}/_history/{version}",
             custodian_reference(vault.custodian.organisation, vault.name),
-            {"system": "urn:p2pledger:record", "value": str(record.ref)},
+            {"system": "urn:p2pledger:record", "value": version},
             query.now_ms,
         )
 
 
-async def _in_last_version(ask: Callable[[], Awaitable[T]]) -> T:
-    """Asked once more where a record has had a new version since the chain was asked, or its vault has gone."""
+async def _retried(read: Callable[[], Awaitable[T]]) -> T:
+    """Read once more, with a new list, if a record was superseded meanwhile or its vault has stopped answering."""
     try:
-        return await ask()
+        return await read()
     except VaultUnreachable:
         pass
     except Rejected as error:
         if error.code is not Code.E_SUPERSEDED:
             raise
-    return await ask()
+    return await read()
 
 
 def version_id(ref: RecordRef) -> str:
@@ -363,7 +353,7 @@ def _item(opened: OpenedRecord) -> ExtractedResource | None:
     return next((one for one in read([text]) if isinstance(one, ExtractedResource)), None)
 
 
-def _is_named(one: Readable, parameters: Sequence[tuple[str, str]]) -> bool:
+def _is_named(one: Readable, parameters: Parameters) -> bool:
     return all(one.record.resource_id in value.split(",") for name, value in parameters if name == "_id")
 
 
@@ -371,8 +361,8 @@ def _clinical_rank(one: Readable) -> Rank:
     return clinical_rank(one.record.resource_type, one.record.clinical_date)
 
 
-def _names(found: Sequence[Readable]) -> Callable[[Readable], str]:
-    """Return a function that gives each of these records its own name for paging, which a new version keeps.
+def _keys(found: Sequence[Readable]) -> Callable[[Readable], str]:
+    """Return a function that gives each of these records its own key for paging, which a new version keeps.
 
     Two custodians can use the same id, and so can two systems whose records one custodian has ingested.
     """
@@ -382,3 +372,17 @@ def _names(found: Sequence[Readable]) -> Callable[[Readable], str]:
 
     uses = Counter(map(plain, found))
     return lambda one: plain(one) if uses[plain(one)] == 1 else f"{plain(one)}/{one.record.ref}"
+
+
+def _version_key(one: Readable) -> str:
+    return f"{one.record.resource_type}/{version_id(one.record.ref)}"
+
+
+def _with_proof(record: GrantedRecord, opened: OpenedRecord) -> GrantedRecord:
+    """Add the proof as `record get --proofs` writes it, with the bytes that were committed to."""
+    assert opened.proof is not None and opened.salt is not None, "records from a vault come with both"
+    proof = json.loads(dump([(opened.ref, opened.proof)]))
+    proof |= {"resource": name_of(record.item), "mediaType": opened.media_type, "salt": opened.salt.hex()}
+    if b" ".join(record.item.data.splitlines()) != opened.data:
+        proof["data"] = opened.data.decode()
+    return replace(record, proof=json.dumps(proof, ensure_ascii=False).encode())

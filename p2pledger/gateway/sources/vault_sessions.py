@@ -1,26 +1,26 @@
-"""Lets a reader of a vault ask the chain once, and then read under that access for a while.
+"""Let a reader of a vault ask the chain once, and then read under that access for as long as nothing changes.
 
-Validators check each key release against the current state, so no read outlives a consent. Only encrypted records and
-the list of allowed records are cached, and they are useless without the validators' shares. Keys and decrypted records
-are never cached.
+Every request checks the access with our node, and its list of records with the custodian. Validators check each key
+release too. Only encrypted records are cached, and they are useless without the validators' shares.
 """
 
-from collections import OrderedDict
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
 import trio
+from cachetools import Cache, LRUCache
 
+from p2pledger.client.requests import FAULTS
 from p2pledger.client.shares import HolderChoice
 from p2pledger.custodian.client import CustodianClient, RequestableRecords
 from p2pledger.fhir.compartments import RELATED_CLASSES
 from p2pledger.gateway.disclosure.decisions import Decisions
+from p2pledger.gateway.disclosure.leases.lease import NO_VERDICT
 from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.precheck.chart import Request, slip_of
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.gateway.sources.chart_changes import ChartChanges
 from p2pledger.gateway.sources.vault_batches import ReleaseBatches
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
@@ -36,53 +36,37 @@ from p2pledger.vault.custodian_wire import AllowedRecord
 
 _SESSIONS_MAX = 1_024
 _SEALED_BYTES_MAX = 256 * 1024 * 1024
+_RECENT_CHARTS = 16
+"""How many of a reader's charts are checked for a record whose id none of them listed."""
+_Key = tuple[bytes, str, bytes, bytes]
+"""A reader's account, the purpose, the custodian and the pid."""
 
 
 class VaultUnreachable(Unavailable):
     """A vault has stopped answering while one of its charts was being read."""
 
 
-class SealedCache:
-    """Sealed records of all sessions, those that were used last."""
-
-    def __init__(self, bytes_max: int = _SEALED_BYTES_MAX) -> None:
-        self._kept: OrderedDict[tuple[bytes, int], SealedRecord] = OrderedDict()
-        self._bytes_max, self._bytes = bytes_max, 0
-
-    def get(self, ref: RecordRef) -> SealedRecord | None:
-        found = self._kept.get((ref.batch_id, ref.index))
-        if found is not None:
-            self._kept.move_to_end((ref.batch_id, ref.index))
-        return found
-
-    def put(self, record: SealedRecord) -> None:
-        if self.get(record.ref) is None:
-            self._kept[record.ref.batch_id, record.ref.index] = record
-            self._bytes += len(record.object)
-        while self._bytes > self._bytes_max:
-            self._bytes -= len(self._kept.popitem(last=False)[1].object)
-
-
 @dataclass(frozen=True, slots=True)
 class CachedSource:
-    """A vault that is asked only for what is not kept."""
+    """A vault that is asked only for the encrypted records that are not cached."""
 
     source: Source
-    cache: SealedCache
+    cache: LRUCache[RecordRef, SealedRecord]
 
     async def fetch(
         self, access_id: bytes, salt: bytes, scope: Sequence[RecordRef], wanted: Sequence[RecordRef]
     ) -> tuple[SealedRecord, ...]:
-        """As the vault does; raises VaultUnreachable."""
-        found = {(ref.batch_id, ref.index): self.cache.get(ref) for ref in wanted}
-        missing = [ref for ref in wanted if found[ref.batch_id, ref.index] is None]
+        """Return the wanted records, as the vault does. Raise VaultUnreachable."""
+        found = {ref: self.cache.get(ref) for ref in wanted}
+        missing = [ref for ref in wanted if found[ref] is None]
         try:
             fetched = await self.source.fetch(access_id, salt, scope, missing) if missing else ()
         except (Unavailable, PeerFault) as error:
             raise VaultUnreachable(str(error)) from error
         for record in fetched:
-            self.cache.put(record)
-            found[record.ref.batch_id, record.ref.index] = record
+            found[record.ref] = record
+            if len(record.object) <= self.cache.maxsize:
+                self.cache[record.ref] = record
         return tuple(record for record in found.values() if record is not None)
 
 
@@ -99,52 +83,77 @@ class Readable:
 
 @dataclass(slots=True)
 class _Session:
-    until_ms: int = 0
-    denied_until_ms: int = 0
+    """One reader's accesses to one chart."""
+
+    custodian: CustodianClient
+    patient: str
+    """Our id for the patient."""
     records: tuple[Readable, ...] = ()
-    custodian: CustodianClient | None = None
+    until_ms: int = 0
     stamp: bytes = b""
-    """The chart's stamp when it was listed. If that changes, the chain is asked again."""
+    """The custodian's stamp on the list of records."""
+    denied_until_ms: int = 0
     lock: trio.Lock = field(default_factory=trio.Lock)
+    checks_begun: int = 0
+    last_check: int = 0
+    """The number of the last check that has succeeded."""
 
 
 class VaultSessions:
     """The accesses in use at one gateway."""
 
-    def __init__(
-        self,
-        chain: ChainId,
-        ledgers: Ledgers,
-        decisions: Decisions,
-        denial_every_ms: int = 0,
-        changes: ChartChanges | None = None,
-    ) -> None:
+    def __init__(self, chain: ChainId, ledgers: Ledgers, decisions: Decisions, denial_every_ms: int = 0) -> None:
         """A reader who may see nothing of a chart gets at most one log entry for it in `denial_every_ms`."""
-        self._denial_every_ms, self._changes = denial_every_ms, changes or ChartChanges()
-        self._chain, self._ledgers, self._decisions = chain, ledgers, decisions
-        self._sessions: OrderedDict[tuple[bytes, str, bytes, bytes], _Session] = OrderedDict()
-        self._cache, self._batches, self._holders = SealedCache(), ReleaseBatches(), HolderChoice()
+        self._chain, self._ledgers, self._decisions, self._denial_every_ms = chain, ledgers, decisions, denial_every_ms
+        self._sessions = LRUCache[_Key, _Session](_SESSIONS_MAX)
+        self._cache = LRUCache[RecordRef, SealedRecord](_SEALED_BYTES_MAX, lambda record: len(record.object))
+        self._batches, self._holders = ReleaseBatches(), HolderChoice()
 
     async def records(
-        self, requester: Requester, custodian: CustodianClient, pid: bytes, now_ms: int
+        self, requester: Requester, custodian: CustodianClient, patient: tuple[str, bytes], now_ms: int
     ) -> tuple[Readable, ...]:
-        """What somebody may read of a chart, after the chain has allowed it; nothing, with a line in the log, else."""
+        """Return what the reader may read of a chart now, given its patient's id and pid. A denial is logged.
+
+        Concurrent requests share a check, but none uses a check that began before it arrived.
+        """
+        name, pid = patient
         key = (requester.keys.account, requester.purpose, custodian.organisation, pid)
-        session = self._sessions.setdefault(key, _Session())
-        self._sessions.move_to_end(key)
-        if len(self._sessions) > _SESSIONS_MAX:
-            self._sessions.popitem(last=False)
+        session = self._sessions.setdefault(key, _Session(custodian, name))
+        arrived = session.checks_begun
         async with session.lock:
-            stamp = self._changes.stamp(pid)
-            if session.until_ms <= now_ms or session.stamp != stamp:
-                parts = await custodian.allowed(requester.keys, pid, requester.purpose)
-                is_logged = not parts and now_ms < session.denied_until_ms
-                session.records = () if is_logged else await self._asked(requester, pid, custodian, parts)
-                if not is_logged:
-                    session.denied_until_ms = 0 if parts else now_ms + self._denial_every_ms
-                session.until_ms = requester.not_after_ms if session.records else 0
-                session.custodian, session.stamp = custodian, stamp
-        return session.records
+            if session.last_check <= arrived or not session.records:
+                session.checks_begun += 1
+                await self._check(requester, session, pid, now_ms)
+                session.last_check = session.checks_begun
+            return session.records
+
+    async def _check(self, requester: Requester, session: _Session, pid: bytes, now_ms: int) -> None:
+        """Keep the session's accesses if they hold and cover exactly what is allowed now, or else ask the chain."""
+        holds = now_ms < session.until_ms and await self._still_allowed(requester, session.records)
+        custodian, known = session.custodian, session.stamp if holds else b""
+        listed, stamp = await custodian.changed(requester.keys, pid, requester.purpose, known)
+        if listed is None:
+            return
+        parts = [*filter(None, (served_part(requester, one) for one in listed))]
+        is_same = {one.ref for part in parts for one in part.records} == {one.record.ref for one in session.records}
+        # Without a stamp, an empty list may only mean that this access has used up a consent or a policy's quota.
+        if not holds or not (is_same or not (listed or session.stamp)):
+            is_logged = not listed and now_ms < session.denied_until_ms
+            session.records, session.until_ms = (), 0
+            if not is_logged:
+                session.records = await self._asked(requester, pid, custodian, parts)
+                session.denied_until_ms = 0 if listed else now_ms + self._denial_every_ms
+            session.until_ms = requester.not_after_ms if session.records else 0
+        session.stamp = stamp
+
+    async def _still_allowed(self, requester: Requester, records: Sequence[Readable]) -> bool:
+        """Return False if the node now denies an access to these records. If it cannot tell, the validators will."""
+        ledger = self._ledgers.of(requester.keys.signing)
+        for access_id in {one.ticket.access_id for one in records}:
+            with suppress(*FAULTS):
+                if await ledger.recheck_access(access_id) not in (Code.OK, *NO_VERDICT):
+                    return False
+        return True
 
     async def versions(self, requester: Requester, one: Readable) -> tuple[Readable, ...]:
         """All that somebody may read of a record, the newest first; the chain decides anew about earlier ones."""
@@ -152,37 +161,39 @@ class VaultSessions:
             return (one,)
         pid = one.ticket.pid
         parts, newest_first = await one.custodian.versions(requester.keys, pid, requester.purpose, one.record.ref)
-        found = {found.record.ref: found for found in await self._asked(requester, pid, one.custodian, parts)}
+        served = [*filter(None, (served_part(requester, part) for part in parts))]
+        found = {found.record.ref: found for found in await self._asked(requester, pid, one.custodian, served)}
         return tuple(found[ref] for ref in newest_first if ref in found)
 
-    def outdate(self, pid: bytes) -> None:
-        """This patient's chart must be listed anew: a record has a new version, or its vault is silent."""
-        self._changes.note(pid)
+    def patients_with(self, requester: Requester, resource_type: str, identifier: str) -> list[str]:
+        """Return the patients in whose charts a reader may find a record. This only says where to look.
 
-    async def renew(self, requester: Requester, now_ms: int) -> None:
-        """Ask anew for charts that somebody is reading, and that have changed."""
-        mine = (requester.keys.account, requester.purpose)
-        for (account, purpose, _, pid), session in list(self._sessions.items()):
-            is_read = (account, purpose) == mine and session.until_ms > now_ms
-            if is_read and session.stamp != self._changes.stamp(pid) and session.custodian is not None:
-                with suppress(Unavailable, PeerFault):  # whoever asks for a record of that chart hears it
-                    await self.records(requester, session.custodian, pid, now_ms)
-
-    def open_to(self, requester: Requester, now_ms: int, pids: Collection[bytes] | None = None) -> list[Readable]:
-        """All that somebody may read under accesses that are in use; with `pids` only of these patients."""
-        mine = (requester.keys.account, requester.purpose)
-        return [
-            record
-            for (account, purpose, _, pid), session in self._sessions.items()
-            if (account, purpose) == mine and session.until_ms > now_ms and (pids is None or pid in pids)
-            for record in session.records
+        These are the charts that have listed it, or else those that were opened last, since it may be new.
+        """
+        mine = [
+            (session.until_ms, session)
+            for (account, purpose, _, _), session in self._items()
+            if (account, purpose) == (requester.keys.account, requester.purpose)
         ]
+        sessions = [session for _, session in sorted(mine, key=lambda pair: -pair[0])]
+        name = (resource_type, identifier)
+        listing = [
+            session
+            for session in sessions
+            if any((one.record.resource_type, one.record.resource_id) == name for one in session.records)
+        ]
+        found = listing or [session for session in sessions if session.records][:_RECENT_CHARTS]
+        return [*dict.fromkeys(session.patient for session in found)]
+
+    def _items(self) -> list[tuple[_Key, _Session]]:
+        """Return all sessions, without counting them as used."""
+        return [(key, Cache.__getitem__(self._sessions, key)) for key in self._sessions]
 
     async def _asked(
         self, requester: Requester, pid: bytes, custodian: CustodianClient, parts: Sequence[RequestableRecords]
     ) -> tuple[Readable, ...]:
         requests, records = list[Request](), list[list[Readable]]()
-        for part in filter(None, (served_part(requester, one) for one in parts)):
+        for part in parts:
             operation, ticket = ask_for(
                 requester.keys,
                 self._chain,
@@ -218,14 +229,8 @@ class VaultSessions:
             refs = [one.record.ref for one in wanted if one.ticket.access_id == access_id]
             try:
                 opened = await self._batches.read(access_id, refs, partial(self._read, requester, first))
-            except (VaultUnreachable, trio.Cancelled):  # a vault that hangs lets the request run out of time
-                self.outdate(first.ticket.pid)
-                raise
-            except Rejected as error:
-                if error.code is Code.E_SUPERSEDED:
-                    self.outdate(first.ticket.pid)
-                else:
-                    self._end(access_id)
+            except Rejected:
+                self._end(access_id)
                 raise
             found.update((one.ref, one) for one in opened)
         return [found[one.record.ref] for one in wanted]
@@ -238,7 +243,7 @@ class VaultSessions:
         ).records
 
     def _end(self, access_id: bytes) -> None:
-        for session in self._sessions.values():
+        for _, session in self._items():
             if any(one.ticket.access_id == access_id for one in session.records):
                 session.until_ms, session.records = 0, ()
 

@@ -9,42 +9,42 @@ from collections.abc import Hashable, Iterable, Sequence
 from weakref import WeakValueDictionary
 
 import trio
+from cachetools import TTLCache
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.disclosure.recent import Recent
 from p2pledger.gateway.search.matching import codes_in, required_codes
 from p2pledger.gateway.sources.vault_sessions import Readable
 from p2pledger.health.records.commitments import RecordRef
 
 _SKETCHED = ("category", "code")
-_BITS, _KEPT_MS, _SKETCHES_MAX = 256, 60_000, 100_000
+_BITS, _KEPT_S, _SKETCHES_MAX = 256, 60, 100_000
 
 
 class CodeSketches:
     """The sketches of the records that were opened recently."""
 
     def __init__(self) -> None:
-        self._kept = Recent[tuple[bytes, RecordRef], int](_KEPT_MS, _SKETCHES_MAX)
+        self._kept = TTLCache[tuple[bytes, RecordRef], int](_SKETCHES_MAX, _KEPT_S, trio.current_time)
         self._turns: WeakValueDictionary[Hashable, trio.Lock] = WeakValueDictionary()
 
     def turn(self, search: Hashable) -> trio.Lock:
         """Return a lock for searches through the same records, so that the second can use the first one's sketches."""
         return self._turns.setdefault(search, trio.Lock())
 
-    def note(self, opened: Iterable[tuple[Readable, ExtractedResource]], now_ms: int) -> None:
+    def note(self, opened: Iterable[tuple[Readable, ExtractedResource]]) -> None:
         for one, item in opened:
             codes = ((name, code) for name in _SKETCHED for code in codes_in(item.resource, name))
-            self._kept.put((one.ticket.access_id, one.record.ref), _sketch(codes), now_ms)
+            self._kept[one.ticket.access_id, one.record.ref] = _sketch(codes)
 
     def candidates(
-        self, records: Sequence[Readable], resource_type: str, filters: Sequence[tuple[str, str]], now_ms: int
+        self, records: Sequence[Readable], resource_type: str, filters: Sequence[tuple[str, str]]
     ) -> list[Readable]:
         """Return the records that may match, and at least one of each access, so that the validators still judge it."""
         asked = ((name, required_codes(resource_type, name, value)) for name, value in filters if name in _SKETCHED)
         masks = [_sketch((name, code) for code in codes) for name, codes in asked if codes]
 
         def may_match(one: Readable) -> bool:
-            sketch = self._kept.get((one.ticket.access_id, one.record.ref), now_ms)
+            sketch = self._kept.get((one.ticket.access_id, one.record.ref))
             return sketch is None or all(sketch & mask for mask in masks)
 
         found = [*filter(may_match, records)]

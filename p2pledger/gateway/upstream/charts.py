@@ -1,26 +1,27 @@
 """Fetch records from the upstream server and assign each to one patient's chart. No access is decided here.
 
-Most records name their patient. A Provenance belongs to the records that it describes, and a Binary to the documents
-that point to it; those have to be visible before it is. A record about several patients, or about none that can be
-found, is in nobody's chart and is never shown.
+Most records name their patient. A Provenance belongs to the records that it describes, which have to be visible before
+it is. A record about several patients, or about none that can be found, is in nobody's chart and is never shown.
 """
 
-import json
-from collections import OrderedDict, defaultdict
+from collections import defaultdict
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from typing import TypeVar
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NOT_FOUND, STRANGERS
-from p2pledger.gateway.r4 import OVERLAY, finds
+from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.matching import LocalSearch
-from p2pledger.gateway.search.references import binaries_in, comma_lists, target_of
+from p2pledger.gateway.search.paging import Parameters, Result
+from p2pledger.gateway.search.references import comma_lists, name_of, target_of
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream, UpstreamResult
 from p2pledger.http.errors import RequestError
 
-_BINARIES_MAX = 20_000
-_Name = tuple[str, str]
+R = TypeVar("R", bound=Result)
+Name = tuple[str, str]
+"""A record's type and id."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +32,10 @@ class ChartRecord:
     patient: str
     depends_on: tuple[ExtractedResource, ...] = ()
     """The records that a reader must be allowed to see as well."""
+
+    @property
+    def key(self) -> str:
+        return name_of(self.item)
 
 
 async def patient_records(
@@ -61,7 +66,7 @@ async def in_charts(upstream: Upstream, items: Sequence[ExtractedResource]) -> l
         return [ChartRecord(item, min(owners)) for item in items if len(owners := upstream.owners(item)) == 1]
     targets = [_targets(upstream, item) for item in items]
     known = {_name(item): item for item in items if item.resource_type != "Provenance"}
-    known |= await _fetched(upstream, {name for names in targets for name in names if name and name not in known})
+    known |= await fetched_by_id(upstream, {name for names in targets for name in names if name and name not in known})
     found = []
     for item, names in zip(items, targets, strict=True):
         described = tuple(known[name] for name in names if name in known)
@@ -72,8 +77,8 @@ async def in_charts(upstream: Upstream, items: Sequence[ExtractedResource]) -> l
 
 
 def in_search_order(
-    records: Sequence[ChartRecord], resource_types: Sequence[str], parameters: Sequence[tuple[str, str]]
-) -> tuple[list[ChartRecord], tuple[str, ...]]:
+    records: Sequence[R], resource_types: Sequence[str], parameters: Parameters
+) -> tuple[list[R], tuple[str, ...]]:
     """Sort the results of several searches as one search would, and return them with a warning if that fails."""
     by_type = sorted(records, key=lambda one: resource_types.index(one.item.resource_type))
     try:
@@ -83,13 +88,13 @@ def in_search_order(
     return search.results(by_type, lambda one: one.item.resource), ()
 
 
-def _name(item: ExtractedResource) -> _Name:
+def _name(item: ExtractedResource) -> Name:
     return item.resource_type, str(item.resource.get("id"))
 
 
-def _targets(upstream: Upstream, item: ExtractedResource) -> list[_Name | None]:
+def _targets(upstream: Upstream, item: ExtractedResource) -> list[Name | None]:
     """Return the chart records that a Provenance describes, with None for each that cannot be looked up."""
-    found = list[_Name | None]()
+    found = list[Name | None]()
     for value in values_at(item.resource, ["target"]) if item.resource_type == "Provenance" else ():
         name = target_of(value.get("reference") if isinstance(value, dict) else None, upstream.base)
         served = None if name is None or name[0] == "Provenance" else OVERLAY.types.get(name[0])
@@ -98,9 +103,9 @@ def _targets(upstream: Upstream, item: ExtractedResource) -> list[_Name | None]:
     return found
 
 
-async def _fetched(upstream: Upstream, names: Collection[_Name]) -> dict[_Name, ExtractedResource]:
+async def fetched_by_id(upstream: Upstream, names: Collection[Name]) -> dict[Name, ExtractedResource]:
     """Return those of these records that the server has and lets the gateway read."""
-    ids, found = defaultdict[str, list[str]](list), dict[_Name, ExtractedResource]()
+    ids, found = defaultdict[str, list[str]](list), dict[Name, ExtractedResource]()
     for resource_type, identifier in sorted(names):
         ids[resource_type].append(identifier)
     for resource_type, wanted in ids.items():
@@ -113,69 +118,12 @@ async def _fetched(upstream: Upstream, names: Collection[_Name]) -> dict[_Name, 
     return found
 
 
-class BinaryDocuments:
-    """Finds the documents that point to a Binary, which itself often names neither a document nor a patient."""
-
-    def __init__(self) -> None:
-        self._seen: OrderedDict[str, set[_Name]] = OrderedDict()
-        """The records that were seen pointing to each Binary. These are only hints: each is fetched again."""
-
-    def note(self, upstream: Upstream, items: Sequence[ExtractedResource]) -> None:
-        """Remember the Binary resources that these records point to."""
-        for item in items:
-            for binary in binaries_in(item.resource, upstream.base) if b"Binary" in item.data else ():
-                self._seen.setdefault(binary, set()).add(_name(item))
-                self._seen.move_to_end(binary)
-        while len(self._seen) > _BINARIES_MAX:
-            self._seen.popitem(last=False)
-
-    async def of(self, upstream: Upstream, binary: ExtractedResource) -> list[ExtractedResource]:
-        """Return the records that must all be visible, each with the Binary's own security labels added.
-
-        Returns none if no document points to the Binary, if the server refuses one that did, or if the Binary's
-        `securityContext` contradicts them.
-        """
-        identifier, context = str(binary.resource.get("id")), binary.resource.get("securityContext")
-        governing = target_of(context.get("reference"), upstream.base) if isinstance(context, dict) else None
-        if context is not None and (governing is None or governing[0] not in OVERLAY.chart_types):
-            return []
-        patient = governing[1] if governing is not None and governing[0] == "Patient" else None
-        required = {governing} if governing is not None and patient is None else set()
-        hints = self._seen.get(identifier, set()) | required
-        known = await _fetched(upstream, hints)
-        for name in sorted(hints - known.keys()):  # A search also omits what it may not show, so only a read can tell.
-            try:
-                known[name] = await upstream.read(*name)
-            except RequestError as failure:
-                if failure.fault is FORBIDDEN_UPSTREAM:
-                    return []
-                if failure.fault is not NOT_FOUND:
-                    raise
-        owner = patient or min((one for item in known.values() for one in upstream.owners(item)), default=None)
-        known |= {_name(item): item for item in await _searched(upstream, identifier, owner)}
-        documents = {name for name, item in known.items() if identifier in binaries_in(item.resource, upstream.base)}
-        if not documents or not required <= known.keys():
-            return []
-        items = [known[name] for name in sorted(documents | required)]
-        if patient is not None and any(upstream.owners(item) != {patient} for item in items):
-            return []
-        labels = [*values_at(binary.resource, ["meta", "security"])]
-        return [_labelled(item, labels) for item in items] if labels else items
-
-
-async def _searched(upstream: Upstream, binary: str, patient: str | None) -> list[ExtractedResource]:
-    """Return DocumentReferences that may point to a Binary: by its URL if the server can, or else by patient."""
-    if finds(await upstream.stated(), "DocumentReference", "location"):
-        urls = f"Binary/{binary},{upstream.base}/Binary/{binary}"
-        try:
-            return await upstream.search(("DocumentReference",), [("location", urls)])
-        except RequestError as failure:
-            if failure.fault is not SEARCH_REFUSED:  # Some servers only search within one patient's records.
-                raise
-    return [] if patient is None else await upstream.search(("DocumentReference",), [("patient", patient)])
-
-
-def _labelled(item: ExtractedResource, labels: list[object]) -> ExtractedResource:
-    meta = next((one for one in values_at(item.resource, ["meta"]) if isinstance(one, dict)), {})
-    resource = {**item.resource, "meta": {**meta, "security": [*values_at(meta, ["security"]), *labels]}}
-    return replace(item, data=json.dumps(resource).encode(), resource=resource)
+async def still_there(upstream: Upstream, name: str) -> list[ExtractedResource]:
+    """Return the record `Type/id` in a list, which is empty if the server no longer has it."""
+    try:
+        item = await upstream.read(*name.split("/"))
+    except RequestError as failure:
+        if failure.fault is not NOT_FOUND:
+            raise
+        return []
+    return [item] if name_of(item) == name else []

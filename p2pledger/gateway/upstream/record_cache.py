@@ -5,10 +5,12 @@ same bytes again. Whatever `ExtractedResource.derived` has computed from those b
 comes with it. Inherited labels depend on other records, so they are worked out for every answer.
 """
 
-from collections import OrderedDict
 from hashlib import sha256
+from operator import itemgetter
 from threading import Lock
 from typing import Generic, TypeVar
+
+from cachetools import LRUCache
 
 from p2pledger.fhir.spans import (
     BundleEnd,
@@ -34,9 +36,9 @@ class RecordCache:
     """The records that were seen last, up to a total size as sent. Several threads may use it at once."""
 
     def __init__(self, bytes_max: int = CACHE_BYTES) -> None:
-        self._records = _BoundedCache[tuple[ExtractedResource, bool]](bytes_max)
+        self._records = _SharedCache[tuple[ExtractedResource, bool]](bytes_max)
         """Each record, and whether its entry is a search match."""
-        self._pages = _BoundedCache[tuple[list[FileItem], int]](bytes_max // 2)
+        self._pages = _SharedCache[tuple[list[FileItem], int]](bytes_max // 2)
         """The items of whole pages, and their number of matches. Label lookups get the same lists again and again."""
 
     def read(self, data: bytes) -> list[FileItem]:
@@ -89,25 +91,21 @@ def _context(head: Resource) -> Resource:
     return {"type": head.get("type"), **({"meta": meta} if meta else {})}
 
 
-class _BoundedCache(Generic[T]):
-    """The values that were used last, up to a total size."""
+class _SharedCache(Generic[T]):
+    """A cache that several threads may use, bounded by the total size of its values."""
 
     def __init__(self, bytes_max: int) -> None:
-        self._bytes_max, self._bytes, self._lock = bytes_max, 0, Lock()
-        self._known: OrderedDict[bytes, tuple[T, int]] = OrderedDict()
+        self._known, self._lock = LRUCache[bytes, tuple[T, int]](bytes_max, itemgetter(1)), Lock()
 
     def get(self, key: bytes) -> T | None:
         with self._lock:
-            if (known := self._known.get(key)) is None:
+            try:
+                return self._known[key][0]
+            except KeyError:
                 return None
-            self._known.move_to_end(key)
-            return known[0]
 
     def put(self, key: bytes, value: T, size: int) -> None:
         size = max(size, _RECORD_BYTES_MIN)
-        with self._lock:
-            if key not in self._known and size <= self._bytes_max // 16:  # One scan must not evict charts.
+        if size <= self._known.maxsize // 16:  # One scan must not evict charts.
+            with self._lock:
                 self._known[key] = value, size
-                self._bytes += size
-            while self._bytes > self._bytes_max:
-                self._bytes -= self._known.popitem(last=False)[1][1]

@@ -7,7 +7,7 @@ server's response bodies are not passed on.
 import json
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -20,40 +20,39 @@ import trio
 
 from p2pledger.fhir.inheritance import identifiers_of, sources
 from p2pledger.fhir.resources import local_id
-from p2pledger.fhir.spans import ExtractedResource, read
-from p2pledger.gateway.disclosure.query import WHOLE, RecordQuery, Visible, name_of
-from p2pledger.gateway.disclosure.trail import Change, versioned
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.gate import Page
+from p2pledger.gateway.disclosure.grants import versioned
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.trail import Change, LogEntry
 from p2pledger.gateway.errors import DENIED, NO_METHOD, NO_SCOPE, NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.r4 import OVERLAY, Interface
 from p2pledger.gateway.requests import NOBODY, name_in, parse, require, unsupported
 from p2pledger.gateway.search.definitions import PARAMETERS
-from p2pledger.gateway.search.references import addresses_in, binaries_in
+from p2pledger.gateway.search.paging import WHOLE
+from p2pledger.gateway.search.references import addresses_in, binaries_in, name_of
 from p2pledger.gateway.sources.overlay import OverlayReading
+from p2pledger.gateway.upstream.charts import ChartRecord
 from p2pledger.gateway.upstream.client import Upstream, upstream_fault
 from p2pledger.gateway.writes.overlay_patients import PatientWriting, without_id
-from p2pledger.gateway.writes.sent_bundles import MALFORMED_BUNDLE, EntryRequest, SentBundle, SentEntry, answered
+from p2pledger.gateway.writes.sent_bundles import MALFORMED_BUNDLE, EntryRequest, SentBundle, SentEntry
+from p2pledger.gateway.writes.stored import CHANGED, ETAG, MALFORMED, REFERS, Stored, meta_version, parsed, version_read
 from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.client import post
 from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
-from p2pledger.primitives.errors import InvalidInput
-from p2pledger.primitives.text import text_of
 
-RESOURCE_BYTES_MAX = 16 * 1024 * 1024
 _REFERENCES_MAX = 16
 _REFERENCES_OF_BUNDLE_MAX = 64
 _IDENTIFIERS_MAX = 4
 """Each reference by identifier costs a search."""
 _TEMPORARY = "urn"
 """Stands for the type of a `urn:` reference. Unless it names an entry of the same transaction, it is refused."""
-_VERSION = re.compile(r'(?:W/)?"([A-Za-z0-9.-]{1,64})"')
 _MADE = re.compile(r"/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
 _REFERENCE = re.compile(r"(?:^|/)([A-Z][A-Za-z]+)/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
-MALFORMED = Fault(400, "invalid", "The body is not a resource with the type and id that the URL names.")
 _ONE_PATIENT = Fault(422, "invalid", "A record must be about exactly one patient, and an update cannot change who.")
-REFERS = Fault(422, "not-found", "The record refers to something that does not exist or that you may not see.")
 _REFUSED = Fault(422, "invalid", "The upstream server has rejected this resource.")
-CHANGED = Fault(412, "conflict", "The record may have changed. Read it again, and send its version in If-Match.")
 _AMBIGUOUS = Fault(412, "conflict", "Several records match If-None-Exist. Use a more specific query.")
 _UNREADABLE = Fault(
     403,
@@ -62,18 +61,6 @@ _UNREADABLE = Fault(
 )
 _TOLD = {400: _REFUSED, 422: _REFUSED, 409: CHANGED, 412: CHANGED, 405: NO_METHOD, 501: NO_METHOD}
 """The gateway's answers to upstream statuses. The server's own texts may mention other records."""
-
-
-@dataclass(frozen=True, slots=True)
-class Stored:
-    """The result of a write."""
-
-    identifier: str | None
-    tag: str | None
-    """Its ETag."""
-    is_new: bool = True
-    """False if a conditional create found that the record exists."""
-    is_created_by_put: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,12 +144,16 @@ class OverlayWriting:
     async def _require_readable(self, query: RecordQuery, patient: str, item: ExtractedResource) -> None:
         """Refuse a record that its writer could not read back, since every retry would then create another one."""
         caller = query.caller
-        if not caller.scopes.cover(item.resource_type, "s") or not caller.scopes.show(item.resource):
+        if not caller.scopes.cover(item.resource_type, "s") or not gate.within_limits(
+            query, [ChartRecord(item, patient)]
+        ):
             raise RequestError(_UNREADABLE)
         if not caller.is_patient:
             # The server assigns the id. With the writer's id, the record would get the labels of a stored namesake.
             new = replace(item, resource={name: value for name, value in item.resource.items() if name != "id"})
-            predicted = await self.records.preview(query, await self.directory.member(caller), patient, [new])
+            predicted = await self.records.by_consents(
+                query, await self.records.authoriser.requester(query), patient, [new]
+            )
             if not predicted.items:
                 raise RequestError(_UNREADABLE)
 
@@ -184,8 +175,8 @@ class OverlayWriting:
             await self._patients.enrol(query, identifier, [])  # Its identifiers or links may have changed.
         return stored
 
-    async def transact(self, query: RecordQuery, data: bytes) -> bytes:
-        """Pass a transaction upstream, and return a transaction-response that contains no records."""
+    async def transact(self, query: RecordQuery, data: bytes) -> Sequence[Mapping[str, str]]:
+        """Pass a transaction upstream, and return each entry's status, location and version."""
         if not await self.can_transact():
             raise RequestError(NO_METHOD)
         entries, named, changes = list[dict[str, object]](), set[tuple[str, str]](), list[Change]()
@@ -210,7 +201,7 @@ class OverlayWriting:
             for change, response in zip(changes, responses, strict=True):
                 change.name = _with_version(response.get("location", change.name), response.get("etag"))
         await self._enrol_created(query, sent, changes)
-        return answered("transaction-response", responses)
+        return responses
 
     async def _enrol_created(self, query: RecordQuery, sent: Sequence[SentEntry], changes: Sequence[Change]) -> None:
         """Enrol the patients that a transaction has created, and log their new records."""
@@ -251,7 +242,7 @@ class OverlayWriting:
         if self.upstream.owners(earlier) != self.upstream.owners(item):
             raise RequestError(_ONE_PATIENT)
         version = version_read(match, item)
-        if version is None or version != _meta_version(earlier):
+        if version is None or version != meta_version(earlier):
             raise RequestError(CHANGED)
         return f'W/"{version}"'
 
@@ -369,14 +360,14 @@ class OverlayWriting:
         if status not in (200, 201):
             raise RequestError(upstream_fault(status, told) if status in (429, 503) else _TOLD.get(status, NO_UPSTREAM))
         made, tag = _MADE.search(told.get("location", "")), told.get("etag", "")
-        return Stored(None if made is None else made[1], tag if _VERSION.fullmatch(tag) else None)
+        return Stored(None if made is None else made[1], tag if ETAG.fullmatch(tag) else None)
 
     def _headers(self) -> dict[str, str]:
         return {"Content-Type": FHIR_JSON, "Accept": FHIR_JSON, "Prefer": "return=minimal"}
 
 
 def _with_version(name: str, tag: str | None) -> str:
-    found = _VERSION.fullmatch(tag or "")
+    found = ETAG.fullmatch(tag or "")
     return versioned(name, found[1]) if found and "/" in name else name
 
 
@@ -393,20 +384,20 @@ def _responses(data: bytes, most: int) -> Sequence[dict[str, str]]:
     for status, location, tag in told:
         made = _REFERENCE.search(location)
         where = {} if made is None else {"location": f"{made[1]}/{made[2]}"}
-        which = {"etag": tag} if _VERSION.fullmatch(tag) else {}
+        which = {"etag": tag} if ETAG.fullmatch(tag) else {}
         responses.append({"status": "201 Created" if status.startswith("201") else "200 OK", **where, **which})
     return responses
 
 
-async def _existing(query: RecordQuery, found: Visible, condition: str) -> Stored | None:
+async def _existing(query: RecordQuery, found: Page, condition: str) -> Stored | None:
     """Return the record that a conditional create has found, or None if it may create one. Raises RequestError."""
     if len(found.items) > 1:
         raise RequestError(_AMBIGUOUS)
     if found.items:
-        await query.trail.shown("search-type", found.items, f"If-None-Exist: {condition}")
-        version = _meta_version(found.items[0])
+        await gate.release(query, LogEntry("search-type", f"If-None-Exist: {condition}"), found)
+        version = meta_version(found.items[0])
         return Stored(str(found.items[0].resource.get("id")), version and f'W/"{version}"', is_new=False)
-    if found.remarks:
+    if found.warnings:
         raise RequestError(NO_UPSTREAM)
     return None
 
@@ -418,17 +409,6 @@ def _temporary_id(entry: SentEntry) -> str:
 
 def _creates_patient(request: EntryRequest) -> bool:
     return request.method == "POST" and request.url.strip("/").rpartition("/")[2] == "Patient"
-
-
-def parsed(data: bytes, resource_type: str) -> ExtractedResource:
-    """Parse one resource of this type. Raises MALFORMED."""
-    try:
-        found = list(read([text_of(data, "resource", 2 * RESOURCE_BYTES_MAX)]))
-    except InvalidInput as error:
-        raise RequestError(MALFORMED) from error
-    if len(found) != 1 or not isinstance(found[0], ExtractedResource) or found[0].resource_type != resource_type:
-        raise RequestError(MALFORMED)
-    return found[0]
 
 
 def _references(value: Any) -> Iterator[tuple[str, str]]:
@@ -452,17 +432,3 @@ def _references(value: Any) -> Iterator[tuple[str, str]]:
                 yield found[1], found[2]
         for one in value.values():
             yield from _references(one)
-
-
-def version_read(match: str | None, item: ExtractedResource) -> str | None:
-    """Return the version that the caller has read, from `If-Match` or else from the resource's `meta`."""
-    if match is None:
-        return _meta_version(item)
-    found = _VERSION.fullmatch(match.strip())
-    return None if found is None else found[1]
-
-
-def _meta_version(item: ExtractedResource) -> str | None:
-    meta = item.resource.get("meta")
-    version = meta.get("versionId") if isinstance(meta, dict) else None
-    return version if isinstance(version, str) else None

@@ -10,9 +10,10 @@ import structlog
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.fhir.subjects import UNKNOWN, subjects_inside
+from p2pledger.gateway.disclosure.authoriser import ACCESS_MS
 from p2pledger.gateway.disclosure.break_glass import requester_for
+from p2pledger.gateway.disclosure.prediction import PatientChart
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.disclosure.selection import PatientChart
 from p2pledger.gateway.disclosure.trail import Change
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.people.enrolment import MERGE_LINKS, entry_of
@@ -25,7 +26,6 @@ from p2pledger.primitives.errors import P2PLedgerError
 
 _NOBODY = bytes(16)
 """No patient has this pid, so only the default policy applies to it."""
-_ACCESS_MS = 60_000
 _STAFF_ONLY = Fault(403, "forbidden", "Only staff can change a Patient. Creating one needs a token for all patients.")
 _NOT_ENROLLING = Fault(405, "not-supported", "This gateway enrols no patients (overlay.enrol), so it creates none.")
 _OTHERS_INSIDE = Fault(422, "invalid", "A new Patient cannot contain records about other patients.")
@@ -99,7 +99,7 @@ class PatientWriting:
 
     async def can_read_new(self, query: RecordQuery) -> bool:
         """Return whether the default policy lets the caller read a patient who has no consents yet."""
-        requester = requester_for(query, await self.directory.member(query.caller), self.directory, _ACCESS_MS)
+        requester = requester_for(query, await self.directory.member(query.caller), self.directory, ACCESS_MS)
         return (await PatientChart.of(self.directory, _NOBODY, "Patient")).is_open_to(requester)
 
     async def enrol(self, query: RecordQuery, patient: str, created: Sequence[str]) -> None:

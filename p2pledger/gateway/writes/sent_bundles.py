@@ -1,8 +1,6 @@
-"""Parse the `transaction` and `batch` Bundles that clients send, and write the response to a transaction."""
+"""Parse the `transaction` and `batch` Bundles that clients send."""
 
-import json
-from collections.abc import Sequence
-from typing import Any, Literal
+from typing import Literal
 
 import msgspec
 
@@ -66,9 +64,3 @@ def kind_of(data: bytes) -> str:
 
 class _Kind(msgspec.Struct, tag_field="resourceType", tag="Bundle"):
     type: str
-
-
-def answered(kind: str, responses: Sequence[dict[str, Any]]) -> bytes:
-    """Return a Bundle that contains only the response to each request."""
-    entries = [{"response": one} for one in responses]
-    return json.dumps({"resourceType": "Bundle", "type": kind, "entry": entries}).encode()

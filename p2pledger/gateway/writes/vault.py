@@ -4,10 +4,9 @@ A record's id is derived from the request. A repeated request therefore stores n
 and no request can choose the id of an existing record.
 """
 
-import json
 import re
 from collections import defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
@@ -19,14 +18,17 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.fhir.inheritance import identifiers_of, sources
 from p2pledger.fhir.spans import ExtractedResource, extract_bundle
 from p2pledger.fhir.subjects import subjects_inside, subjects_of
-from p2pledger.gateway.disclosure.query import RecordQuery, name_of
-from p2pledger.gateway.disclosure.trail import Change, versioned
+from p2pledger.gateway.disclosure.grants import versioned
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.trail import Change
 from p2pledger.gateway.errors import DENIED, NO_LEDGER, NO_SCOPE, NOT_FOUND
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.r4 import VAULT, Interface
+from p2pledger.gateway.search.references import name_of
+from p2pledger.gateway.sources.locator import Location
 from p2pledger.gateway.sources.vault import VaultReading, version_id
-from p2pledger.gateway.writes.overlay import CHANGED, MALFORMED, REFERS, Stored, parsed, version_read
 from p2pledger.gateway.writes.sent_bundles import NO_CONDITIONS
+from p2pledger.gateway.writes.stored import CHANGED, MALFORMED, REFERS, Stored, parsed, version_read
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.errors import Fault, RequestError
@@ -137,8 +139,6 @@ class VaultWriting:
                 taken = await self.directory.custodian.revise(item.data, (patient, pid), earlier.record.ref)
             except Rejected as error:
                 raise (RequestError(CHANGED) if error.code in _OVERTAKEN else _told(error)) from error
-            finally:
-                self.records.sessions.outdate(pid)
             change.name = versioned(change.name, version_id(taken.ref))
         return Stored(identifier, f'W/"{version_id(taken.ref)}"')
 
@@ -148,16 +148,19 @@ class VaultWriting:
         (((_, identifier), tag),) = (await self._take(query, [entry], data)).items()
         return Stored(identifier, tag)
 
-    async def transact(self, query: RecordQuery, data: bytes) -> bytes:
-        """The transaction-response."""
+    async def create_unless_exists(self, query: RecordQuery, resource_type: str, data: bytes, condition: str) -> Stored:
+        """Refuse, because a repeated request stores nothing twice anyway."""
+        raise RequestError(NO_CONDITIONS)
+
+    async def transact(self, query: RecordQuery, data: bytes) -> Sequence[Mapping[str, str]]:
+        """Store a transaction of new records, and return each entry's status and location."""
         sent = _read(_Transaction, data)
         if sent.type != "transaction" or not sent.entry or any(one.request.method != "POST" for one in sent.entry):
             raise RequestError(_MALFORMED)
         if any(one.request.if_none_exist for one in sent.entry):
             raise RequestError(NO_CONDITIONS)
         made = await self._take(query, sent.entry, data)
-        entries = [{"response": {"status": "201 Created", "location": "/".join(name)}} for name in made]
-        return json.dumps({"resourceType": "Bundle", "type": "transaction-response", "entry": entries}).encode()
+        return [{"status": "201 Created", "location": "/".join(name)} for name in made]
 
     async def _take(
         self, query: RecordQuery, entries: Sequence[_Entry], data: bytes
@@ -185,11 +188,8 @@ class VaultWriting:
                 taken = await self.directory.custodian.take_in(bundle, patients)
             except Rejected as error:
                 raise _told(error) from error
-            finally:
-                for _, pid in patients:  # The accesses that are in use do not cover the new records.
-                    self.records.sessions.outdate(pid)
         for name, item in zip(names, items, strict=True):
-            self.records.note_created(query, *name, self._owner(query, "c", item))
+            self.records.locator.note(query, "/".join(name), Location(self._owner(query, "c", item)))
         tags = {(one.resource_type, one.resource_id): f'W/"{version_id(one.ref)}"' for one in taken}
         return {name: tags.get(name) for name in names}
 

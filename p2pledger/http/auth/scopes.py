@@ -35,6 +35,11 @@ class SmartScope:
     conditions: tuple[tuple[str, str], ...] = ()
     """All of them must hold."""
 
+    @property
+    def reads(self) -> bool:
+        """Whether the scope lets its bearer see records, by a read or by a search."""
+        return "r" in self.permissions or "s" in self.permissions
+
     def covers(self, resource_type: str, permission: Permission) -> bool:
         return self.type in ("*", resource_type) and permission in self.permissions
 
@@ -67,6 +72,21 @@ class Scopes:
     def has_conditions(self) -> bool:
         """Whether what a record says decides about it."""
         return any(one.conditions for one in self.granted)
+
+    @property
+    def depend_on_content(self) -> bool:
+        """Whether a record's type is not enough to tell if it may be shown."""
+        return self.has_conditions or bool(self.role_limits.first_month)
+
+    @property
+    def are_unlimited(self) -> bool:
+        """Whether every record may be shown."""
+        has_all = any(one.type == "*" and not one.conditions and one.reads for one in self.granted)
+        return has_all and not self.role_limits.types and not self.role_limits.first_month
+
+    def show_type(self, resource_type: str) -> bool:
+        """Return whether records of this type may be read or searched."""
+        return self.cover(resource_type, "r") or self.cover(resource_type, "s")
 
     def cover(self, resource_type: str, permission: Permission) -> bool:
         return self.role_limits.has_type(resource_type) and any(

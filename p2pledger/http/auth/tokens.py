@@ -6,7 +6,6 @@ never names a person.
 """
 
 import re
-from collections import OrderedDict
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -14,6 +13,7 @@ from datetime import datetime
 from hashlib import sha256
 from typing import Any, Protocol
 
+from cachetools import LRUCache
 from joserfc import jwt
 from joserfc.errors import ClaimError, MissingClaimError
 
@@ -82,7 +82,7 @@ class Provider:
         self._config, self._now_s, self._services = config, now_s, services
         self._servers = {url.rstrip("/") for url in servers}
         self._keys = ProviderKeys(config, fetch, now_s)
-        self._accepted: OrderedDict[tuple[int | None, bytes], tuple[float, Bearer]] = OrderedDict()
+        self._accepted = LRUCache[tuple[int | None, bytes], tuple[float, Bearer]](_ACCEPTED_MAX)
         """When each valid token was checked, by the edition of the provider's keys and the token's hash.
 
         Until a token expires or the keys are fetched again, another check could only give the same result.
@@ -103,8 +103,6 @@ class Provider:
         caller = self.caller_of(await self.claims(token.strip()))
         if edition is not None:
             self._accepted[edition, digest] = self._now_s(), caller
-            if len(self._accepted) > _ACCEPTED_MAX:
-                self._accepted.popitem(last=False)
         return caller
 
     async def claims(self, token: str) -> Mapping[str, Any]:

@@ -4,11 +4,12 @@ The index is a temporary SQLite database. After each start it is rebuilt from th
 """
 
 import sqlite3
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import Awaitable, Callable
 
 import structlog
 import trio
+from cachetools import LRUCache
 
 from p2pledger.portal.network.model import Activity, Block, BlockDetail, Blocks, Match, Transaction
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected, Unavailable
@@ -33,7 +34,7 @@ class Explorer:
         """`fetch` returns the block at a height, or the newest for 0."""
         self._fetch = fetch
         self._visitors = trio.CapacityLimiter(2)
-        self._cache = OrderedDict[int, Block]()
+        self._cache = LRUCache[int, Block](_CACHED_BLOCKS)
         self._hashes = sqlite3.connect("")
         self._hashes.execute(
             "CREATE TABLE hashes (prefix BLOB, height INT, PRIMARY KEY (prefix, height)) WITHOUT ROWID"
@@ -92,8 +93,6 @@ class Explorer:
 
     def _remember(self, block: Block) -> None:
         self._cache[block.height] = block
-        if len(self._cache) > _CACHED_BLOCKS:
-            self._cache.popitem(last=False)
 
     def activity(self) -> Activity:
         """Return the totals over the indexed blocks."""

@@ -5,13 +5,13 @@ this process, so a request cannot be replayed.
 """
 
 import secrets
-from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Annotated, Literal
 
 import structlog
 import trio
+from cachetools import LRUCache
 from msgspec import Meta
 
 from p2pledger.client.ledger import LedgerClient
@@ -99,7 +99,7 @@ class PreferenceHandler:
     """Called with the pid of each patient who confirms an address."""
     nursery: trio.Nursery
     """Runs the tasks that send codes, which outlive their requests when the mail server is slow."""
-    _challenges: "OrderedDict[bytes, float]" = field(default_factory=OrderedDict)
+    _challenges: LRUCache[bytes, float] = field(default_factory=lambda: LRUCache(CHALLENGES_MAX))
     _unconfirmed: dict[bytes, _Unconfirmed] = field(default_factory=dict)
     _codes: WindowRateLimiter = field(default_factory=lambda: WindowRateLimiter(CODES_PER_DAY, _DAY_S))
 
@@ -107,8 +107,6 @@ class PreferenceHandler:
         """Issue a challenge that is valid for one request."""
         challenge = secrets.token_bytes(16)
         self._challenges[challenge] = trio.current_time() + CHALLENGE_S
-        if len(self._challenges) > CHALLENGES_MAX:
-            self._challenges.popitem(last=False)
         return challenge
 
     async def answer(self, data: bytes) -> NoticeState:

@@ -21,6 +21,7 @@ from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.log_explanations import staff_in
 from p2pledger.custodian.service.staff_names import StaffNames
+from p2pledger.moved import names_of
 from p2pledger.portal.staff.devices import StaffDevices
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
@@ -85,3 +86,6 @@ class OfficerDocuments:
             return replace(openings, people={**roles, **names, **openings.people}, details=details)
 
         return await trio.to_thread.run_sync(collected)
+
+
+__getattr__ = names_of(__name__)

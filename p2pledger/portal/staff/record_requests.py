@@ -31,6 +31,7 @@ from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity
+from p2pledger.moved import names_of
 from p2pledger.network.api import Hello
 from p2pledger.portal.registration_requests import DeskSlip
 from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
@@ -247,3 +248,6 @@ def signed_request(slip: DeskSlip, drafted: AccessRequest, reader: AccountKey) -
             if replace(signed, reader_eph_x25519=drafted.reader_eph_x25519, pop=drafted.pop) == drafted:
                 return draft
     raise InvalidInput("the browser has signed something else than this request")
+
+
+__getattr__ = names_of(__name__)

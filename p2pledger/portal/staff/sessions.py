@@ -9,6 +9,7 @@ from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
 from p2pledger.http.errors import NO_PROVIDER, RequestError
+from p2pledger.moved import names_of
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.sign_in import RETURN_PATH, CodeFlow, SignedIn, SignIns
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
@@ -86,3 +87,6 @@ class StaffSessions:
 
 def _home(refused: str = "") -> Response:
     return RedirectResponse(f"/?staff&refused={refused}" if refused else "/?staff", 303)
+
+
+__getattr__ = names_of(__name__)

@@ -102,3 +102,10 @@ def test_a_member_that_joined_later_has_a_gateway(tmp_path: Path, monkeypatch: p
         house = load_gateway_setup(CommandContext(None, "text"), tmp_path / "new")
         assert (house.card.organisation, house.card.name) == (id16("Hill"), "Hill Clinic")
         assert house.card.account == account.public
+
+
+def test_init_needs_an_upstream_server_only_in_overlay_mode(town: Town, tmp_path: Path) -> None:
+    urls = ["--base", "https://fhir.example.org", "--issuer", "https://login.example.org", *town.as_organisation()]
+    assert "--upstream" in said(run("gateway", "init", tmp_path / "new", *urls, expect=78))
+    run("gateway", "init", tmp_path / "new", *urls, "--set", "mode=vault", "--set", "vault.people=urn:city")
+    assert load_config(tmp_path / "new").overlay is None

@@ -16,9 +16,10 @@ from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.key_release import policy
 from p2pledger.health.key_release.policy import ReleaseClock
 from p2pledger.health.threshold_key import key_duties
-from p2pledger.network.api import GetShares, GetState, Reply, Request, SharesReply
+from p2pledger.network.api import GetShares, GetState, JudgeReply, Reply, Request, SharesReply
 from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer, Session
+from p2pledger.network.dry_run_api import JudgeAccess
 from p2pledger.primitives.crypto import BoxKey, SigningKey, sha256
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.chart_index import ChartIndex
@@ -56,20 +57,26 @@ class Holder(HonestNode):
 
     async def _answer(self, session: Session, request: Request) -> Reply:
         self.states += isinstance(request, GetState)
+        if isinstance(request, JudgeAccess):
+            return JudgeReply(request.id, int(policy.judge_access(self.chain.state, request.access_id, self.moment)))
         if not isinstance(request, GetShares):
             return await super()._answer(session, request)
         self.asked += 1
         reply = self._shares(session, request)
         return reply if self.twist is None else await self.twist(self, reply)
 
+    @property
+    def moment(self) -> ReleaseClock:
+        """Now."""
+        chain, parameters = self.chain, self.chain.founding.parameters
+        return ReleaseClock(chain.now_ms - 1_000, chain.now_ms - 1_000, parameters.drift_ms, parameters.heartbeat_ms)
+
     def _shares(self, session: Session, question: GetShares) -> SharesReply:
         chain, request = self.chain, question.request
         decided = access_contracts.access_of(request.access_id, chain.state)
         if decided is None or decided.author != session.account:
             raise Rejected(Code.E_ROLE, "not your access")
-        parameters = chain.founding.parameters
-        moment = ReleaseClock(chain.now_ms - 1_000, chain.now_ms - 1_000, parameters.drift_ms, parameters.heartbeat_ms)
-        entries = policy.may_release(chain.state, chain.chain, request, moment)
+        entries = policy.may_release(chain.state, chain.chain, request, self.moment)
         if isinstance(entries, Code):
             raise Rejected(entries, "no share")
         holder = self.keeper.holder(request.openings[0].key_epoch)

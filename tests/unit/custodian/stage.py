@@ -13,7 +13,7 @@ from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.key_release import policy
-from p2pledger.health.key_release.policy import ReleaseClock, ReleaseRequest
+from p2pledger.health.key_release.policy import ReleaseRequest
 from p2pledger.network.api import Reply, Request
 from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer, Session
@@ -50,12 +50,6 @@ class BergsNode(Holder):
         found = [policy.foresee(self.chain.state, one, request.reader, self.moment) for one in request.requests]
         self.foreseen += len(found)
         return ForeseeReply(request.id, tuple(Foreseen(int(one.code), None) for one in found))
-
-    @property
-    def moment(self) -> ReleaseClock:
-        """Now."""
-        chain, parameters = self.chain, self.chain.founding.parameters
-        return ReleaseClock(chain.now_ms - 1_000, chain.now_ms - 1_000, parameters.drift_ms, parameters.heartbeat_ms)
 
 
 @dataclass

@@ -185,7 +185,8 @@ async def test_a_whole_chart_costs_few_questions(house: House) -> None:
     async with house.open() as office:
         (part,) = await office.allowed(PHYSICIAN, PID, "TREAT")
         assert len(part.records) == len(house.ward.chart.entries)
-        assert house.node.foreseen == 1
+        kinds = {(one.compartments, one.labels) for one in part.records}
+        assert house.node.foreseen == len(kinds) + 1 < len(part.records)
 
 
 async def test_only_listed_gateways_ask_and_partners_for_their_readers_alone(house: House) -> None:

@@ -16,8 +16,9 @@ from starlette.routing import Route
 
 from p2pledger.gateway.api.affinity import Affinity, worker_of
 from p2pledger.gateway.api.forwarding import Forwarding
-from p2pledger.gateway.api.middleware import HttpReply, Middleware
-from p2pledger.gateway.api.write import body_of
+from p2pledger.gateway.api.handlers import body_of
+from p2pledger.gateway.api.middleware import Middleware
+from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer

@@ -7,7 +7,7 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from p2pledger.gateway.api.admission import WAITING_OF_ONE_MAX, Admission
-from p2pledger.gateway.api.smart import configuration
+from p2pledger.gateway.api.responses.metadata import configuration
 from p2pledger.gateway.config import LimitsSection, checked
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import ConfigError

@@ -3,10 +3,10 @@
 import trio
 import trio.testing
 
-from p2pledger.gateway.disclosure.coalescing import SharedAccesses
+from p2pledger.gateway.disclosure.coalescing import Asked, SharedAccesses
 from p2pledger.gateway.disclosure.decisions import AccessOutcome
+from p2pledger.gateway.disclosure.prediction import PatientChart
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.disclosure.selection import PatientChart
 from tests.unit.gateway.frozen_time import FrozenTime
 from tests.unit.gateway.place import Place, observation
 
@@ -25,7 +25,7 @@ async def test_requests_that_come_together_share_an_access(place: Place, frozen_
     async def ask(kind: str, ready: trio.Event) -> None:
         with accesses.coming(asker, ann.did):
             chart = await PatientChart.of(directory, ann.did, kind)
-            asked = chart.nothing(asker).asked
+            asked = Asked(chart.ordinary, chart.rules.plan(asker, chart.ordinary))
             ready.set()
             await others.wait()
         found[kind] = await accesses.on(asker, chart.rules, asked)
@@ -52,7 +52,7 @@ async def test_who_was_to_share_an_access_asks_alone_if_the_other_one_is_cancell
     caller = await place.running.fhir.provider.caller(place.token()["Authorization"])
     asker = RecordQuery(caller, None, place.chain.now_ms).as_requester(await directory.member(caller), 60_000)
     accesses, chart = SharedAccesses(place.running.decisions), await PatientChart.of(directory, ann.did, "Goal")
-    asked, found = chart.nothing(asker).asked, list[AccessOutcome]()
+    asked, found = Asked(chart.ordinary, chart.rules.plan(asker, chart.ordinary)), list[AccessOutcome]()
 
     async def ask() -> None:
         found.append(await accesses.on(asker, chart.rules, asked))

@@ -5,8 +5,7 @@ from typing import Any
 
 import pytest
 
-from p2pledger.gateway.federation.wire import AskRecords, signed_question
-from p2pledger.gateway.operations.member_requests import PATH
+from p2pledger.gateway.federation.wire import PATH, AskRecords, signed_question
 from p2pledger.gateway.upstream.client import Upstream, UpstreamResult
 from p2pledger.gateway.wiring import Running
 from p2pledger.primitives.errors import Code

@@ -10,7 +10,7 @@ import pytest
 from tests.consents import consent, data, permit
 from tests.unit.gateway.frozen_time import FrozenTime
 from tests.unit.gateway.test_overlay import HIV, shown
-from tests.unit.gateway.vaults import ANN, finding, vault_place
+from tests.unit.gateway.vaults import finding, vault_place
 
 pytestmark = pytest.mark.slow
 
@@ -84,7 +84,6 @@ async def test_counts_and_provenance_tell_of_no_hidden_record(tmp_path: Path) ->
     async with vault_place(tmp_path) as place:
         for record in (finding("x", **order), finding("virus", **order, **HIV)):
             await place.take(record)
-            place.writing.records.sessions.outdate(ANN[1])
             chart = (await place.ask("GET", "Patient/ann/$everything", scope=scope)).json()
             assert chart["total"] == 1, [entry["fullUrl"] for entry in chart["entry"]]
             one, provenance = (entry["resource"] for entry in chart["entry"])

@@ -20,8 +20,9 @@ from starlette.responses import FileResponse, Response
 from starlette.routing import Route
 
 from p2pledger.demo.gateway import served
-from p2pledger.gateway.api.middleware import HttpReply, Middleware
-from p2pledger.gateway.api.write import body_of
+from p2pledger.gateway.api.handlers import body_of
+from p2pledger.gateway.api.middleware import Middleware
+from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.http import connection, server
 from p2pledger.http.memory import Bounded, Room, hold

@@ -6,9 +6,9 @@ from p2pledger.audit.sentences import Explainer
 from p2pledger.client.access_marks import shown_in_outage_ms
 from p2pledger.client.export import verify_export
 from p2pledger.custodian.service import staff
+from p2pledger.gateway.disclosure.access_log import proven_log
 from p2pledger.gateway.disclosure.journal.late_reports import LateReports
 from p2pledger.gateway.disclosure.journal.sender import send_once
-from p2pledger.gateway.sources.access_log import proven_log
 from p2pledger.i18n import ENGLISH
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.consents import ConsentCard

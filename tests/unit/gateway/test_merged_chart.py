@@ -192,3 +192,16 @@ async def test_a_gateway_of_the_last_release_is_merged_too(place: Place, monkeyp
         del place.behind.records["Observation", "2"]
         assert await all_pages(lake, first) == NEWEST_FIRST
         assert "too old to serve these types" in warnings(await lake.get("Patient/ann/$everything"))[0]
+
+
+async def test_a_roles_limit_in_months_holds_for_another_members_records(place: Place) -> None:
+    async with lakeside(place, roles={"physician": {"months": 12}}) as lake:
+        place.patient("17", observation("old", effectiveDateTime="2015-01-01"), observation("undated"))
+        lake.patient("ann")
+        for hospital, name in ((place, "17"), (lake, "ann")):
+            hospital.behind.put(person(name, "1234"))
+        lake.consent("ann")
+        place.consent("17", to=lake.home)
+        for path, name in ((SEARCH, "at-city.undated"), (f"at/city/{SEARCH}", "undated")):
+            found = await lake.get(f"{path}&_count=1")
+            assert (matches(found), found.json()["total"]) == ([name], 1)

@@ -103,7 +103,7 @@ async def test_pages_neither_lose_nor_repeat_a_record(place: Place, monkeypatch:
         place.behind.put({**dated(day), **ANN})
     place.behind.put({**dated(1), **ANN, **HIV})
     assert ids(await next_page(place, first)) == ["day-2"]
-    monkeypatch.setattr(page_orders, "_NAMES_MAX", 0)
+    monkeypatch.setattr(page_orders.PageOrders, "get", lambda *_: None)
     again = await place.get(query)
     assert ids(await next_page(place, again)) == ["day-3", "day-2"]
     assert (await next_page(place, first)).status_code == 410

@@ -78,7 +78,7 @@ async def test_an_insurers_clerk_is_given_bills_alone_whatever_the_consent_opens
         sessions = VaultSessions(
             chain.chain, ledgers, Decisions(ledgers, Journal(tmp_path / "journal"), ledger.nodes[0])
         )
-        found = await sessions.records(asker, office, PID, chain.now_ms)
+        found = await sessions.records(asker, office, ("ann", PID), chain.now_ms)
         opened = await sessions.open(asker, found[:2])
     assert {one.record.resource_type for one in found} > {"Claim", "ExplanationOfBenefit"}
     assert {one.record.resource_type for one in found} <= remit.types

@@ -7,12 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.fhir.compartments import RELATED_CLASSES, class_of
-from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.r4 import OVERLAY
-from p2pledger.gateway.upstream import charts as overlay_records
-from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream
+from p2pledger.gateway.upstream import files
 from p2pledger.health.consent.contracts import PolicyException
-from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.consents import grant_consent
 from tests.unit.gateway.place import HOUR_MS, Place, ids, observation
@@ -111,33 +108,11 @@ async def test_a_write_cannot_refer_to_a_hidden_record_by_urn_or_by_search(place
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("fault", "status"), [(FORBIDDEN_UPSTREAM, 404), (NOT_FOUND, 200)])
-async def test_a_binary_stays_hidden_if_the_server_refuses_one_of_its_documents(
-    place: Place, monkeypatch: pytest.MonkeyPatch, fault: Fault, status: int
-) -> None:
-    """A document that was deleted, on the other hand, no longer counts."""
-    place.patient("ann", document("open", "both"), document("secret", "both", **HIV))
-    place.behind.put(binary("both"))
-    place.consent("ann")
-    assert ids(await place.get("DocumentReference?patient=ann")) == ["open"]
-    del place.behind.records["DocumentReference", "secret"]
-    read = Upstream.read
-
-    async def refusing(upstream: Upstream, *path: str) -> Any:
-        if path[-1] == "secret":
-            raise RequestError(fault)
-        return await read(upstream, *path)
-
-    monkeypatch.setattr(Upstream, "read", refusing)
-    assert (await place.get("Binary/both")).status_code == status
-
-
-@pytest.mark.slow
 async def test_a_binary_is_hidden_by_a_document_that_nobody_has_asked_for(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also if the server cannot search documents by their attachment's URL."""
-    monkeypatch.setattr(overlay_records, "finds", lambda *_: False)
+    monkeypatch.setattr(files, "finds", lambda *_: False)
     place.patient("ann", document("open", "both"), document("secret", "both", **HIV))
     place.behind.put(binary("both"))
     place.consent("ann")

@@ -8,7 +8,6 @@ import trio
 
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
-from p2pledger.gateway.api.responses.bundles import Writer
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.journal.store import Journal
 from p2pledger.gateway.disclosure.ledgers import Ledgers
@@ -59,7 +58,7 @@ async def test_each_record_of_a_vault_comes_with_its_proof(tmp_path: Path) -> No
         decisions = Decisions(ledgers, Journal(tmp_path / "journal"), ledger.nodes[0])
         sessions = VaultSessions(chain.chain, ledgers, decisions)
         reading = VaultReading([VaultCustodian(office, "Berg", SYSTEM)], directory, sessions)
-        exports = Exports(files, reading, Writer("https://fhir", None), nursery, lambda: chain.now_ms / 1000)
+        exports = Exports(files, reading, nursery, lambda: chain.now_ms / 1000)
         order = Order(RecordQuery(DOCTOR, None, chain.now_ms), ("Immunization", "Condition"), ("ann",), "")
         job = await exports.start(order)
         with trio.fail_after(200):

@@ -58,7 +58,7 @@ async def test_a_transaction_is_taken_in_once(place: VaultPlace) -> None:
     before = len(stored(place))
     answer = await place.writing.transact(asked(place), data)
     assert await place.writing.transact(asked(place), data) == answer
-    first, second = [entry["response"]["location"] for entry in json.loads(answer)["entry"]]
+    first, second = [response["location"] for response in answer]
     found = stored(place)
     assert len(found) == before + 2
     (made,) = [one for one in found if json.loads(one)["id"] == second.partition("/")[2]]

@@ -28,7 +28,7 @@ def person(name: str, number: str, born: str = "1980-02-03") -> dict[str, Any]:
 
 
 @asynccontextmanager
-async def lakeside(city: Place, **remote: Any) -> AsyncIterator[Place]:
+async def lakeside(city: Place, roles: dict[str, Any] | None = None, **remote: Any) -> AsyncIterator[Place]:
     """Run Lakeside on City's chain. `remote` changes how it is set to read from City."""
     home, chain, nodes = city.homes[1], city.chain, city.running.ledger.nodes
     folder, behind = city.folder.parent / "lakeside", HospitalServer()
@@ -50,6 +50,7 @@ async def lakeside(city: Place, **remote: Any) -> AsyncIterator[Place]:
             "overlay": {"upstream": upstream},
             "tokens": {"issuer": city.issuer.url, "audience": AUDIENCE},
             "ledger": {"nodes": [unused], "office": unused},
+            "roles": roles or {},
             "limits": {"request_s": 120, "decision_s": 50, "upstream_s": 100},
         }
         other = RemoteGateway("city", city.home.card.organisation, city.url, "", "City", True, (NATIONAL,))

@@ -3,7 +3,7 @@
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -18,23 +18,26 @@ from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.issuer import Issuer
 from p2pledger.gateway.api.export import ExportHandler
 from p2pledger.gateway.api.middleware import Middleware
-from p2pledger.gateway.api.pix import PixHandler
-from p2pledger.gateway.api.responses.bundles import Cursors, Writer
+from p2pledger.gateway.api.patient_operations import PatientOperations
 from p2pledger.gateway.api.routes import Fhir
-from p2pledger.gateway.api.summary import SummaryHandler
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.journal.store import Journal
 from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.labels.handles import CompartmentHandles
+from p2pledger.gateway.operations.consents import ConsentHandler
+from p2pledger.gateway.operations.cursors import Cursors
+from p2pledger.gateway.operations.emergency_summary import EmergencySummaries
 from p2pledger.gateway.operations.export_files import ExportFolder
 from p2pledger.gateway.operations.export_jobs import Exports
+from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.gateway.r4 import VAULT
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReading
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
+from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.vault import ChainRules, VaultWriting
 from p2pledger.http.auth.settings import TokensSection
 from p2pledger.http.auth.tokens import Provider
@@ -116,24 +119,18 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
             [VaultCustodian(office, "Berg", SYSTEM)], directory, VaultSessions(chain.chain, ledgers, decisions)
         )
         changes = VaultWriting(directory, reading, ChainRules(ledger))
-        writer, details = Writer(base, None), DetailQueue(folder / "journal", keys.details_key(), office)
-        exports = Exports(ExportFolder(folder / "exports", now_s), reading, writer, nursery, now_s)
+        urls, details = BaseUrls(base, None), DetailQueue(folder / "journal", keys.details_key(), office)
+        exports = Exports(ExportFolder(folder / "exports", now_s), reading, nursery, now_s)
+        reads = Reads(VAULT, directory, reading, urls, Cursors(keys.cursor_key()), changes)
+        operations = PatientOperations(reads, EmergencySummaries(directory, decisions), "Berg")
         fhir = Fhir(
-            base=base,
-            interface=VAULT,
+            reads=reads,
             provider=Provider(TokensSection(issuer=issuer.url, audience=_AUDIENCE), fetch, now_s),
-            directory=directory,
-            records=reading,
-            changes=changes,
-            writer=writer,
-            cursors=Cursors(keys.cursor_key()),
+            consents=ConsentHandler(directory),
             started="2026-01-01T00:00:00Z",
             now_s=now_s,
             details=details,
-            beside=[PixHandler(directory, reading, writer), ExportHandler(exports, VAULT, writer)],
-        )
-        fhir = replace(
-            fhir, beside=[*fhir.beside, SummaryHandler(directory, decisions, fhir=fhir, organisation="Berg")]
+            beside=[operations, ExportHandler(exports, VAULT, urls)],
         )
         await served(nursery, fhir.app("/r4", Middleware(LimitsSection(request_s=120), CollectorRegistry())), port)
         yield VaultPlace(house, office, changes, issuer, http, base, details)

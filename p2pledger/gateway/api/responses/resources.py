@@ -1,5 +1,6 @@
-"""Write the response to a read: version headers, conditional reads, and the raw content of a Binary."""
+"""Write one released record or document: version headers, conditional reads, and the raw content of a Binary."""
 
+import json
 import re
 from base64 import b64decode
 from contextlib import suppress
@@ -8,12 +9,15 @@ from email.utils import format_datetime, parsedate_to_datetime
 
 from starlette.requests import Request
 
-from p2pledger.gateway.api.middleware import HttpReply
-from p2pledger.gateway.api.responses.bundles import Writer
-from p2pledger.gateway.disclosure.query import Visible
-from p2pledger.gateway.errors import LATER, NO_FORMAT, NO_UPSTREAM
+from p2pledger.gateway.api.responses.reply import HttpReply, headers_of
+from p2pledger.gateway.disclosure.gate import Released
+from p2pledger.gateway.errors import NO_FORMAT, NO_UPSTREAM
 from p2pledger.gateway.search.definitions import values_at
-from p2pledger.http.errors import RequestError
+from p2pledger.gateway.search.paging import Parameters
+from p2pledger.gateway.search.references import name_of
+from p2pledger.gateway.search.subsets import subset
+from p2pledger.gateway.urls import BaseUrls
+from p2pledger.http.errors import FHIR_JSON, RequestError
 
 _VERSION = re.compile(r"[A-Za-z0-9.-]{1,64}")
 _MEDIA_TYPE = re.compile(r"[\w.+-]+/[\w.+-]+(?:;[ -~]*)?", re.ASCII)
@@ -21,9 +25,34 @@ _NO_SCRIPTS = {"Content-Security-Policy": "sandbox; default-src 'none'"}
 """An HTML or SVG attachment must not run scripts with the gateway's origin."""
 
 
-def resource_reply(request: Request, shown: Visible, body: bytes) -> HttpReply:
-    """Return a resource that the reader may see, or 304 if the reader already has this version."""
-    resource, headers = shown.items[0].resource, dict(LATER if shown.is_journalled else {})
+def resource_reply(request: Request, urls: BaseUrls, released: Released, elements: Parameters = ()) -> HttpReply:
+    """Return a record, with only the elements that were asked for, or 304 if the reader already has this version."""
+    return _unless_known(request, released, urls.rewritten(subset(released.matches[0].item, elements).data))
+
+
+def own_resource_reply(urls: BaseUrls, released: Released, status: int = 200) -> HttpReply:
+    """Return a Consent or a Subscription, which has no versions."""
+    item = released.matches[0].item
+    headers = {"Location": urls.url(name_of(item).split("/"))} if status != 200 else {}
+    return HttpReply(urls.rewritten(item.data), headers, status=status)
+
+
+def document_reply(released: Released, media_type: str = FHIR_JSON) -> HttpReply:
+    """Return content that is not a stored record."""
+    return HttpReply(released.document, headers_of(released), media_type)
+
+
+def emergency_summary_reply(released: Released) -> HttpReply:
+    """Return an emergency summary as the patient wrote it: usually a FHIR document, and otherwise text."""
+    try:
+        is_fhir = "resourceType" in json.loads(released.document)
+    except (ValueError, TypeError, RecursionError):
+        is_fhir = False
+    return document_reply(released, FHIR_JSON if is_fhir else "text/plain; charset=utf-8")
+
+
+def _unless_known(request: Request, released: Released, body: bytes) -> HttpReply:
+    resource, headers = released.matches[0].item.resource, headers_of(released)
     version = next(values_at(resource, ["meta", "versionId"]), None)
     updated = _time(next(values_at(resource, ["meta", "lastUpdated"]), ""))
     if isinstance(version, str) and _VERSION.fullmatch(version):
@@ -39,18 +68,19 @@ def resource_reply(request: Request, shown: Visible, body: bytes) -> HttpReply:
     return HttpReply(b"", headers, status=304) if is_known else HttpReply(body, headers)
 
 
-def binary_reply(request: Request, shown: Visible, writer: Writer) -> HttpReply:
+def binary_reply(request: Request, urls: BaseUrls, released: Released) -> HttpReply:
     """Return a Binary as a resource if the request names a FHIR format, and otherwise as its own content."""
-    binary, accepted, named = shown.items[0], request.headers.get("accept", ""), request.query_params.get("_format")
+    binary = released.matches[0].item
+    accepted, named = request.headers.get("accept", ""), request.query_params.get("_format")
     if "json" in (named or "") or (named is None and "fhir+json" in accepted):
-        return resource_reply(request, shown, writer.resource(binary))
+        return resource_reply(request, urls, released)
     if named is not None or "fhir+xml" in accepted:
         raise RequestError(NO_FORMAT)
     try:
         content = b64decode(binary.resource["data"])
     except (KeyError, TypeError, ValueError) as error:
         raise RequestError(NO_UPSTREAM) from error
-    stated, reply = str(binary.resource.get("contentType")), resource_reply(request, shown, content)
+    stated, reply = str(binary.resource.get("contentType")), _unless_known(request, released, content)
     media_type = stated if _MEDIA_TYPE.fullmatch(stated) else "application/octet-stream"
     return HttpReply(reply.body, {**reply.headers, **_NO_SCRIPTS, "Content-Type": media_type}, status=reply.status)
 

@@ -10,10 +10,10 @@ from p2pledger.chain.transaction import Transaction
 from p2pledger.client.access_marks import shown_in_outage_ms
 from p2pledger.client.ledger import LedgerClient, Outcome
 from p2pledger.custodian.client import CustodianClient
+from p2pledger.gateway.disclosure.access_log import proven_log
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.journal.late_reports import LateReports, signed_ms
 from p2pledger.gateway.disclosure.journal.store import Journal
-from p2pledger.gateway.sources.access_log import proven_log
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.registry import decode_operations
 from p2pledger.http.errors import RequestError

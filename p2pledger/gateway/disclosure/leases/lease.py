@@ -17,7 +17,8 @@ from p2pledger.records.chart_index import IndexEntry
 
 JUDGE_EVERY_S = 60.0
 """The node reports only what blocks change. A credential can also run out, and the patient index is off the chain."""
-_NO_VERDICT = (Code.E_STALE, Code.E_NOT_FOUND, Code.E_INTERNAL)
+NO_VERDICT = (Code.E_STALE, Code.E_NOT_FOUND, Code.E_INTERNAL)
+"""The codes with which a node says that it cannot judge an access."""
 
 
 @dataclass(slots=True, eq=False)
@@ -99,6 +100,6 @@ class Lease:
             code = Code.E_STALE
         if code is not Code.OK:
             has_run_out = code is Code.E_EXPIRED and self.ledger.time.now_ms() >= self.request.not_after_ms
-            self.is_over, self.is_denied = True, code not in _NO_VERDICT and not has_run_out
+            self.is_over, self.is_denied = True, code not in NO_VERDICT and not has_run_out
         elif version == self.version:
             self.confirmed_s = self._judged_s = asked_s

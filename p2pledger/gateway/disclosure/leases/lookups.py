@@ -10,16 +10,16 @@ from functools import partial
 from math import inf
 
 import trio
+from cachetools import TTLCache
 from msgspec import structs
 
 from p2pledger.gateway.disclosure.leases.lease import Lease, Lookups
 from p2pledger.gateway.disclosure.leases.open_leases import Leases, Visit
-from p2pledger.gateway.disclosure.recent import Recent
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.single_flight import SingleFlight
 from p2pledger.health.consent.blocks import is_block
 
-_OPENING_MS, _OPENINGS_MAX = 5_000, 1_024
+_OPENING_S, _OPENINGS_MAX = 5, 1_024
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +28,9 @@ class LeaseLookups:
 
     leases: Leases
     _flights: SingleFlight = field(default_factory=SingleFlight)
-    _before_lease: Recent[object, Lookups] = field(default_factory=lambda: Recent(_OPENING_MS, _OPENINGS_MAX))
+    _before_lease: TTLCache[object, Lookups] = field(
+        default_factory=lambda: TTLCache(_OPENINGS_MAX, _OPENING_S, trio.current_time)
+    )
     """The merges that a visit's first request has looked up, for the lease that it is about to open."""
 
     async def chart(self, visit: Visit, pid: bytes) -> Chart:
@@ -55,7 +57,7 @@ class LeaseLookups:
     async def _follow_first_links(self, visit: Visit) -> tuple[str, ...]:
         found = Lookups(merged_until_s=trio.current_time() + self.leases.settings.trust_s)
         found.merged = await self.leases.directory.merged(visit.patient, found.enrolments)
-        self._before_lease.put(visit.key, found, int(1000 * trio.current_time()))
+        self._before_lease[visit.key] = found
         return found.merged
 
     def _take_over(self, visit: Visit, lease: Lease) -> None:
@@ -63,8 +65,7 @@ class LeaseLookups:
 
         The consents are fetched again all the same, because the node reports only changes since the lease's own block.
         """
-        found, kept = self._before_lease.get(visit.key, int(1000 * trio.current_time())), lease.lookups
-        self._before_lease.drop(visit.key)
+        found, kept = self._before_lease.pop(visit.key, None), lease.lookups
         if found is not None and not found.merged and lease.version == 0 and not kept.enrolments and kept.chart is None:
             kept.merged_until_s, kept.enrolments = found.merged_until_s, found.enrolments
 

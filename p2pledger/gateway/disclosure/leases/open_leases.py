@@ -21,7 +21,7 @@ from p2pledger.gateway.disclosure.leases.lease import Lease
 from p2pledger.gateway.disclosure.leases.plan import may_lease, plan_leases, signed_lease
 from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.disclosure.timing import DecisionTiming
-from p2pledger.gateway.disclosure.trail import NOT_RECORDED, Trail
+from p2pledger.gateway.disclosure.trail import NOT_RECORDED
 from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Chart, Request
@@ -41,7 +41,6 @@ class Visit:
     requester: Requester
     patient: str
     """The patient's id on the upstream server."""
-    trail: Trail
 
     @property
     def key(self) -> _Key:
@@ -133,9 +132,8 @@ class Leases:
                 return None
             used += opened
             left = [place for place in left if not any(one.covers(index.entries[place]) for one in opened)]
-        visit.trail.leases.update(used)
         places = frozenset(range(len(index.entries))).difference(left)
-        return AccessOutcome(places, access_ids=tuple(one.request.access_id for one in used))
+        return AccessOutcome(places, access_ids=tuple(one.request.access_id for one in used), leases=tuple(used))
 
     async def _existing(self, visit: Visit, chart: Chart, index: ChartIndex) -> tuple[list[Lease], list[int]]:
         """Return the confirmed leases that cover some of the records, and the places of the other records."""

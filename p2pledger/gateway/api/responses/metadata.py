@@ -1,11 +1,15 @@
-"""Tell SMART applications where to get tokens and how they can be launched (SMART App Launch).
+"""Write the responses that describe the gateway: its CapabilityStatement, and how SMART applications get tokens.
 
 The identity provider does the launching, so the gateway promises only what the provider's discovery document or the
 settings say.
 """
 
+import json
 from collections.abc import Mapping, Sequence
 from typing import Any
+
+from p2pledger.gateway.api.responses.reply import HttpReply
+from p2pledger.gateway.r4 import Interface
 
 _TAKEN_OVER = (
     "issuer",
@@ -56,3 +60,15 @@ def security(described: Mapping[str, Any], has_cors: bool = False) -> dict[str, 
     found = [{"url": url, "valueUri": described[name]} for url, name in named.items() if name in described]
     extension = {"extension": [{"url": _OAUTH_URIS, "extension": found}]} if found else {}
     return {**extension, "cors": has_cors, "service": [{"coding": [{"system": _SERVICES, "code": "SMART-on-FHIR"}]}]}
+
+
+def capability_reply(
+    interface: Interface, base: str, started: str, described: Mapping[str, Any], *, has_cors: bool
+) -> HttpReply:
+    """Return the CapabilityStatement. `described` is the provider's discovery document, and may be empty."""
+    return HttpReply(interface.capability_statement(base, started, security(described, has_cors)))
+
+
+def smart_configuration_reply(described: Mapping[str, Any], declared: Sequence[str]) -> HttpReply:
+    """Return the SMART configuration, given the provider's discovery document and the capabilities in the settings."""
+    return HttpReply(json.dumps(configuration(described, declared)).encode(), media_type="application/json")

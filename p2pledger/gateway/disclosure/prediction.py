@@ -1,16 +1,13 @@
-"""Filters each page of a patient's chart to what a reader may see, and builds the access requests for it.
+"""Label a patient's upstream records, and predict which of them the chain will let a reader see.
 
-The chain is asked about the records that may be shown. If there are none, it is asked about an ordinary record that any
-chart might have, so neither the answer nor the log reveals that hidden records exist.
+The chain is then asked about the records that would be shown. If there are none, it is asked about an ordinary record
+that any chart might have, so neither the answer nor the log reveals that hidden records exist.
 """
 
-import json
-from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.disclosure.coalescing import Asked
-from p2pledger.gateway.disclosure.query import Slice, name_of
 from p2pledger.gateway.labels.handles import has_readable_date, is_plain
 from p2pledger.gateway.labels.lookup import UNRESOLVED, LabelLookup
 from p2pledger.gateway.people.member_directory import MemberDirectory
@@ -19,46 +16,34 @@ from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.records.chart_index import ChartIndex
 
-_ISSUE = {
-    "severity": "warning",
-    "code": "incomplete",
-    "details": {"text": "Records may be missing, because a lookup needed to check them against consent has failed."},
-}
-_OUTCOME = {"resourceType": "OperationOutcome", "id": "labels-unresolved", "issue": [_ISSUE]}
-_WITHHELD = ExtractedResource(0, json.dumps(_OUTCOME).encode(), _OUTCOME)
+_Labels = Sequence[str]
+LOOKUP_FAILED = "Records may be missing, because a lookup needed to check them against consent has failed."
 
 
-@dataclass(frozen=True, slots=True)
-class ChartSelection:
-    """Before the chain has decided."""
+@dataclass(frozen=True, slots=True, eq=False)
+class Prediction:
+    """The records of one chart that the chain should allow. Nothing may be shown on this basis alone."""
 
-    rules: Chart
+    chart: "PatientChart"
     requester: Requester
     index: ChartIndex
-    """The records to ask the chain about."""
+    """An entry for each of the records, or for the ordinary record if there are none."""
     items: Sequence[ExtractedResource] = ()
-    """The same records, unless the index has only the ordinary one."""
-    page: frozenset[int] = frozenset()
-    """Those of them that the answer should have."""
-    total: int = 0
-    """How many should be allowed on all pages."""
-    remarks: tuple[ExtractedResource, ...] = ()
-    """A warning, if a record is withheld that might have been shown had a lookup of labels not failed."""
-    order: tuple[str, ...] = ()
-    """The names of those records."""
+    labels: Sequence[_Labels] = ()
+    hidden: Sequence[tuple[ExtractedResource, _Labels]] = ()
+    """The other records, with the labels that are known of them."""
+    warnings: tuple[str, ...] = ()
+    """A warning, if a record is hidden that might have been shown had a lookup of labels not failed."""
 
-    @property
-    def asked(self) -> Asked:
-        """Newly signed requests for the records."""
-        return Asked(self.index, self.rules.plan(self.requester, self.index))
-
-    def shown(self, decided: Collection[int]) -> list[ExtractedResource]:
-        """What may leave, by the numbers that the chain has allowed."""
-        return [self.items[number] for number in sorted(decided) if number in self.page]
-
-    def left(self, shown: int) -> int:
-        """How many there are on all pages, after the chain has let so many of this one leave."""
-        return self.total - (len(self.page) - shown)
+    async def index_for(self, places: Sequence[int]) -> ChartIndex:
+        """Return the index with which the chain is asked about the records at these places, or else about none."""
+        if not places:
+            return self.chart.ordinary
+        chart, index = self.chart, self.index.at(places)
+        if chart.is_plain and any(entry.labels for entry in index.entries):  # The entries may have placeholders.
+            items, labels = [self.items[place] for place in places], [self.labels[place] for place in places]
+            return await chart.directory.handles.plain_index(chart.pid, items, chart.rules.consents, labels)
+        return index
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,36 +78,30 @@ class PatientChart:
         """Like `is_open_to`, but False if policies refuse everything that the consents allow."""
         return self.is_open_to(requester) and not await self.rules.is_closed_by_policies(requester, self.ordinary)
 
-    def nothing(self, requester: Requester) -> ChartSelection:
-        """For an answer without records."""
-        return ChartSelection(self.rules, requester, self.ordinary)
+    def nothing(self, requester: Requester) -> Prediction:
+        """Return the prediction for an answer without records."""
+        return Prediction(self, requester, self.ordinary)
 
-    async def select(self, requester: Requester, lookup: LabelLookup, part: Slice) -> ChartSelection:
-        """Return a page of the lookup's records that the reader should be allowed to see."""
+    async def predict(self, requester: Requester, lookup: LabelLookup) -> Prediction:
+        """Complete the labels of a lookup's records, and return those that the chain should allow, in their order."""
         places = await self._candidates(requester, lookup)
         items, labels = [lookup.items[place] for place in places], await lookup.complete(places)
         index = await self._index(items, deciding_consents(self.rules, requester), labels)
         rules = await self.rules.judged(requester, index)
-        predicted = rules.predict(requester, index)
-        withheld = [
-            places[number] for number, own in enumerate(labels) if UNRESOLVED in own and number not in predicted
-        ]
+        allowed = rules.predict(requester, index)
+        unresolved = [places[at] for at, own in enumerate(labels) if UNRESOLVED in own and at not in allowed]
         # A warning about a record that is hidden whatever it inherits, for example by its class, would reveal it.
-        is_incomplete = lookup.has_failed and bool(await self._allowed_by_own_labels(requester, lookup, withheld))
-        remarks, allowed = (_WITHHELD,) if is_incomplete else (), sorted(predicted)
+        is_incomplete = lookup.has_failed and bool(await self._allowed_by_own_labels(requester, lookup, unresolved))
+        warnings, hidden = (LOOKUP_FAILED,) if is_incomplete else (), list[tuple[ExtractedResource, _Labels]]()
+        if len(allowed) < len(lookup.items):
+            known = dict(enumerate(lookup.own)) | dict(zip(places, labels, strict=True))
+            hidden = [(lookup.items[place], known[place]) for place in known.keys() - {places[at] for at in allowed}]
         if not allowed:
-            return ChartSelection(
-                await rules.judged(requester, self.ordinary), requester, self.ordinary, remarks=remarks
-            )
-        page = part.of(allowed, lambda place: name_of(items[place]))
-        asked = page if 0 < len(page) < len(allowed) else allowed  # A bare total is logged as an access to all.
-        shown, index = [items[place] for place in asked], index.at(asked)
-        if self.is_plain and any(entry.labels for entry in index.entries):
-            own = [labels[place] for place in asked]
-            index = await self.directory.handles.plain_index(self.pid, shown, self.rules.consents, own)
-        order = tuple(name_of(items[place]) for place in allowed)
-        on_page = frozenset(range(len(page)))
-        return ChartSelection(rules, requester, index, shown, on_page, len(allowed), remarks, order)
+            chart = replace(self, rules=await rules.judged(requester, self.ordinary))
+            return Prediction(chart, requester, self.ordinary, hidden=hidden, warnings=warnings)
+        kept = sorted(allowed)
+        items, labels = [items[at] for at in kept], [labels[at] for at in kept]
+        return Prediction(replace(self, rules=rules), requester, index.at(kept), items, labels, hidden, warnings)
 
     async def _index(
         self, items: Sequence[ExtractedResource], consents: Sequence[Consent], labels: Sequence[Sequence[str]]

@@ -1,0 +1,61 @@
+"""The routes for other members' gateways. They need no token, because the reader signs each request."""
+
+from dataclasses import dataclass
+
+from starlette.requests import Request as HttpRequest
+from starlette.routing import Route
+
+from p2pledger.gateway.api.handlers import Authenticate, body_of
+from p2pledger.gateway.api.middleware import Middleware
+from p2pledger.gateway.api.responses.members import chart_page_reply, message_reply, records_page_reply
+from p2pledger.gateway.api.responses.reply import HttpReply
+from p2pledger.gateway.federation.discovery import PatientFinder
+from p2pledger.gateway.federation.guests import Guests
+from p2pledger.gateway.federation.wire import (
+    CHART_PATH,
+    FIND_PATH,
+    PATH,
+    QUESTION_BYTES_MAX,
+    AskChart,
+    AskRecords,
+    ChartOffer,
+    FindPatient,
+    Q,
+    read_signed,
+)
+from p2pledger.gateway.operations.member_requests import MemberRequests
+from p2pledger.gateway.urls import BaseUrls
+
+
+@dataclass(frozen=True, slots=True)
+class MemberRoutes:
+    """Answers the gateways of the members in `overlay.welcome`."""
+
+    guests: Guests
+    records: MemberRequests
+    patients: PatientFinder
+    urls: BaseUrls
+
+    def routes(self, path: str, middleware: Middleware, authenticate: Authenticate) -> list[Route]:
+        """Return the routes below a path."""
+        handlers = {CHART_PATH: self._chart, PATH: self._chart_for_old_release, FIND_PATH: self._find}
+        return [Route(path + at, middleware.wrap(handler, at), methods=["POST"]) for at, handler in handlers.items()]
+
+    async def _chart(self, request: HttpRequest) -> HttpReply:
+        ask = await self._signed(AskChart, request)
+        found = await self.records.answer(ask, await self.guests.requester(ask.search))
+        return message_reply(found) if isinstance(found, ChartOffer) else chart_page_reply(self.urls, found)
+
+    async def _chart_for_old_release(self, request: HttpRequest) -> HttpReply:
+        search = await self._signed(AskRecords, request)
+        found = await self.records.answer(AskChart(search), await self.guests.requester(search))
+        return message_reply(found.offer) if isinstance(found, ChartOffer) else records_page_reply(self.urls, found)
+
+    async def _find(self, request: HttpRequest) -> HttpReply:
+        question = await self._signed(FindPatient, request)
+        return message_reply(await self.patients.find(question, await self.guests.requester(question)))
+
+    async def _signed(self, kind: type[Q], request: HttpRequest) -> Q:
+        return read_signed(
+            kind, await body_of(request, QUESTION_BYTES_MAX), self.guests.directory.ledger.founding.chain
+        )

@@ -1,0 +1,62 @@
+"""The routes of two operations on patients: `$summary`, and IHE's PIXm query (ITI-83) for their other identifiers."""
+
+from dataclasses import dataclass
+from functools import partial
+
+from starlette.requests import Request
+from starlette.routing import Route
+
+from p2pledger.gateway.api.handlers import Authenticate
+from p2pledger.gateway.api.middleware import Middleware
+from p2pledger.gateway.api.responses.ips import BUNDLE_PROFILE, COMPOSITION_PROFILE, summary_reply
+from p2pledger.gateway.api.responses.reply import HttpReply
+from p2pledger.gateway.api.responses.resources import document_reply, emergency_summary_reply
+from p2pledger.gateway.operations.emergency_summary import EmergencySummaries
+from p2pledger.gateway.operations.reads import Reads
+from p2pledger.gateway.requests import name_in, unsupported
+from p2pledger.http.errors import Fault, RequestError
+
+_NO_SOURCE = Fault(400, "invalid", "Name one sourceIdentifier=SYSTEM|VALUE.")
+
+
+@dataclass(frozen=True, slots=True)
+class PatientOperations:
+    """The operations that only a member's own gateway has."""
+
+    reads: Reads
+    emergency: EmergencySummaries
+    organisation: str
+    """The name of our organisation, which is the author of summaries."""
+
+    def routes(self, path: str, middleware: Middleware, authenticate: Authenticate) -> list[Route]:
+        """Return the routes below a path."""
+        handlers = {"/Patient/{id}/$summary": self._summary, "/Patient/$ihe-pix": self._pix}
+        return [
+            Route(path + where, middleware.wrap(partial(handler, authenticate), where), methods=["GET"])
+            for where, handler in handlers.items()
+        ]
+
+    async def _summary(self, authenticate: Authenticate, request: Request) -> HttpReply:
+        """Return an International Patient Summary. Breaking the glass opens the patient's own summary, if any."""
+        query, patient = await authenticate(request, "Patient", "r"), name_in(request.path_params["id"])
+        if not _asks_for_ips(request) and query.named_purpose == "BTG" and not query.caller.is_patient:
+            deposited = await self.emergency.open(query, patient)
+            if deposited is not None:
+                return emergency_summary_reply(deposited)
+        return summary_reply(self.reads.urls, await self.reads.summary(query, patient, self.organisation))
+
+    async def _pix(self, authenticate: Authenticate, request: Request) -> HttpReply:
+        query, given = await authenticate(request, "Patient", "s"), request.query_params
+        sources = given.getlist("sourceIdentifier")
+        if len(sources) != 1 or "|" not in sources[0]:
+            raise RequestError(_NO_SOURCE)
+        return document_reply(await self.reads.identifiers(query, sources[0], given.getlist("targetSystem")))
+
+
+def _asks_for_ips(request: Request) -> bool:
+    """Return whether the request names the IPS profile. Raises RequestError for any other profile or parameter."""
+    for name, value in request.query_params.multi_items():
+        is_ips = name == "profile" and value.partition("|")[0] in (COMPOSITION_PROFILE, BUNDLE_PROFILE)
+        if not is_ips and name not in ("_format", "_pretty"):
+            raise unsupported(name)
+    return "profile" in request.query_params

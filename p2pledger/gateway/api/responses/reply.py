@@ -1,0 +1,34 @@
+"""The response that a route returns, and the responses that have no content."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from p2pledger.gateway.disclosure.gate import Released
+from p2pledger.http.errors import FHIR_JSON, Fault
+
+_LATER = {"Warning": '199 - "The ledger cannot decide just now; this access is logged later"'}
+
+
+@dataclass(frozen=True, slots=True)
+class HttpReply:
+    """A response. Only the modules of this package build one."""
+
+    body: bytes
+    headers: Mapping[str, str] = field(default_factory=dict)
+    media_type: str = FHIR_JSON
+    status: int = 200
+
+
+def empty(status: int, headers: Mapping[str, str] | None = None) -> HttpReply:
+    """Return a response without a body."""
+    return HttpReply(b"", headers or {}, status=status)
+
+
+def refusal_reply(fault: Fault) -> HttpReply:
+    """Return an error as an OperationOutcome."""
+    return HttpReply(fault.body, fault.headers, status=fault.status)
+
+
+def headers_of(released: Released) -> dict[str, str]:
+    """Return the headers that every response with these records has."""
+    return dict(_LATER) if released.is_journalled else {}

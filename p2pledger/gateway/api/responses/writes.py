@@ -1,0 +1,79 @@
+"""Write the responses to writes. They hold a released record, the client's own body, or no record at all."""
+
+import json
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+import msgspec
+
+from p2pledger.gateway.api.responses.reply import HttpReply
+from p2pledger.gateway.disclosure.gate import Released
+from p2pledger.gateway.urls import BaseUrls
+from p2pledger.gateway.writes.stored import Stored
+from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.primitives.json_text import read_members
+
+_STORED = "The record is stored."
+_WAITS = "This takes effect once the patient signs it. Only an unsigned proposal is deleted at once."
+
+
+@dataclass(frozen=True, slots=True)
+class WriteReply:
+    """The response to a create or an update, apart from its body."""
+
+    urls: BaseUrls
+    resource_type: str
+    stored: Stored
+    is_create: bool
+
+    def minimal(self) -> HttpReply:
+        """Return it without a body."""
+        return self._with(b"")
+
+    def outcome(self) -> HttpReply:
+        """Return it with an OperationOutcome."""
+        return self._with(_information(_STORED))
+
+    def echo(self, sent: bytes) -> HttpReply:
+        """Return it with the resource that the client has sent."""
+        return self._with(_as_sent(sent, self.stored))
+
+    def representation(self, released: Released) -> HttpReply:
+        """Return it with the record as it was read back."""
+        return self._with(self.urls.rewritten(released.matches[0].item.data))
+
+    def _with(self, body: bytes) -> HttpReply:
+        stored, has_location = self.stored, self.is_create or self.stored.is_created_by_put
+        headers = {} if stored.tag is None else {"ETag": stored.tag}
+        if has_location and stored.identifier is not None:
+            headers["Location"] = self.urls.url((self.resource_type, stored.identifier))
+        return HttpReply(body, headers, status=201 if has_location and stored.is_new else 200)
+
+
+def transaction_reply(responses: Sequence[Mapping[str, str]]) -> HttpReply:
+    """Return a transaction-response with each entry's status, location and version."""
+    entries = [{"response": one} for one in responses]
+    return HttpReply(json.dumps({"resourceType": "Bundle", "type": "transaction-response", "entry": entries}).encode())
+
+
+def waiting_reply() -> HttpReply:
+    """Say that a change waits for the patient's signature."""
+    return HttpReply(_information(_WAITS), status=202)
+
+
+def _information(text: str) -> bytes:
+    issue = {"severity": "information", "code": "informational", "details": {"text": text}}
+    return json.dumps({"resourceType": "OperationOutcome", "issue": [issue]}).encode()
+
+
+def _as_sent(data: bytes, stored: Stored) -> bytes:
+    """Return the resource that a client has written, with its new id and version."""
+    with suppress(P2PLedgerError):
+        resource = read_members(dict[str, msgspec.Raw], data, "a resource")
+        sent = read_members(dict[str, msgspec.Raw], resource.pop("meta", b"{}"), "an object")
+        meta: dict[str, object] = {name: sent[name] for name in sent if name not in ("versionId", "lastUpdated")}
+        if stored.tag is not None:
+            meta["versionId"] = stored.tag.removeprefix("W/").strip('"')
+        return msgspec.json.encode({**resource, "id": stored.identifier, **({"meta": meta} if meta else {})})
+    return b""

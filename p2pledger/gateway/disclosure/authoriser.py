@@ -1,0 +1,202 @@
+"""Decide about upstream records: predict what the consents allow, and then get a grant from the chain or a lease.
+
+A hidden record looks like one that does not exist. The answer is the same, and the gateway makes the same requests to
+the custodian service and waits as long, except where a decision needs further records from the upstream server.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import NoReturn
+
+import trio
+
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.disclosure.break_glass import refusal, requester_for
+from p2pledger.gateway.disclosure.coalescing import Asked, SharedAccesses
+from p2pledger.gateway.disclosure.decisions import AccessOutcome, Decisions
+from p2pledger.gateway.disclosure.grants import Basis, Grant
+from p2pledger.gateway.disclosure.leases.lookups import LeaseLookups
+from p2pledger.gateway.disclosure.leases.open_leases import Visit
+from p2pledger.gateway.disclosure.prediction import PatientChart, Prediction, decidable, deciding_consents
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.timing import DecisionTiming
+from p2pledger.gateway.errors import NOT_FOUND
+from p2pledger.gateway.labels.handles import is_plain
+from p2pledger.gateway.labels.lookup import Labeller, LabelLookup
+from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.precheck.chart import Chart
+from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.gateway.requests import NOBODY
+from p2pledger.http.errors import RequestError
+from p2pledger.records.chart_index import ChartIndex
+
+ACCESS_MS = 60_000
+"""An access lasts only as long as its answer needs."""
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """What the chain has decided about some records of one chart."""
+
+    grant: Grant
+    places: frozenset[int]
+    """The records that it has allowed, by their places in the prediction."""
+    is_refusal: bool
+    """Whether it has denied everything, against the prediction, as it does for a suspended reader."""
+
+
+@dataclass(frozen=True, slots=True)
+class Authoriser:
+    """Authorises the reads of one gateway's own staff. All methods raise RequestError."""
+
+    directory: MemberDirectory
+    decisions: Decisions
+    labeller: Labeller
+    accesses: SharedAccesses
+    pace: DecisionTiming = field(default_factory=DecisionTiming)
+    leased: LeaseLookups | None = None
+
+    async def requester(self, query: RecordQuery) -> Requester | None:
+        """Return who asks the chain, or None for a patient. Refuse a caller without a usable purpose.
+
+        Call this before looking for a record, because a later refusal would reveal that the record exists.
+        """
+        if query.caller.is_patient:
+            return None
+        return requester_for(query, await self.directory.member(query.caller), self.directory, ACCESS_MS)
+
+    async def refuse_chart(self, query: RecordQuery) -> NoReturn:
+        """Refuse a search, with the same answer for an unknown patient as for one who has not consented."""
+        raise refusal(query, None if query.caller.is_patient else await self.directory.member(query.caller))
+
+    # Predicting
+
+    async def merged(self, query: RecordQuery, requester: Requester | None, patient: str) -> tuple[str, ...]:
+        """Follow a patient's links, which bring a duplicate's objections, and return the patient's other ids."""
+        if not query.is_about(patient):
+            return ()
+        visit = self._visit(query, requester, patient)
+        return await (self.leased.merged(visit) if visit and self.leased else self.directory.merged(patient))
+
+    async def chart(self, query: RecordQuery, requester: Requester, patient: str, kind: str) -> PatientChart | None:
+        """Return what decides about a patient's records of a type, or None if the token or the index lacks her."""
+        pid = await self.directory.pid(patient)
+        if pid is None or not query.is_about(patient):
+            return None
+        visit = self._visit(query, requester, patient)
+        if visit is None or self.leased is None:
+            return await PatientChart.of(self.directory, pid, kind)
+        rules = await self.leased.leases.admitted(visit, pid, await self.leased.chart(visit, pid))
+        return await PatientChart.for_lease(self.directory, pid, kind, rules)
+
+    async def predict(
+        self, chart: PatientChart, requester: Requester, patient: str, items: Sequence[ExtractedResource]
+    ) -> Prediction:
+        """Return those of a patient's records that the chain should allow."""
+        return await chart.predict(requester, await self.labeller.begin(patient, items, requester.purpose))
+
+    async def predict_by_id(
+        self, query: RecordQuery, requester: Requester, patient: str, items: Sequence[ExtractedResource]
+    ) -> Prediction:
+        """Predict for records that the reader has named. Raise NOT_FOUND unless at least one should be allowed.
+
+        A record that its own labels hide is refused before any lookup, which would take time and so reveal it.
+        """
+        kind, lookup = items[0].resource_type, await self.labeller.begin(patient, items, requester.purpose)
+        pid = await self._screen_by_lease(self._visit(query, requester, patient), lookup)
+        with self.accesses.coming(requester, pid or await self._screen(requester, patient, lookup)):
+            await self.merged(query, requester, patient)
+            chart = await self.chart(query, requester, patient, kind)
+            if chart is None:
+                await self.not_found(requester, kind)
+            prediction = await chart.predict(requester, lookup)
+        if not prediction.items:
+            await self.refuse_hidden(prediction)
+        return prediction
+
+    async def _screen_by_lease(self, visit: Visit | None, lookup: LabelLookup) -> bytes | None:
+        """Return the patient's pid if the consents that a lease last saw allow a record, judged by its own labels.
+
+        Nobody is asked before that is known. A hidden record thus takes the same way as without a lease.
+        """
+        lease = next(iter(self.leased.leases.of(visit)), None) if visit and self.leased else None
+        if visit is None or lease is None:
+            return None
+        pid, rules, handles = lease.request.pid, lease.last_chart, self.directory.handles
+        if not handles.has(pid) or not is_plain(rules.all_consents):
+            return None
+        allowed = rules.predict(visit.requester, handles.draft_index(pid, lookup.items, rules.consents, lookup.own))
+        return None if allowed.isdisjoint(decidable(rules, visit.requester, lookup.items)) else pid
+
+    async def _screen(self, requester: Requester, patient: str, lookup: LabelLookup) -> bytes:
+        """Return the patient's pid if the consents allow a record, judged by its own labels. Raise NOT_FOUND."""
+        pid, rules = await self.directory.chart_of(patient)
+        places = [] if pid is None else decidable(rules, requester, lookup.items)
+        if pid is None or not places:
+            await self.directory.index_nothing(lookup.items[0].resource_type)
+            await self._wait_and_refuse()
+        own = lookup.own
+        items, labels = [lookup.items[place] for place in places], [own[place] for place in places]
+        index = await self.directory.index(pid, items, deciding_consents(rules, requester), labels)
+        rules = await rules.judged(requester, index)
+        if not rules.predict(requester, index):
+            await self._log_and_refuse(rules, requester, index)
+        return pid
+
+    # Refusing a read by id
+
+    async def not_found(self, requester: Requester | None, kind: str) -> NoReturn:
+        """Raise NOT_FOUND, after as many requests to the custodian service as a hidden record would have caused."""
+        if requester is not None:
+            await self.directory.chart_of(NOBODY)
+            await self.directory.index_nothing(kind)
+        await self._wait_and_refuse()
+
+    async def refuse_hidden(self, prediction: Prediction) -> NoReturn:
+        """Raise NOT_FOUND for a prediction's hidden records, and have the denial logged after the answer."""
+        chart, requester = prediction.chart, prediction.requester
+        items, labels = zip(*prediction.hidden, strict=True)
+        index = await self.directory.index(chart.pid, items, deciding_consents(chart.rules, requester), labels)
+        await self._log_and_refuse(await chart.rules.judged(requester, index), requester, index)
+
+    async def _log_and_refuse(self, rules: Chart, requester: Requester, index: ChartIndex) -> NoReturn:
+        await self.decisions.later(requester, [one for one in rules.plan(requester, index) if not one.should_allow])
+        await self._wait_and_refuse()
+
+    async def _wait_and_refuse(self) -> NoReturn:
+        await self.pace.wait()
+        raise RequestError(NOT_FOUND)
+
+    # Granting
+
+    async def decide(self, query: RecordQuery, patient: str, prediction: Prediction, places: Sequence[int]) -> Verdict:
+        """Get the chain's permission for the predicted records at these places, or for a look at an empty result."""
+        requester, chart, index = prediction.requester, prediction.chart, await prediction.index_for(places)
+        outcome = await self._outcome(query, Visit(requester, patient), chart.rules, index)
+        basis = Basis.JOURNAL if outcome.is_journalled else Basis.DECISION
+        return Verdict(
+            Grant(basis, chart.pid, requester.purpose, outcome.access_ids, outcome.leases),
+            frozenset(place for at, place in enumerate(places) if at in outcome.places),
+            is_refusal=not outcome.places and bool(chart.rules.predict(requester, index)),
+        )
+
+    async def _outcome(self, query: RecordQuery, visit: Visit, rules: Chart, index: ChartIndex) -> AccessOutcome:
+        """Cover the records with leases if possible, and otherwise have the chain decide on this answer."""
+        if self.leased is not None and self._may_lease(query):
+            leased = await self.leased.leases.cover(visit, rules, index)
+            if leased is not None:
+                return leased
+        began, asked = trio.current_time(), Asked(index, rules.plan(visit.requester, index))
+        outcome = await self.accesses.on(visit.requester, rules, asked, may_wait=query.may_wait)
+        self.pace.took(trio.current_time() - began)
+        return outcome
+
+    def _visit(self, query: RecordQuery, requester: Requester | None, patient: str) -> Visit | None:
+        """Return what identifies the leases that this request may use, or None if it may use none."""
+        return Visit(requester, patient) if requester is not None and self._may_lease(query) else None
+
+    def _may_lease(self, query: RecordQuery) -> bool:
+        """Return False for writes, exports and emergencies, and wherever leases are switched off."""
+        is_eligible = query.may_lease and query.may_wait and query.named_purpose != "BTG"
+        is_recorded = query.trail.origin is not None
+        return is_eligible and is_recorded and self.leased is not None and self.leased.leases.length_ms > 0

@@ -1,0 +1,103 @@
+"""Open the emergency summary that a patient has left with us, for staff who break the glass.
+
+It can be opened even while the chain cannot decide: the reader signs for it first, and the log gets the entry later.
+"""
+
+from dataclasses import dataclass, field
+
+from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.authoriser import ACCESS_MS
+from p2pledger.gateway.disclosure.break_glass import refusal, requester_for
+from p2pledger.gateway.disclosure.decisions import Decisions
+from p2pledger.gateway.disclosure.gate import Released
+from p2pledger.gateway.disclosure.grants import Basis, Grant
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.timing import DecisionTiming
+from p2pledger.gateway.disclosure.trail import LogEntry
+from p2pledger.gateway.errors import DENIED, NO_LEDGER, NOT_FOUND
+from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.health.access.emergency import sign_opening
+from p2pledger.http.errors import RequestError
+from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
+from p2pledger.vault.custodian_wire import PreparedReply
+
+_TRIES = 3
+"""If two readers open summaries at the same time, one of them must sign again."""
+
+
+@dataclass(frozen=True, slots=True)
+class EmergencySummaries:
+    """The emergency summaries of one organisation's patients."""
+
+    directory: MemberDirectory
+    decisions: Decisions
+    pace: DecisionTiming = field(default_factory=DecisionTiming)
+
+    async def open(self, query: RecordQuery, patient: str) -> Released | None:
+        """Return the patient's emergency summary, or None if there is none. Raises RequestError."""
+        member = await self.directory.member(query.caller)
+        if not member.reader.may_break_glass:
+            raise refusal(query, member)
+        requester = requester_for(query, member, self.directory, ACCESS_MS)
+        pid = await self.directory.pid(patient) if query.is_about(patient) else None
+        if pid is None:
+            await self.pace.wait()
+            raise RequestError(NOT_FOUND)
+        try:
+            prepared = await self._prepared(query, requester, pid)
+        except RequestError as failure:
+            if failure.fault is not NOT_FOUND:
+                raise
+            return None
+        allowed = None
+        try:
+            allowed = await self._allowed(requester, pid)
+        except (Unavailable, PeerFault):
+            pass
+        except RequestError as failure:
+            if failure.fault is not NO_LEDGER:
+                raise
+        grant, content = allowed or (
+            Grant(Basis.JOURNAL, pid, requester.purpose),
+            await self._opened(query, requester, pid, prepared),
+        )
+        return await gate.release_document(query, LogEntry("operation"), grant, content)
+
+    async def _allowed(self, requester: Requester, pid: bytes) -> tuple[Grant, bytes]:
+        """Ask the chain, and return the summary. Raise DENIED, or NO_LEDGER or Unavailable if it cannot decide."""
+        chart, ordinary = await self.directory.chart(pid), await self.directory.ordinary(pid, "Patient")
+        requests = chart.plan(requester, ordinary)
+        outcome = await self.decisions.on(requester, requests, may_wait=False)
+        if not outcome.places:
+            raise RequestError(DENIED)
+        content = await self.directory.custodian.summary(requests[0].operation.access_id, requester.keys.account)
+        return Grant(Basis.DECISION, pid, requester.purpose, outcome.access_ids), content
+
+    async def _prepared(self, query: RecordQuery, requester: Requester, pid: bytes) -> PreparedReply | None:
+        """None while an earlier opening should have been on the chain long ago. Raises NOT_FOUND without a summary."""
+        try:
+            return await self.directory.custodian.prepare_opening(
+                query.caller.subject, pid, (requester.reason or b"").decode()
+            )
+        except Rejected as error:
+            if error.code is Code.E_OFFLINE_UNANCHORED:
+                return None
+            raise (RequestError(NOT_FOUND) if error.code is Code.E_NOT_FOUND else error) from error
+
+    async def _opened(
+        self, query: RecordQuery, requester: Requester, pid: bytes, prepared: PreparedReply | None
+    ) -> bytes:
+        """While the chain cannot decide."""
+        chain, reason = self.directory.ledger.founding.chain, (requester.reason or b"").decode()
+        for _ in range(_TRIES):
+            if prepared is None:
+                break
+            signature = sign_opening(requester.keys.signing, chain, prepared.opening)
+            try:
+                return await self.directory.custodian.open_summary(query.caller.subject, prepared, signature, reason)
+            except Rejected as error:
+                if error.code is not Code.E_STATE:
+                    raise
+            prepared = await self._prepared(query, requester, pid)
+        raise RequestError(NO_LEDGER)

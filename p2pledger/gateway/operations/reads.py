@@ -1,0 +1,89 @@
+"""The operations that read records. Each ends at the gate, and returns what the gate has released."""
+
+import json
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from typing import Any
+
+from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.gate import Released
+from p2pledger.gateway.disclosure.grants import Basis, Grant
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.trail import LogEntry
+from p2pledger.gateway.errors import NOT_FOUND
+from p2pledger.gateway.operations.cursors import Cursors
+from p2pledger.gateway.operations.search import SearchPages
+from p2pledger.gateway.operations.summary import ReleasedSummary, SummaryRecords
+from p2pledger.gateway.people.directory import PeopleDirectory
+from p2pledger.gateway.r4 import Interface
+from p2pledger.gateway.requests import NOBODY
+from p2pledger.gateway.search.page_orders import PageOrders
+from p2pledger.gateway.search.paging import Slice
+from p2pledger.gateway.sources.ledger import LedgerRecords, whose
+from p2pledger.gateway.sources.provenance import custodian_reference
+from p2pledger.gateway.sources.source import RecordReading
+from p2pledger.gateway.urls import BaseUrls
+from p2pledger.gateway.writes.stored import RecordWriting
+from p2pledger.http.errors import RequestError
+
+
+@dataclass(frozen=True, slots=True)
+class Reads:
+    """The reads of one FHIR interface. All methods raise RequestError."""
+
+    interface: Interface
+    directory: PeopleDirectory
+    records: RecordReading
+    urls: BaseUrls
+    cursors: Cursors
+    writes: RecordWriting | None = None
+    """What writes the same records, and knows which parts of the interface work. None at another organisation."""
+    orders: PageOrders = field(default_factory=PageOrders)
+
+    async def offered(self) -> Interface:
+        """Return the part of the interface that works at the moment."""
+        return self.interface if self.writes is None else await self.writes.offered(self.interface)
+
+    async def read(self, query: RecordQuery, *path: str) -> Released:
+        """Read a record, or one version of it."""
+        page = await self.records.read(query, *path)
+        return await gate.release(query, LogEntry("vread" if "_history" in path else "read"), page)
+
+    async def pages(self, query: RecordQuery) -> SearchPages:
+        """Return what answers a request for a paged result."""
+        interface = await self.offered()
+        return SearchPages(interface, self.directory, self.records, self.urls, self.cursors, self.orders, query)
+
+    async def summary(self, query: RecordQuery, patient: str, organisation: str) -> ReleasedSummary:
+        """Collect an International Patient Summary, whose author is the organisation with this name."""
+        records = SummaryRecords(self.interface, self.records, query, patient, self.urls.upstream)
+        return await records.collect(custodian_reference(self.directory.custodian.organisation, organisation))
+
+    async def accounting(self, query: RecordQuery, patient: str) -> Released:
+        """Report who has accessed a patient's records, in HTML."""
+        pid, ledger = (
+            await whose(self.directory, query, patient),
+            LedgerRecords(self.directory.custodian, self.directory.ledger),
+        )
+        report = await ledger.accounting(query, pid, await self.directory.chart(pid))
+        return await gate.release_document(query, LogEntry("operation"), Grant(Basis.LEDGER, pid), report)
+
+    async def identifiers(self, query: RecordQuery, source: str, systems: Collection[str]) -> Released:
+        """List a patient's other identifiers in these systems, or in all. A hidden patient appears unknown."""
+        known, ours = await self.directory.identifiers(source), self.directory.people
+        patient = next((value for system, value in known if system == ours), NOBODY)
+        try:
+            page = await self.records.search(query, ("Patient",), patient, (), Slice(0, 1))
+        except RequestError as failure:
+            raise (RequestError(NOT_FOUND) if failure.fault.status == 403 else failure) from failure
+        if not page.records:
+            raise RequestError(NOT_FOUND)
+        found: list[dict[str, Any]] = [
+            {"name": "targetIdentifier", "valueIdentifier": {"system": system, "value": value}}
+            for system, value in known
+            if system != ours and f"{system}|{value}" != source and (not systems or system in systems)
+        ]
+        if not systems:
+            found.append({"name": "targetId", "valueReference": {"reference": self.urls.url(("Patient", patient))}})
+        parameters = {"resourceType": "Parameters", **({"parameter": found} if found else {})}
+        return await gate.release(query, LogEntry("operation"), page, document=json.dumps(parameters).encode())

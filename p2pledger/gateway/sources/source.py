@@ -1,0 +1,41 @@
+"""The interface that every source of records has."""
+
+from collections.abc import Collection, Sequence
+from typing import Protocol
+
+from p2pledger.gateway.disclosure.gate import Page
+from p2pledger.gateway.disclosure.grants import GrantedRecord
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.search.paging import Parameters, Slice
+
+
+class RecordReading(Protocol):
+    """The upstream server, vaults, another member, or several of these as one chart. All methods raise RequestError.
+
+    Each method lists what the consents allow, and returns the page that the gate has selected from it.
+    """
+
+    async def read(self, query: RecordQuery, *path: str) -> Page:
+        """Return a resource, or one version of it."""
+
+    async def history(self, query: RecordQuery, *path: str) -> Page:
+        """Return all versions of a resource."""
+
+    async def named(self, query: RecordQuery, identifier: str) -> str | None:
+        """Return the id of the patient with this identifier, or None. The reader must not be told which it was."""
+
+    async def search(
+        self, query: RecordQuery, resource_types: Sequence[str], patient: str, parameters: Parameters, part: Slice
+    ) -> Page:
+        """Search one patient's records."""
+
+    async def across_charts(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
+        """Search the records of whichever patients match."""
+
+    async def shared(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
+        """Search the directory, whose records belong to no patient."""
+
+    async def referenced(
+        self, query: RecordQuery, referrers: Sequence[GrantedRecord], resource_type: str, ids: Collection[str]
+    ) -> Page:
+        """Return the directory records with these ids, which the reader's records refer to."""

@@ -1,0 +1,69 @@
+"""A vault's answer reflects the present chart and consents, and an unchanged chart costs no new access."""
+
+import pytest
+
+from p2pledger.custodian.client import CustodianClient
+from p2pledger.health.consent.contracts import ConsentRevoke
+from p2pledger.primitives.errors import Code
+from tests.unit.execution.ledger import id16
+from tests.unit.gateway.place import ids
+from tests.unit.gateway.test_overlay import HIV
+from tests.unit.gateway.vaults import finding, vault_place
+from tests.unit.health.world import PATIENT
+
+pytestmark = pytest.mark.slow
+SEARCH = "Observation?patient=ann"
+
+
+@pytest.fixture(params=["with stamps", "old vault service"])
+async def place(tmp_path, request, monkeypatch):
+    async def without_stamps(client, reader, pid, purpose, stamp):
+        return await client.allowed(reader, pid, purpose), b""
+
+    if request.param == "old vault service":
+        monkeypatch.setattr(CustodianClient, "changed", without_stamps)
+    async with vault_place(tmp_path, sample=False) as made:
+        await made.take(finding("first"), finding("virus", **HIV))
+        yield made
+
+
+def grant(place, name, **terms):
+    chain = place.house.ward.chain
+    assert chain.grant(consent_id=id16(name), compartments=None, actor_commits=(), **terms) == Code.OK
+    chain.tick()
+
+
+def revoke(place, name):
+    assert place.house.ward.chain.submit(PATIENT, ConsentRevoke(id16(name), "withdrawn")) == Code.OK
+    place.house.ward.chain.tick()
+
+
+async def test_new_records_and_consents_count_at_once_and_hidden_ones_cost_no_access(place):
+    chain = place.house.ward.chain
+    assert ids(await place.ask("GET", SEARCH)) == ["first"]
+    accesses = len(chain.log())
+    await place.take(finding("virus-2", **HIV))
+    assert (ids(await place.ask("GET", SEARCH)), len(chain.log())) == (["first"], accesses)
+    await place.take(finding("second"))
+    assert (await place.ask("GET", "Observation/second")).status_code == 200
+    assert (len(ids(await place.ask("GET", SEARCH))), len(chain.log())) == (2, accesses + 1)
+    grant(place, "wider", labels=None)
+    assert len(ids(await place.ask("GET", SEARCH))) == 4
+
+
+async def test_the_first_answer_after_a_consent_is_narrowed_or_ended_is_right(place):
+    revoke(place, "consent")
+    grant(place, "wide", labels=None)
+    assert len(ids(await place.ask("GET", SEARCH))) == 2
+    grant(place, "narrow", labels=())
+    revoke(place, "wide")
+    assert (await place.ask("GET", f"{SEARCH}&_summary=count")).json()["total"] == 1
+    assert ids(await place.ask("GET", SEARCH)) == ["first"]
+    revoke(place, "narrow")
+    assert (await place.ask("GET", "AllergyIntolerance?patient=ann")).status_code == 403
+
+
+async def test_a_consent_for_one_use_lasts_for_its_access(place):
+    revoke(place, "consent")
+    grant(place, "once", labels=(), max_uses=1)
+    assert [ids(await place.ask("GET", SEARCH)) for _ in range(3)] == [["first"]] * 3
