@@ -16,6 +16,7 @@ from p2pledger.http.auth.settings import TokensSection
 from p2pledger.moved import names_of
 from p2pledger.node.config import CONFIG_BYTES_MAX, Address, read_toml
 from p2pledger.node.home.home import read_bounded
+from p2pledger.node.settings_editor import put_setting
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 FILE = "gateway.toml"
@@ -266,17 +267,6 @@ def parse_value(text: str) -> Any:
         return read_toml(f"value = {text}".encode(), "--set")["value"]
     except ConfigError:
         return text
-
-
-def put_setting(table: Any, path: Sequence[str], value: Any) -> None:
-    """Set one value in nested tables, creating those that are missing. Raises ConfigError."""
-    for depth, name in enumerate(path[:-1]):
-        if name not in table:
-            table[name] = {}
-        table = table[name]
-        if not isinstance(table, dict):
-            raise ConfigError(f"cannot set {'.'.join(path)}, because {'.'.join(path[: depth + 1])} is not a section")
-    table[path[-1]] = value
 
 
 def checked(settings: dict[str, Any], source: str) -> GatewayConfig:

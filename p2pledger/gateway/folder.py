@@ -4,14 +4,13 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
-from p2pledger.gateway.config import FILE, checked, parse_value, put_setting
+from p2pledger.gateway.config import FILE, checked, parse_value
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys, create_secret
-from p2pledger.node.config import CONFIG_BYTES_MAX, read_toml
-from p2pledger.node.home.home import load_seed, read_bounded, replace_file, write_new
+from p2pledger.node.config import read_toml
+from p2pledger.node.home.home import load_seed, write_new
+from p2pledger.node.settings_editor import store_setting, with_setting
 from p2pledger.primitives.ids import AccountKey
-from p2pledger.primitives.text import text_of
 
 GENESIS, STAFF, LABELS = "genesis", "staff.secret", "labels"
 _TEXT = """\
@@ -56,7 +55,7 @@ def create(
     overlay = "" if where.upstream is None else f"[overlay]\nupstream = {values['upstream']}\n\n"
     text = _TEXT.format(overlay=overlay, **values)
     for name, value in (settings or {}).items():
-        text = _with_setting(text, name.split("."), parse_value(value))
+        text = with_setting(text, name.split("."), parse_value(value), FILE)
     checked(read_toml(text.encode(), "options"), "options")
     (folder / LABELS).mkdir(mode=0o700, parents=True, exist_ok=True)
     write_new(folder / FILE, text.encode())
@@ -67,15 +66,4 @@ def create(
 
 def authorise(config: Path, account: AccountKey) -> None:
     """Add a gateway's key under `[vault.gateways]` in a node's settings file. Raises ConfigError or StoreError."""
-    data = read_bounded(config, CONFIG_BYTES_MAX) if config.exists() else b""
-    path = ["vault", "gateways", f"fhir-{account[:4].hex()}"]
-    replace_file(config, _with_setting(text_of(data, str(config), CONFIG_BYTES_MAX), path, account.hex()).encode())
-
-
-def _with_setting(text: str, path: list[str], value: Any) -> str:
-    """Return a TOML document with one value set, keeping its comments and layout."""
-    import tomlkit  # Installations from before it was a dependency can still run their gateways.
-
-    document = tomlkit.parse(text)
-    put_setting(document, path, value)
-    return tomlkit.dumps(document)
+    store_setting(config, ["vault", "gateways", f"fhir-{account[:4].hex()}"], account.hex())

@@ -33,7 +33,8 @@ def test_every_old_module_gives_all_that_its_new_module_defines():
             defined = vars(module(home))
             for name in defined.get("__all__", defined):
                 value = defined[name]
-                is_public = not name.startswith("_") and f"{old}.{name}" != home  # else a module has taken the name
+                is_module = f"{old}.{name}" in (home, *MODULES)  # A module has taken the name.
+                is_public = not name.startswith("_") and not is_module
                 if is_public and getattr(value, "__module__", "") == f"p2pledger.{home}":
                     assert names[name] is value, f"{old}.{name}"
 

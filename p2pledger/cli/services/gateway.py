@@ -12,7 +12,7 @@ from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.services.gateway_enrol import enrol
 from p2pledger.client.plurals import counted
-from p2pledger.primitives.errors import ConfigError, InvalidInput
+from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
@@ -99,7 +99,13 @@ def init(connection: Connection, folder: Path, authorise: bool, settings: tuple[
     genesis = home.layout.genesis.read_bytes()
     account = folders.create(folder, where, genesis, home.card.organisation, parse_pairs(settings))
     if authorise:
-        folders.authorise(home.layout.config, account)
+        try:
+            folders.authorise(home.layout.config, account)
+        except (ConfigError, StoreError) as error:
+            raise ConfigError(
+                f"{folder} is ready, but its key was not stored: {error}. Add this line under [vault.gateways] in "
+                f'{home.layout.config}: fhir = "{account.hex()}"'
+            ) from error
         say(f"{folder} is ready, and {home.layout.config} lists its key under [vault.gateways].")
     else:
         say(

@@ -6,10 +6,10 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 from p2pledger.gateway.errors import NO_SCOPE
+from p2pledger.gateway.export_terms import ExportCriteria
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import NOBODY, name_in, parse
 from p2pledger.gateway.search.matching import search_range
-from p2pledger.gateway.sources.export_source import ExportCriteria
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput

@@ -19,7 +19,8 @@ from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
 from p2pledger.gateway.errors import NOT_FOUND
-from p2pledger.gateway.sources.export_source import OUTCOMES, ExportLine
+from p2pledger.gateway.export_terms import OUTCOMES
+from p2pledger.gateway.sources.export_source import ExportLine
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.node.home.home import read_bounded, write_new
 from p2pledger.primitives.codec import prepared

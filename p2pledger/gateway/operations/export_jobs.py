@@ -23,6 +23,7 @@ from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry, Trail
 from p2pledger.gateway.errors import NOT_ENROLLED, NOT_FOUND, OURS, fault_of
+from p2pledger.gateway.export_terms import OUTCOMES, PROOFS, ExportCriteria
 from p2pledger.gateway.operation_outcomes import issues_of, outcome
 from p2pledger.gateway.operations.export_files import (
     FULL,
@@ -33,16 +34,7 @@ from p2pledger.gateway.operations.export_files import (
     ExportOutput,
     read_lines,
 )
-from p2pledger.gateway.sources.export_source import (
-    NO_PATIENT,
-    OUTCOMES,
-    PROOFS,
-    Cohort,
-    ExportCriteria,
-    ExportLine,
-    ExportSource,
-    ExportTask,
-)
+from p2pledger.gateway.sources.export_source import NO_PATIENT, Cohort, ExportLine, ExportSource, ExportTask
 from p2pledger.gateway.sources.overlay import OverlayReading
 from p2pledger.gateway.sources.overlay_export import OverlayExport
 from p2pledger.gateway.sources.vault import VaultReading

@@ -21,6 +21,7 @@ from p2pledger.http.errors import Fault, RequestError
 from p2pledger.node.home.home import read_bounded, write_new
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_members
+from p2pledger.storage.files import make_folder
 
 SUBSCRIPTIONS_MAX, OF_ONE_MAX = 1_000, 20
 _FILE_BYTES_MAX = 16 * 1024
@@ -134,7 +135,7 @@ def _read(path: Path) -> Subscription | None:
 
 def _replace(path: Path, data: bytes) -> None:
     """Whole, or as it was before."""
-    path.parent.mkdir(mode=0o700, exist_ok=True)
+    make_folder(path.parent)
     fresh = path.with_suffix(f".{token_hex(4)}")
     write_new(fresh, data, 0o600)
     fresh.replace(path)

@@ -4,7 +4,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
-import msgspec
 import trio
 
 from p2pledger.gateway.disclosure import gate
@@ -13,32 +12,14 @@ from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import fault_of
+from p2pledger.gateway.export_terms import ExportCriteria
 from p2pledger.http.memory import apart
 
 T = TypeVar("T")
-PROOFS, OUTCOMES = "proofs", "OperationOutcome"
-"""The two kinds of line that are not records."""
 NO_PATIENT = ""
 """Stands for the patient of a line that is in nobody's chart: a warning, or a directory record."""
 _ATTEMPTS = 4
 _WAIT_MAX_S = 120
-
-
-class ExportCriteria(msgspec.Struct, frozen=True):
-    """The optional parameters of an export."""
-
-    group: str | None = None
-    """The id of the Group whose members are exported."""
-    since: str | None = None
-    """Only records that have changed since this time are exported."""
-    filters: tuple[tuple[str, tuple[tuple[str, str], ...]], ...] = ()
-    """The searches in `_typeFilter`, each with its type. A record must match one of those for its type, if any."""
-    has_ignored: bool = False
-    """Whether the client asked for lenient handling, and a parameter or a type was ignored."""
-
-    def searches(self, resource_type: str) -> list[tuple[tuple[str, str], ...]]:
-        """Return the parameters of the searches that together find the records of this type."""
-        return [parameters for name, parameters in self.filters if name == resource_type] or [()]
 
 
 @dataclass(frozen=True, slots=True)

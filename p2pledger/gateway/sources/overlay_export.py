@@ -18,12 +18,13 @@ from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, STRANGERS
+from p2pledger.gateway.export_terms import OUTCOMES
 from p2pledger.gateway.r4 import DIRECTORY, OVERLAY
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.matching import search_range
 from p2pledger.gateway.search.paging import WHOLE
 from p2pledger.gateway.search.references import comma_lists, name_of, referred_to, target_of
-from p2pledger.gateway.sources.export_source import NO_PATIENT, OUTCOMES, Cohort, ExportLine, ExportTask
+from p2pledger.gateway.sources.export_source import NO_PATIENT, Cohort, ExportLine, ExportTask
 from p2pledger.gateway.sources.overlay import MERGED_NOT_COVERED, OverlayReading
 from p2pledger.gateway.upstream.charts import still_there
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, UpstreamResult

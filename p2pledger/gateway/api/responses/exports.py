@@ -11,9 +11,9 @@ from p2pledger.gateway.api.export_request import (
     NDJSON,
 )
 from p2pledger.gateway.api.responses.reply import HttpReply
+from p2pledger.gateway.export_terms import OUTCOMES, PROOFS
 from p2pledger.gateway.operations.export_files import ExportFile, ExportManifest
 from p2pledger.gateway.operations.export_jobs import Download
-from p2pledger.gateway.sources.export_source import OUTCOMES, PROOFS
 from p2pledger.gateway.urls import BaseUrls
 
 _WITHHELD = {"Warning": '199 - "Records that you may no longer see have been left out of this file"'}

@@ -16,6 +16,7 @@ from p2pledger.client.times import instant
 from p2pledger.node.home.home import read_bounded, write_new
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.storage.files import make_folder
 
 _WAITING, _CONTRADICTED = "waiting", "contradicted"
 _SHOWN, _REFUSED, _LEASE = ".shown", ".refused", ".lease"
@@ -36,7 +37,7 @@ class Journal:
         self._waiting, self._contradicted = folder / _WAITING, folder / _CONTRADICTED
         self._readers = folder / "readers"
         for path in (self._waiting, self._contradicted, self._readers):
-            path.mkdir(mode=0o700, parents=True, exist_ok=True)
+            make_folder(path)
         self._numbers: dict[bytes, int] | None = None
         """The first free nonce of each sender that has waited here; None until somebody asks."""
         self._lock = Lock()
