@@ -11,7 +11,19 @@ from docs.generate import source
 from docs.generate.markdown import one_line, table
 from p2pledger.node.driver import LEVELS
 
-_DAEMONS = ("node", "engine", "network", "health", "signer", "vault", "custodian", "gateway", "portal", "medicines")
+_DAEMONS = (
+    "node",
+    "engine",
+    "network",
+    "health",
+    "signer",
+    "vault",
+    "custodian",
+    "gateway",
+    "http",
+    "portal",
+    "medicines",
+)
 _METHODS = ("debug", "info", "warning", "error", "critical")
 
 
