@@ -102,7 +102,11 @@ class _SavedOrder(msgspec.Struct, frozen=True):
 def owner_of(query: RecordQuery) -> str:
     """Return whose exports a caller may see. A token with other scopes, or for another patient, does not open them."""
     caller = query.caller
-    return json.dumps([caller.issuer, caller.subject, caller.patient, sorted(map(str, caller.scopes.granted))])
+    scopes = sorted(  # The hash of this text is in the names of stored exports, so it must never change.
+        f"SmartScope(who={one.who!r}, type={one.type!r}, deeds={one.permissions!r}, conditions={one.conditions!r})"
+        for one in caller.scopes.granted
+    )
+    return json.dumps([caller.issuer, caller.subject, caller.patient, scopes])
 
 
 def _for_purpose(query: RecordQuery, purpose: str | None) -> RecordQuery:

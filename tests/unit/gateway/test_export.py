@@ -2,6 +2,7 @@
 
 import json
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import httpx2
@@ -9,6 +10,9 @@ import pytest
 import trio
 
 from p2pledger.gateway.operations.export_files import KEPT_S, Bounds, ExportFolder, ExportManifest
+from p2pledger.gateway.operations.export_jobs import owner_of
+from p2pledger.http.auth.scopes import Scopes
+from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
 from tests.unit.gateway.place import Place, observation
 
@@ -161,3 +165,9 @@ def test_exports_are_bounded(tmp_path: Path) -> None:
         files.write("ann", job, "second", bytes(100))
     with pytest.raises(RequestError, match="507"):
         ExportFolder(tmp_path, Days(), Bounds(left_free=2**62)).write("ann", job, "third", b"")
+
+
+def test_an_export_has_the_owner_that_release_0_3_0_stored():
+    caller = Bearer("https://id", "ann", Scopes.parse("user/*.rs"), None, False, None, 0, False)
+    scope = "SmartScope(who='user', type='*', deeds='rs', conditions=())"
+    assert json.loads(owner_of(SimpleNamespace(caller=caller))) == ["https://id", "ann", None, [scope]]
