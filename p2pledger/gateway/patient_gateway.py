@@ -40,7 +40,7 @@ from p2pledger.gateway.people.member_directory import Practitioner, deciding
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Colleague
 from p2pledger.gateway.r4 import VAULT
-from p2pledger.gateway.sources.vault import VaultCustodian, VaultReading
+from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.stored import ReadOnly
@@ -175,7 +175,7 @@ async def _at(own: OwnGateway, holder: OwnCustodian, base: str, task_status: tri
         ledgers, folder = Ledgers(ledger), own.folder / keys.organisation.hex()
         sessions = VaultSessions(founding.chain, ledgers, Decisions(ledgers, Journal(folder), None))
         records, urls = (
-            VaultReading([VaultCustodian(custodian, holder.name, "")], directory, sessions),
+            VaultReader([VaultCustodian(custodian, holder.name, "")], directory, sessions),
             BaseUrls(base, None),
         )
         exports = Exports(ExportFolder(folder / "exports", own.now_s), records, nursery, own.now_s)

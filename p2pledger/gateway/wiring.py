@@ -61,12 +61,12 @@ from p2pledger.gateway.people.role_limits import RoleLimitTable
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.r4 import ELSEWHERE, OVERLAY, VAULT
 from p2pledger.gateway.sources.failover import Failover, FailoverLinks
-from p2pledger.gateway.sources.merged import MergedReading
+from p2pledger.gateway.sources.merged import MergedReader
 from p2pledger.gateway.sources.merged_source import ChartSource
-from p2pledger.gateway.sources.overlay import OverlayReading
+from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.sources.remote import RemoteGateway, RemoteGatewayReader
-from p2pledger.gateway.sources.source import RecordReading
-from p2pledger.gateway.sources.vault import VaultCustodian, VaultReading
+from p2pledger.gateway.sources.source import RecordSource
+from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.credentials import upstream_auth
@@ -306,15 +306,15 @@ def _subscription_sender(
 
 def _overlay(
     setup: GatewaySetup, parts: _Parts, judges: LabellingPolicy
-) -> tuple[OverlayReading, OverlayWriting, list[Routed]] | None:
+) -> tuple[OverlayReader, OverlayWriting, list[Routed]] | None:
     """Return what reads and writes the upstream server's records, and any routes for other members, in overlay mode."""
     upstream, directory, limits, base = parts.upstream, parts.directory, setup.config.limits, setup.urls.base
     if setup.config.mode != "overlay" or upstream is None:
         return None
     labeller = Labeller(upstream, judges, limits.request_s / 2, limits.listed_records)
     accesses, leased = SharedAccesses(parts.decisions), LeaseLookups(parts.leases)
-    authoriser = Authoriser(directory, parts.decisions, labeller, accesses, parts.leases.pace, leased)
-    records, routes = OverlayReading(upstream, authoriser), list[Routed]()
+    authoriser = Authoriser(directory, parts.decisions, labeller, accesses, parts.leases.timing, leased)
+    records, routes = OverlayReader(upstream, authoriser), list[Routed]()
     if setup.welcome:
         requests = MemberRequests(upstream, directory, labeller, setup.staff_keys().offer_key(), parts.details, base)
         guests = Guests(directory, setup.welcome)
@@ -322,10 +322,10 @@ def _overlay(
     return records, OverlayWriting(upstream, directory, records, base), routes
 
 
-def _vault(setup: GatewaySetup, parts: _Parts) -> tuple[VaultReading, VaultWriting, list[Routed]]:
+def _vault(setup: GatewaySetup, parts: _Parts) -> tuple[VaultReader, VaultWriting, list[Routed]]:
     """Return what reads and writes the records in vaults, and no routes: other members ask the vault service."""
     directory = parts.directory
-    records = VaultReading(list(_custodians(setup, parts.links, directory.custodian)), directory, parts.sessions)
+    records = VaultReader(list(_custodians(setup, parts.links, directory.custodian)), directory, parts.sessions)
     return records, VaultWriting(directory, records, ChainRules(directory.ledger)), []
 
 
@@ -341,12 +341,12 @@ def _deciders(
 
 
 def _sources(
-    setup: GatewaySetup, own: OverlayReading | VaultReading, parts: _Parts
-) -> tuple[RecordReading, list[RemoteGatewayReader]]:
+    setup: GatewaySetup, own: OverlayReader | VaultReader, parts: _Parts
+) -> tuple[RecordSource, list[RemoteGatewayReader]]:
     """Return the chart that readers see, merged from the configured sources, and a reader for each other gateway."""
     config, directory = setup.config, parts.directory
     upstream, patience_s = (
-        own.upstream if isinstance(own, OverlayReading) else None,
+        own.upstream if isinstance(own, OverlayReader) else None,
         _OTHERS_SHARE * config.limits.request_s,
     )
     remotes = [
@@ -362,12 +362,12 @@ def _sources(
     ):
         if vault.people:
             title, name = f"the vault of {vault.custodian.address.name}", vault.name if vault.is_foreign else OWN_VAULT
-            reading = VaultReading([vault], directory, parts.sessions)
+            reading = VaultReader([vault], directory, parts.sessions)
             others.append(
                 ChartSource(title, vault.custodian.organisation, reading, None, Aliases(name, None), patience_s)
             )
     ours = ChartSource(setup.card.name, setup.card.organisation, own, config.base.rstrip("/"))
-    return MergedReading(ours, others) if others else own, remotes
+    return MergedReader(ours, others) if others else own, remotes
 
 
 def _custodians(setup: GatewaySetup, links: FailoverLinks, own: CustodianClient) -> Iterator[VaultCustodian]:

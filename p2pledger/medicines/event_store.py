@@ -78,7 +78,7 @@ class CapturedEvents:
 
     def known(self, events: Sequence[HashedEvent]) -> list[bool]:
         """Return for each event whether it was captured before, in whatever document and spelling."""
-        there = self._tables.several(TABLE, [one.row for one in events])
+        there = self._tables.get_many(TABLE, [one.row for one in events])
         return [one.row in there for one in events]
 
     def stored(self, hashed: HashedEvent) -> Event | None:
@@ -119,7 +119,7 @@ class CapturedEvents:
                     self._index_declaration(_event(data))
             self._tables.put(DECLARED, {_IS_COMPLETE: b""})
         wanted = {name.encode() for one in events for name in (one.id, one.event.event_id) if name}
-        return {name.decode() for name in self._tables.several(DECLARED, wanted)}
+        return {name.decode() for name in self._tables.get_many(DECLARED, wanted)}
 
     def _index_declaration(self, declaration: Event) -> None:
         self._tables.put(DECLARED, {name.encode(): b"" for name in identifiers_of(declaration)})

@@ -21,12 +21,12 @@ class AccessDetails:
 
     tables: Tables
 
-    async def answer(self, question: KeepDetails | ListDetails, *, is_for_patient: bool) -> Done | DetailsReply:
+    async def answer(self, request: KeepDetails | ListDetails, *, is_for_patient: bool) -> Done | DetailsReply:
         """Handle a request that the dispatcher has authorised."""
-        if isinstance(question, KeepDetails):
-            await trio.to_thread.run_sync(self.keep, question.details)
+        if isinstance(request, KeepDetails):
+            await trio.to_thread.run_sync(self.keep, request.details)
             return Done()
-        page = await trio.to_thread.run_sync(self.page, question.pid, question.start)
+        page = await trio.to_thread.run_sync(self.page, request.pid, request.start)
         return DetailsReply(tuple(map(for_patient, page.details)), page.total) if is_for_patient else page
 
     def keep(self, details: Sequence[AccessDetail]) -> None:

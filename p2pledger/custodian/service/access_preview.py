@@ -22,7 +22,7 @@ _NOT_AFTER_MS = 2**50
 
 @dataclass(frozen=True, slots=True)
 class AccessPreview:
-    """The preview for one reader and purpose."""
+    """Previews the chain's decisions for one reader and purpose."""
 
     ledger: LedgerClient
     reader: AccountKey
@@ -32,9 +32,9 @@ class AccessPreview:
     codes: set[int] = field(default_factory=set)
     """The decision codes that the node has given so far."""
 
-    async def allowed(self, chart: ChartIndex, ways: Sequence[RequestVariant]) -> list[RecordGroup]:
+    async def allowed(self, chart: ChartIndex, variants: Sequence[RequestVariant]) -> list[RecordGroup]:
         """Return the groups of a chart's records that the reader would be allowed to read. Raise Unavailable."""
-        return await RequestSearch(chart, self.purpose, ways).run_remotely(partial(self._are_allowed, chart))
+        return await RequestSearch(chart, self.purpose, variants).run_remotely(partial(self._are_allowed, chart))
 
     async def _are_allowed(self, chart: ChartIndex, groups: Sequence[RecordGroup]) -> list[bool]:
         # A preview of breaking the glass lacks its cosigner, who is added later.

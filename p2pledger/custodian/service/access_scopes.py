@@ -24,7 +24,7 @@ _log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class AccessScopes:
-    """The scopes of the accesses that one organisation's vault has served."""
+    """Stores the scope of each access that the organisation's vault has served."""
 
     tables: Tables
 

@@ -43,7 +43,7 @@ LISTS_MAX = 4
 """How many charts are listed concurrently. Other requests wait."""
 COMMITTED_MAX = 100_000
 """The size of the cache of ids of record batches that are known to be on the chain."""
-_QUESTIONS_AT_ONCE = 64
+_CONCURRENT_LOOKUPS = 64
 
 
 class ChartLists:
@@ -55,17 +55,20 @@ class ChartLists:
         self._committed = LRUCache[bytes, bool](COMMITTED_MAX)
         """Batches that the chain is known to have."""
         self._batches = LRUCache[bytes, frozenset[bytes]](COMMITTED_MAX, lambda ids: min(len(ids) + 1, COMMITTED_MAX))
-        """The batches that are known to be in each chart, which spares a stamp from decrypting their manifests."""
+        """The batches known to be in each chart, so that computing a stamp need not decrypt their manifests."""
 
-    async def allowed(self, reader: AccountKey, question: ListAllowed) -> AllowedReply:
+    async def allowed(self, reader: AccountKey, request: ListAllowed) -> AllowedReply:
         """Return the records that the reader would be allowed. Raises Unavailable or StoreError."""
-        return await self._allowed(self._preview(reader, question), question.pid)
+        return await self._allowed(self._preview(reader, request), request.pid)
 
-    async def changed(self, reader: AccountKey, question: ListChanged) -> ChangedReply:
-        """Return the same records, unless the reader's list still holds. Raises Unavailable or StoreError."""
-        pid, preview = question.question.pid, self._preview(reader, question.question)
+    async def changed(self, reader: AccountKey, request: ListChanged) -> ChangedReply:
+        """Return the allowed records, or only the stamp if the reader's list is still current.
+
+        Raises like `allowed`.
+        """
+        pid, preview = request.question.pid, self._preview(reader, request.question)
         stamp = await self._stamp(reader, pid)  # First, so that a change during the listing is noticed next time.
-        if stamp == question.stamp:
+        if stamp == request.stamp:
             return ChangedReply(None, stamp)
         allowed = await self._allowed(preview, pid)
         return ChangedReply(allowed, stamp if allowed.parts and Code.E_POLICY not in preview.codes else b"")
@@ -75,9 +78,9 @@ class ChartLists:
             chart, manifests = await self._chart(pid)
             if not chart.entries:
                 return AllowedReply(())
-            parts = await preview.allowed(chart, await self._ways(pid))
+            parts = await preview.allowed(chart, await self._variants(pid))
         entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
-        return AllowedReply(tuple(_told(part, chart, entries) for part in parts))
+        return AllowedReply(tuple(_allowed_part(part, chart, entries) for part in parts))
 
     async def _stamp(self, reader: AccountKey, pid: Bytes16) -> bytes:
         """Return a hash of everything, apart from policies, that can add a record to a list or remove one.
@@ -109,32 +112,36 @@ class ChartLists:
         )
         return sha256(encode(facts))
 
-    def _preview(self, reader: AccountKey, question: ListAllowed | ListPage | ListVersions) -> AccessPreview:
-        return AccessPreview(self._ledger(), reader, question.organisation, question.purpose)
+    def _preview(self, reader: AccountKey, request: ListAllowed | ListPage | ListVersions) -> AccessPreview:
+        return AccessPreview(self._ledger(), reader, request.organisation, request.purpose)
 
-    async def page(self, reader: AccountKey, question: ListPage, coverage: Mapping[str, Coverage]) -> PageReply:
+    async def page(self, reader: AccountKey, request: ListPage, coverage: Mapping[str, Coverage]) -> PageReply:
         """Return some of the records that the reader would be allowed. Raises Unavailable or StoreError."""
-        wanted = {name for window in question.windows for name in window.classes}
+        wanted = {name for window in request.windows for name in window.classes}
         async with self._listing:
-            chart, manifests = await self._chart(question.pid)
+            chart, manifests = await self._chart(request.pid)
             chart = replace(chart, entries=tuple(one for one in chart.entries if one.resource_class in wanted))
             if not chart.entries:
                 parts = []
-            elif question.purpose == "BTG":  # Breaking the glass opens all records or none, so one stands for all.
-                sample = await self._parts(reader, question, replace(chart, entries=chart.entries[:1]))
+            elif request.purpose == "BTG":  # Breaking the glass opens all records or none, so one stands for all.
+                sample = await self._parts(reader, request, replace(chart, entries=chart.entries[:1]))
                 parts = [replace(one, places=tuple(range(len(chart.entries)))) for one in sample]
             else:
-                parts = await self._parts(reader, question, chart)
+                parts = await self._parts(reader, request, chart)
 
             def cut() -> PageReply:
                 entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
-                allowed_parts = [_told(part, chart, entries) for part in parts]
-                return page_of(allowed_parts, question.windows, question.purpose, self._served(coverage, manifests))
+                allowed_parts = [_allowed_part(part, chart, entries) for part in parts]
+                return page_of(
+                    allowed_parts, request.windows, request.purpose, self._effective_coverage(coverage, manifests)
+                )
 
             return await trio.to_thread.run_sync(cut)
 
-    def _served(self, coverage: Mapping[str, Coverage], manifests: Sequence[Manifest]) -> dict[str, Coverage]:
-        """Lower full coverage for the classes that have records which no reader can get."""
+    def _effective_coverage(
+        self, coverage: Mapping[str, Coverage], manifests: Sequence[Manifest]
+    ) -> dict[str, Coverage]:
+        """Downgrade coverage from `full` to `limited` for each class that has a record which no reader can get."""
         withheld = self._vault.withheld()
         closed = {
             entry.resource_class
@@ -144,61 +151,61 @@ class ChartLists:
         }
         return {name: "limited" if level == "full" and name in closed else level for name, level in coverage.items()}
 
-    async def versions(self, reader: AccountKey, question: ListVersions) -> VersionsReply:
+    async def versions(self, reader: AccountKey, request: ListVersions) -> VersionsReply:
         """Return the versions of one record that the reader would be allowed to read.
 
         Only some purposes of use may read superseded versions. Raises Unavailable or StoreError.
         """
         async with self._listing:
-            chart, manifests = await self._chart(question.pid, with_earlier=question.purpose in OLD_VERSION_PURPOSES)
-            refs = Lineage(manifests).all_of(question.record)[::-1]
+            chart, manifests = await self._chart(request.pid, with_earlier=request.purpose in OLD_VERSION_PURPOSES)
+            refs = Lineage(manifests).all_of(request.record)[::-1]
             chart = replace(chart, entries=tuple(entry for entry in chart.entries if entry.ref in refs))
-            parts = await self._parts(reader, question, chart) if chart.entries else []
+            parts = await self._parts(reader, request, chart) if chart.entries else []
         entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
         allowed = {chart.entries[place].ref for part in parts for place in part.places}
-        told = tuple(_told(part, chart, entries) for part in parts)
-        return VersionsReply(told, tuple(ref for ref in refs if ref in allowed))
+        allowed_parts = tuple(_allowed_part(part, chart, entries) for part in parts)
+        return VersionsReply(allowed_parts, tuple(ref for ref in refs if ref in allowed))
 
     async def _parts(
-        self, reader: AccountKey, question: ListPage | ListVersions, chart: ChartIndex
+        self, reader: AccountKey, request: ListPage | ListVersions, chart: ChartIndex
     ) -> list[RecordGroup]:
-        return await self._preview(reader, question).allowed(chart, await self._ways(question.pid))
+        return await self._preview(reader, request).allowed(chart, await self._variants(request.pid))
 
     async def _chart(self, pid: Bytes16, *, with_earlier: bool = False) -> tuple[ChartIndex, list[Manifest]]:
         """Return the index of the records that can be served, and their manifests."""
         kept = await trio.to_thread.run_sync(lambda: list(self._vault.chart(pid)))
-        manifests, gone = await self._standing(kept)
+        manifests, erased = await self._committed_batches(kept)
         if not manifests:
             return ChartIndex(pid, pid, ()), []
         withheld = await trio.to_thread.run_sync(self._vault.withheld)
         chart = await trio.to_thread.run_sync(lambda: ChartIndex.of(manifests, with_earlier=with_earlier))
-        there = (
+        available = (
             entry
             for entry in chart.entries
-            if str(entry.ref) not in withheld and not gone[entry.ref.batch_id].has(entry.ref.index)
+            if str(entry.ref) not in withheld and not erased[entry.ref.batch_id].has(entry.ref.index)
         )
-        return replace(chart, entries=tuple(there)), manifests
+        return replace(chart, entries=tuple(available)), manifests
 
-    async def _standing(self, kept: Sequence[Manifest]) -> tuple[list[Manifest], dict[bytes, ErasedOf]]:
+    async def _committed_batches(self, kept: Sequence[Manifest]) -> tuple[list[Manifest], dict[bytes, ErasedOf]]:
         """Return the batches that are committed on the chain, and the erased records of each."""
-        gone: dict[bytes, ErasedOf] = {}
+        erased: dict[bytes, ErasedOf] = {}
         failures: list[P2PLedgerError] = []
 
         async def look(batch_id: bytes) -> None:
-            async with at_once:
+            async with limit:
                 try:
                     if not failures and await self._is_committed(batch_id):
-                        gone[batch_id] = await self._erased_of(batch_id)
+                        erased[batch_id] = await self._erased_of(batch_id)
                 except P2PLedgerError as error:
                     failures.append(error)
 
-        at_once = trio.Semaphore(_QUESTIONS_AT_ONCE)
+        limit = trio.Semaphore(_CONCURRENT_LOOKUPS)
         async with trio.open_nursery() as nursery:
             for manifest in kept:
                 nursery.start_soon(look, manifest.batch_id)
         if failures:
             raise failures[0]
-        return [manifest for manifest in kept if manifest.batch_id in gone], gone
+        return [manifest for manifest in kept if manifest.batch_id in erased], erased
 
     async def _erased_of(self, batch_id: bytes) -> ErasedOf:
         data = await self._ledger().current(state_keys.erased(batch_id))
@@ -211,12 +218,12 @@ class ChartLists:
             self._committed[batch_id] = True
         return True
 
-    async def _ways(self, pid: bytes) -> list[RequestVariant]:
+    async def _variants(self, pid: bytes) -> list[RequestVariant]:
         cards = await self._cards.of(pid)
         return variants(cards, by_name=any(names_records(one.terms) for one in await self._ledger().consents(pid)))
 
 
-def _told(part: RecordGroup, chart: ChartIndex, entries: dict[tuple[bytes, int], ManifestEntry]) -> AllowedPart:
+def _allowed_part(part: RecordGroup, chart: ChartIndex, entries: dict[tuple[bytes, int], ManifestEntry]) -> AllowedPart:
     card = part.variant.card
     records = []
     for place in part.places:

@@ -23,7 +23,7 @@ def page_of(
     contents, taken = list[WindowContent](), 0
     for window in windows:
         matches = [one.ref for one in newest_first if _is_in(window, one)][window.skip :]
-        refs = tuple(matches[: _room(window, purpose, taken)])
+        refs = tuple(matches[: _count_to_take(window, purpose, taken)])
         levels = [coverage.get(name, "limited") for name in window.classes]
         weakest = min(levels or _WEAKEST_FIRST, key=_WEAKEST_FIRST.index)
         contents.append(WindowContent(refs, len(matches) > len(refs), weakest))
@@ -37,7 +37,7 @@ def page_of(
     return PageReply(tuple(requests), tuple(contents))
 
 
-def _room(window: RecordWindow, purpose: Purpose, taken: int) -> int:
+def _count_to_take(window: RecordWindow, purpose: Purpose, taken: int) -> int:
     """Return how many records to take. In an emergency, inessential records only fill up the last access request."""
     if purpose != "BTG" or window.is_essential:
         return window.count

@@ -1,6 +1,4 @@
-"""Store the consent cards that patients give to the organisation. A reader needs one to use a consent that
-names them.
-"""
+"""Store the consent cards that patients give to the organisation. A reader needs a card to use a consent."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -41,16 +39,17 @@ class Cards:
         card.check(consents[card.consent_id].terms)
         kept = {(one.consent_id, one.actor): one for one in await self.of(card.pid)}  # one for each reader
         now_ms = self.ledger().time.now_ms()
-        lasting = [
+        unexpired = [
             one.dump()
             for (consent_id, _), one in {**kept, (card.consent_id, card.actor): card}.items()
             if consent_id in consents and not consents[consent_id].revoked and now_ms < one.valid_to_ms
         ]
-        if len(lasting) > CARDS_MAX:
+        if len(unexpired) > CARDS_MAX:
             raise Rejected(
-                Code.E_TOO_LARGE, f"cannot store {len(lasting)} consent cards of one patient, the limit is {CARDS_MAX}"
+                Code.E_TOO_LARGE,
+                f"cannot store {len(unexpired)} consent cards of one patient, the limit is {CARDS_MAX}",
             )
-        rows = {card.pid: encode(tuple(lasting))}
+        rows = {card.pid: encode(tuple(unexpired))}
         await trio.to_thread.run_sync(self.tables.put, TABLE, rows)
 
     async def of(self, pid: bytes) -> tuple[ConsentCard, ...]:

@@ -1,7 +1,7 @@
 """Get a patient's consents from the node in a single request, so that the time it takes says nothing about the patient.
 
-The gateway looks up the patient of a hidden record, and nobody for a record that does not exist. If merged identities
-or paper forms cost further requests, the response time would reveal the hidden record.
+The gateway looks up the patient of a hidden record, and a dummy patient for a record that does not exist. If merged
+identities or paper forms cost further requests, the response time would reveal the hidden record.
 """
 
 from collections.abc import Sequence
@@ -17,7 +17,7 @@ from p2pledger.network.patient_api import GetMergedConsents, MergedConsentsReply
 from p2pledger.primitives.ids import Bytes16
 
 RETRY_S = 60.0
-"""How long to use separate requests after a failure. A 0.2.0 node ends the session whenever it gets the single one."""
+"""How long to use separate requests after a failure. A node of 0.2.0 drops the session on the combined request."""
 
 
 class ConsentLookup:
@@ -27,7 +27,10 @@ class ConsentLookup:
         self._retry_at = float("-inf")
 
     async def of(self, ledger: LedgerClient, pid: bytes, unconfirmed: Sequence[bytes]) -> PatientConsents:
-        """Return what `patient_consents` returns, and raise what it raises."""
+        """Return a patient's consents and those of merged identities.
+
+        Results and errors are as in `patient_consents`.
+        """
         node = ledger.nodes[0]
         is_trusted = not isinstance(ledger, TrustedLedger) or node == ledger.own
         if is_trusted and trio.current_time() >= self._retry_at:

@@ -27,7 +27,7 @@ from p2pledger.wallet.keyring import Custodian, Persona
 
 @dataclass(frozen=True, slots=True)
 class CoverageQuery:
-    """A reader's question about the charts of one custodian."""
+    """Computes one reader's coverage of the charts at one custodian."""
 
     ledger: LedgerClient
     """A client of the custodian's own node."""

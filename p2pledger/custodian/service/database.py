@@ -41,7 +41,10 @@ class Tables:
         self._custodian = custodian
         self._key = blake2b(b"office", key=custodian.handle_key, digest_size=32, person=b"p2pl/office/1").digest()
         self._idle: dict[object, sqlite3.Connection] = {}
-        """A connection for the next read, by the file's `_stamp`. Opening one costs more than most reads do."""
+        """An idle connection for the next read, keyed by the file's `_stamp`.
+
+        Opening one costs more than most reads.
+        """
         weakref.finalize(self, _close_all, self._idle)
 
     def __repr__(self) -> str:
@@ -52,10 +55,10 @@ class Tables:
         with self.reading() as rows:
             return rows.get(table, name)
 
-    def several(self, table: str, names: Iterable[bytes]) -> dict[bytes, bytes]:
+    def get_many(self, table: str, names: Iterable[bytes]) -> dict[bytes, bytes]:
         """Return the values of those names that exist. Raises StoreError."""
         with self.reading() as rows:
-            return rows.several(table, names)
+            return rows.get_many(table, names)
 
     def put(self, table: str, rows: Mapping[bytes, bytes]) -> None:
         """Durably insert or replace rows. Raises StoreError."""
@@ -84,7 +87,7 @@ class Tables:
 
         The changes are durable when the block ends, and are all discarded if it raises.
         """
-        with self._opened() as store:
+        with self._connection() as store:
             store.execute(f"PRAGMA cache_size = -{_DIRTY_KIB_MAX}")
             store.execute("BEGIN IMMEDIATE")
             rows = _LockedRows(self, store)
@@ -99,15 +102,15 @@ class Tables:
         """
         after = b""
         while page := self._page(table, after):
-            yield from (self._read(place, value) for place, value in page)
+            yield from (self._read(row_key, value) for row_key, value in page)
             after = page[-1][0]
 
     def _page(self, table: str, after: bytes) -> list[tuple[bytes, bytes]]:
         page, size = [], 0
         query = "SELECT name, value FROM entries WHERE kind = ? AND name > ? ORDER BY name"
-        with self._opened() as store, closing(store.execute(query, (table, after))) as rows:
-            for place, value in rows:
-                page.append((place, value))
+        with self._connection() as store, closing(store.execute(query, (table, after))) as rows:
+            for row_key, value in rows:
+                page.append((row_key, value))
                 size += len(value)
                 if size >= _PAGE_BYTES:
                     break
@@ -115,21 +118,21 @@ class Tables:
 
     def count(self, table: str) -> int:
         """Return the number of rows in a table."""
-        with self._opened() as store:
+        with self._connection() as store:
             return int(store.execute("SELECT COUNT(*) FROM entries WHERE kind = ?", (table,)).fetchone()[0])
 
-    def _place(self, table: str, name: bytes) -> bytes:
+    def _row_key(self, table: str, name: bytes) -> bytes:
         return self._custodian.derived(encode(("office", table, name)))
 
-    def _read(self, place: bytes, sealed: bytes) -> tuple[bytes, bytes]:
+    def _read(self, row_key: bytes, sealed: bytes) -> tuple[bytes, bytes]:
         try:
-            data = decrypt(self._key, sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], place)
+            data = decrypt(self._key, sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], row_key)
         except InvalidInput as error:
             raise StoreError(f"{self._path} was changed, or was encrypted with another organisation's key") from error
         return decode(tuple[bytes, bytes], data, ROW_BYTES_MAX)
 
     @contextmanager
-    def _opened(self) -> Iterator[sqlite3.Connection]:
+    def _connection(self) -> Iterator[sqlite3.Connection]:
         """Yield a connection in one transaction, which is committed unless the block raises."""
         try:
             with closing(self._connect()) as store, store:
@@ -160,11 +163,11 @@ class Rows:
 
     def get(self, table: str, name: bytes) -> bytes | None:
         """Return the value stored under a name, or None."""
-        place = self._tables._place(table, name)
-        row = self._store.execute("SELECT value FROM entries WHERE name = ?", (place,)).fetchone()
-        return None if row is None else self._tables._read(place, row[0])[1]
+        row_key = self._tables._row_key(table, name)
+        row = self._store.execute("SELECT value FROM entries WHERE name = ?", (row_key,)).fetchone()
+        return None if row is None else self._tables._read(row_key, row[0])[1]
 
-    def several(self, table: str, names: Iterable[bytes]) -> dict[bytes, bytes]:
+    def get_many(self, table: str, names: Iterable[bytes]) -> dict[bytes, bytes]:
         """Return the values of those names that exist."""
         return {name: value for name in names if (value := self.get(table, name)) is not None}
 
@@ -180,11 +183,11 @@ class Rows:
         """Store values, and delete the rows whose value is None. In key order, SQLite visits each page only once."""
         stored, deleted = list[tuple[bytes, str, bytes]](), list[tuple[bytes]]()
         for (table, name), value in changes.items():
-            place = self._tables._place(table, name)
+            row_key = self._tables._row_key(table, name)
             if value is None:
-                deleted.append((place,))
+                deleted.append((row_key,))
             else:
-                stored.append((place, table, b"".join(encrypt(self._tables._key, encode((name, value)), place))))
+                stored.append((row_key, table, b"".join(encrypt(self._tables._key, encode((name, value)), row_key))))
         self._store.executemany("INSERT OR REPLACE INTO entries (name, kind, value) VALUES (?, ?, ?)", sorted(stored))
         self._store.executemany("DELETE FROM entries WHERE name = ?", sorted(deleted))
 
@@ -228,7 +231,7 @@ class _LockedRows(Rows):
 
 
 def _stamp(path: Path) -> tuple[int, int, int] | None:
-    """Return what changes when a file is replaced, as by a restore. SQLite itself notices only its own writes."""
+    """Return file metadata that changes when the file is replaced, as by a restore, which SQLite would not notice."""
     with suppress(FileNotFoundError):
         status = path.lstat()
         return status.st_ino, status.st_size, status.st_ctime_ns

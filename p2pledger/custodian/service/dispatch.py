@@ -140,13 +140,14 @@ class CustodianDispatcher:
         own: Collection[AccountKey],
         emergency: Path,
     ) -> None:
-        """`wallet` returns the organisation's current keys, and `own` has the keys of its own gateways.
+        """Create the handlers for one organisation.
 
-        `labels` is the directory of its code tables, and `emergency` that of its patients' emergency summaries.
+        `wallet` returns the organisation's current keys, and `own` has the keys of its own gateways. `labels` is the
+        directory of its code tables, and `emergency` that of its patients' emergency summaries.
         """
         self._ledger, self._wallet, self._own = ledger, wallet(), own
         tables, custodian = Tables(tables_file, self._wallet.custodian), self._wallet.custodian
-        self._people, self._cards, self._slips = PeopleTable(tables), Cards(tables, ledger), EmergencyReasons(tables)
+        self._people, self._cards, self._reasons = PeopleTable(tables), Cards(tables, ledger), EmergencyReasons(tables)
         self.staff = Staff(ledger, wallet, tables, staff_list)
         self.patients = PatientRegistry(tables, ledger, custodian)
         self._intake = RecordIntake(ledger, vault, replicas, custodian, self._people, labels)
@@ -158,101 +159,101 @@ class CustodianDispatcher:
         self._privacy = PrivacyRequests(tables, ledger, custodian)
         self.summaries = Summaries(emergency, ledger, self._wallet, self.staff, self._readers)
 
-    async def answer(self, caller: Caller, question: CustodianRequest) -> Answer:
+    async def answer(self, caller: Caller, request: CustodianRequest) -> Answer:
         """Check that the caller may make this request, and handle it. Raises Rejected, Unavailable or StoreError."""
         is_for_readers = isinstance(
-            question, ListAllowed | ListChanged | ListPage | ListVersions | CheckCard | KeepSlip | KeepStaffNames
+            request, ListAllowed | ListChanged | ListPage | ListVersions | CheckCard | KeepSlip | KeepStaffNames
         )
         if caller.gateway not in self._own and not (caller.gateway is not None and is_for_readers):
-            await self._require_own(caller.key, question)
-        if isinstance(question, PrivacyRequest):
-            return await self._privacy.answer(question)
-        if isinstance(question, PortalRequest):
-            return await self._for_portal(question)
-        if isinstance(question, EnrolmentRequest):
-            return await self._about_enrolment(question)
-        match question:
+            await self._require_own(caller.key, request)
+        if isinstance(request, PrivacyRequest):
+            return await self._privacy.answer(request)
+        if isinstance(request, PortalRequest):
+            return await self._handle_portal(request)
+        if isinstance(request, EnrolmentRequest):
+            return await self._handle_enrolment(request)
+        match request:
             case ListAllowed() | ListChanged() | ListPage() | ListVersions():
-                return await self._list(caller.key, question)
+                return await self._list(caller.key, request)
             case IdentifyPatient():
-                return await self._identify(question.account)
+                return await self._identify(request.account)
             case KeepCard():
-                await self._cards.keep(question.card)
+                await self._cards.keep(request.card)
                 return Done()
             case ListCards():
-                return CardsReply(await self._cards_of(question.pid))
+                return CardsReply(await self._cards_of(request.pid))
             case DescribeChart():
-                return await self._chart(question.pid)
+                return await self._chart(request.pid)
             case DescribeChartOf():
-                person = await trio.to_thread.run_sync(self._people.find, question.system, question.value)
+                person = await trio.to_thread.run_sync(self._people.find, request.system, request.value)
                 return await self._chart(_NOBODY if person is None else person.pid)
             case FindPerson():
-                found = await trio.to_thread.run_sync(self._people.find, question.system, question.value)
+                found = await trio.to_thread.run_sync(self._people.find, request.system, request.value)
                 return PersonReply(None, None) if found is None else PersonReply(found.custodian, found.pid)
             case FindIdentifier():
-                return IdentifierReply(await trio.to_thread.run_sync(self._people.name, question.system, question.pid))
+                return IdentifierReply(await trio.to_thread.run_sync(self._people.name, request.system, request.pid))
             case DescribeReader():
-                return await self._readers.describe(question.account)
+                return await self._readers.describe(request.account)
             case ShowAccess():
-                return await self._readers.access(question)
+                return await self._readers.access(request)
             case ListIdentifiers():
-                named = await trio.to_thread.run_sync(self._people.called, question.system, question.value)
+                named = await trio.to_thread.run_sync(self._people.all_identifiers, request.system, request.value)
                 return IdentifiersReply(tuple(named))
             case TakeIn():
-                return await self._intake.take(question)
+                return await self._intake.take(request)
             case ReviseRecord():
-                return await self._intake.revise(question)
+                return await self._intake.revise(request)
             case Enrol() | CheckStaffList() | FindStaff() | CosignEmergency():
-                return await self._about_staff(question)
+                return await self._handle_staff(request)
             case KeepSlip():
-                await self._slips.keep(question.slip, await self._readers.request(question.access_id))
+                await self._reasons.keep(request.slip, await self._readers.request(request.access_id))
                 return Done()
             case ListSlips():
-                return SlipsReply(await self._slips.of(question.pid))
+                return SlipsReply(await self._reasons.of(request.pid))
             case KeepDetails() | ListDetails():
-                return await self._details.answer(question, is_for_patient=caller.gateway not in self._own)
+                return await self._details.answer(request, is_for_patient=caller.gateway not in self._own)
             case PrepareOpening() | OpenSummary() | ShowSummary():
-                return await self.summaries.answer(question)
+                return await self.summaries.answer(request)
             case AskNode():
-                return await self._node_says(question)
+                return await self._forward_to_node(request)
             case NameHandles():
-                handles = Handles(self._wallet.custodian, question.pid)
-                return HandlesReply(tuple(Bytes16(handles.of(kind, name)) for kind, name in question.names))
+                handles = Handles(self._wallet.custodian, request.pid)
+                return HandlesReply(tuple(Bytes16(handles.of(kind, name)) for kind, name in request.names))
             case ProposeConsent() | ProposeUpstreamConsent() | ProposeEnd() | ListProposed():
-                return await self._proposed(question)
-        assert_never(question)
+                return await self._handle_proposal(request)
+        assert_never(request)
 
-    async def _for_portal(self, question: PortalRequest) -> Answer:
-        patient = await self._patient(question.pid)
+    async def _handle_portal(self, request: PortalRequest) -> Answer:
+        patient = await self._patient(request.pid)
         if patient is None:
             raise Rejected(Code.E_NOT_FOUND, "this is not one of the organisation's patients")
-        match question:
+        match request:
             case KeepReaderNote():
-                await self._notes.keep(patient.did, question.note)
+                await self._notes.keep(patient.did, request.note)
                 return Done()
             case ListReaderNotes():
                 return ReaderNotesReply(await self._notes.of(patient.did))
             case ExchangeSpareKeys():
-                return SpareKeysReply(await self._spare_keys.exchange(patient, question.sealed))
+                return SpareKeysReply(await self._spare_keys.exchange(patient, request.sealed))
             case CheckCard():
                 cards = await self._cards.of(patient.did)
-                return CardCheckReply(any(card.consent_id == question.consent_id for card in cards))
-        assert_never(question)
+                return CardCheckReply(any(card.consent_id == request.consent_id for card in cards))
+        assert_never(request)
 
-    async def _list(self, reader: AccountKey, question: ListAllowed | ListChanged | ListPage | ListVersions) -> Answer:
-        await self._proposals.settle(question.question.pid if isinstance(question, ListChanged) else question.pid)
-        match question:
+    async def _list(self, reader: AccountKey, request: ListAllowed | ListChanged | ListPage | ListVersions) -> Answer:
+        await self._proposals.settle(request.question.pid if isinstance(request, ListChanged) else request.pid)
+        match request:
             case ListAllowed():
-                return await self._lists.allowed(reader, question)
+                return await self._lists.allowed(reader, request)
             case ListChanged():
-                return await self._lists.changed(reader, question)
+                return await self._lists.changed(reader, request)
             case ListVersions():
-                return await self._lists.versions(reader, question)
+                return await self._lists.versions(reader, request)
             case ListPage():
-                custodian, organisation = self._wallet.custodian, question.organisation
-                query = CoverageQuery(self._ledger(), custodian, self._cards, reader, organisation, question.purpose)
-                return await self._lists.page(reader, question, await query.of(question.pid))
-        assert_never(question)
+                custodian, organisation = self._wallet.custodian, request.organisation
+                query = CoverageQuery(self._ledger(), custodian, self._cards, reader, organisation, request.purpose)
+                return await self._lists.page(reader, request, await query.of(request.pid))
+        assert_never(request)
 
     async def _identify(self, account: AccountKey) -> PatientKeyReply:
         patient = await patient_with_key(account, self._ledger().current, self._ledger().time.now_ms())
@@ -260,32 +261,32 @@ class CustodianDispatcher:
             raise Rejected(Code.E_ROLE, "this is not the current key of a patient")
         return PatientKeyReply(patient.did, patient.box)
 
-    async def _about_staff(self, question: Enrol | CheckStaffList | FindStaff | CosignEmergency) -> Answer:
-        match question:
+    async def _handle_staff(self, request: Enrol | CheckStaffList | FindStaff | CosignEmergency) -> Answer:
+        match request:
             case Enrol():
-                return await self.staff.enrol(question)
+                return await self.staff.enrol(request)
             case CheckStaffList():
-                await self.staff.require_sound_list()
+                await self.staff.require_usable_list()
                 return Done()
             case FindStaff():
-                return IdentifierReply(await trio.to_thread.run_sync(self.staff.subject_of, question.account))
+                return IdentifierReply(await trio.to_thread.run_sync(self.staff.subject_of, request.account))
             case CosignEmergency():
-                return await self.staff.cosign(question)
-        assert_never(question)
+                return await self.staff.cosign(request)
+        assert_never(request)
 
-    async def _about_enrolment(self, question: EnrolmentRequest) -> EnrolmentReply:
-        match question:
+    async def _handle_enrolment(self, request: EnrolmentRequest) -> EnrolmentReply:
+        match request:
             case EnrolPatients():
-                found = await self.patients.enrol_entries(question.system, question.entries, question.wait_ms / 1000)
+                found = await self.patients.enrol_entries(request.system, request.entries, request.wait_ms / 1000)
                 return PatientsReply(tuple(found))
             case ListWaitingPatients():
-                return WaitingReply(tuple(await self.patients.waiting(question.pids)))
+                return WaitingReply(tuple(await self.patients.waiting(request.pids)))
             case DescribePatient():
-                return await self._describe(question.pid)
+                return await self._describe(request.pid)
             case DescribePatientOf():
-                person = await trio.to_thread.run_sync(self._people.find, question.system, question.value)
+                person = await trio.to_thread.run_sync(self._people.find, request.system, request.value)
                 return await self._describe(_NOBODY if person is None else person.pid)
-        assert_never(question)
+        assert_never(request)
 
     async def _describe(self, pid: Bytes16) -> PatientReply:
         """Describe a patient. An unknown pid takes the same steps, so that timing does not reveal who is a patient."""
@@ -309,14 +310,14 @@ class CustodianDispatcher:
         await self._proposals.settle(pid)
         return tuple(card.dump() for card in await self._cards.of(pid))
 
-    async def _require_own(self, account: AccountKey, question: CustodianRequest) -> None:
+    async def _require_own(self, account: AccountKey, request: CustodianRequest) -> None:
         """Raise Rejected(E_ROLE) unless the caller is a patient making a permitted request about themselves."""
-        pid = _patient_in(question)
+        pid = _patient_in(request)
         patient = None if pid is None else await self._patient(pid)
-        if isinstance(question, ListDetails) and patient is not None and patient.key != account:
-            patient = await self._owner_of_duplicate(question.pid, account)
+        if isinstance(request, ListDetails) and patient is not None and patient.key != account:
+            patient = await self._owner_of_duplicate(request.pid, account)
         if patient is None or patient.key != account or patient.is_suspended:
-            what = type(question).__name__
+            what = type(request).__name__
             raise Rejected(
                 Code.E_ROLE,
                 f"{what} is only for this organisation's gateways (vault.gateways), and its patients about themselves",
@@ -329,23 +330,25 @@ class CustodianDispatcher:
         found = [await self._patient(one) for one in owners if one is not None]
         return next((one for one in found if one is not None and one.key == account), None)
 
-    async def _proposed(self, question: ProposeConsent | ProposeUpstreamConsent | ProposeEnd | ListProposed) -> Answer:
-        pid = question.proposal.pid if isinstance(question, ProposeUpstreamConsent) else question.pid
+    async def _handle_proposal(
+        self, request: ProposeConsent | ProposeUpstreamConsent | ProposeEnd | ListProposed
+    ) -> Answer:
+        pid = request.proposal.pid if isinstance(request, ProposeUpstreamConsent) else request.pid
         if not await self._is_ours(pid):
             raise Rejected(Code.E_ROLE, "an organisation can only propose consents to its own patients")
-        match question:
+        match request:
             case ProposeConsent():
-                return ProposedReply(await self._proposals.propose(question))
+                return ProposedReply(await self._proposals.propose(request))
             case ProposeUpstreamConsent():
-                return ProposedReply(await self._proposals.propose(question.proposal, names_upstream=True))
+                return ProposedReply(await self._proposals.propose(request.proposal, names_upstream=True))
             case ProposeEnd():
-                return EndReply(await self._proposals.propose_end(question.pid, question.consent_id))
+                return EndReply(await self._proposals.propose_end(request.pid, request.consent_id))
             case ListProposed():
-                return ProposalsReply(await self._proposals.drafts(question.pid))
-        assert_never(question)
+                return ProposalsReply(await self._proposals.drafts(request.pid))
+        assert_never(request)
 
-    async def _node_says(self, question: AskNode) -> NodeReply:
-        asked = _asked_of_node(question)
+    async def _forward_to_node(self, request: AskNode) -> NodeReply:
+        asked = _node_request(request)
         if asked.pid is None or not await self._is_ours(asked.pid):
             raise Rejected(Code.E_ROLE, "an organisation can only ask about its own patients")
         if isinstance(asked, GetConsents):  # Subscriptions only compare the list, so policies need not prevent this.
@@ -373,28 +376,28 @@ def _encoded(held: PatientConsents) -> IdentityConsents:
     )
 
 
-def _asked_of_node(question: AskNode) -> _AboutPatients:
-    return decode(_ABOUT_PATIENTS, question.question, limits.CLIENT_FRAME_BYTES_MAX)
+def _node_request(request: AskNode) -> _AboutPatients:
+    return decode(_ABOUT_PATIENTS, request.question, limits.CLIENT_FRAME_BYTES_MAX)
 
 
-def _patient_in(question: CustodianRequest) -> Bytes16 | None:
+def _patient_in(request: CustodianRequest) -> Bytes16 | None:
     """Return the pid that a request is about, or None if patients may not make this kind of request."""
-    match question:
+    match request:
         case ListAllowed() | ListVersions() | DescribeChart() | DescribePatient():
-            return question.pid
+            return request.pid
         case ListChanged():
-            return question.question.pid
+            return request.question.pid
         case ListCards() | ListSlips() | ListDetails():
-            return question.pid
+            return request.pid
         case ListProposed() | ProposeConsent() | ProposeEnd():
-            return question.pid
+            return request.pid
         case ExplainLines() | GetScope() | Complain() | KeepErasureLetter():
-            return question.pid
+            return request.pid
         case KeepReaderNote() | ListReaderNotes() | ExchangeSpareKeys():
-            return question.pid
+            return request.pid
         case KeepCard():
-            return Bytes16(ConsentCard.load(question.card).pid)
+            return Bytes16(ConsentCard.load(request.card).pid)
         case AskNode():
-            asked = _asked_of_node(question)
+            asked = _node_request(request)
             return None if isinstance(asked, CheckPolicies) else asked.pid
     return None

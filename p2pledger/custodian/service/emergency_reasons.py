@@ -26,23 +26,25 @@ class EmergencyReasons:
     async def keep(self, text: str, request: AccessRequest) -> None:
         """Store an access statement durably. Raises Rejected(E_COMMIT_MISMATCH) if it does not match the request."""
         try:
-            slip = AccessStatement.load(text)
-            slip.check(request)
+            statement = AccessStatement.load(text)
+            statement.check(request)
         except InvalidInput as error:
             raise Rejected(Code.E_COMMIT_MISMATCH, str(error)) from error
-        if slip.access_id != request.access_id:
+        if statement.access_id != request.access_id:
             raise Rejected(
                 Code.E_COMMIT_MISMATCH,
-                f"the access statement is for access {slip.access_id.hex()}, not for this access",
+                f"the access statement is for access {statement.access_id.hex()}, not for this access",
             )
-        await trio.to_thread.run_sync(self._add, request.pid, slip)
+        await trio.to_thread.run_sync(self._add, request.pid, statement)
 
-    def _add(self, pid: bytes, slip: AccessStatement) -> None:
+    def _add(self, pid: bytes, statement: AccessStatement) -> None:
         with self.tables.transaction() as rows:
             kept = [
-                one for one in _decoded(rows.get(TABLE, pid)) if AccessStatement.load(one).access_id != slip.access_id
+                one
+                for one in _decoded(rows.get(TABLE, pid))
+                if AccessStatement.load(one).access_id != statement.access_id
             ]
-            rows.put(TABLE, {pid: encode((*kept, slip.dump())[-SLIPS_MAX:])})
+            rows.put(TABLE, {pid: encode((*kept, statement.dump())[-SLIPS_MAX:])})
 
     async def of(self, pid: bytes) -> tuple[str, ...]:
         """Return a patient's access statements, oldest first. Raises StoreError."""

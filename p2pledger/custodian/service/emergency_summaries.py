@@ -45,39 +45,39 @@ class Summaries:
     readers: ReaderDirectory
 
     @cached_property
-    def shelf(self) -> EmergencyStore:
+    def store(self) -> EmergencyStore:
         """The store of emergency summaries. Raises ConfigError if its directory is not private."""
         chain = self.ledger().founding.chain
         return EmergencyStore(self.folder, chain, self.wallet.organisation, self.wallet.custodian.box)
 
-    async def answer(self, question: PrepareOpening | OpenSummary | ShowSummary) -> PreparedReply | SummaryReply:
+    async def answer(self, message: PrepareOpening | OpenSummary | ShowSummary) -> PreparedReply | SummaryReply:
         """Handle a request. Raises Rejected (E_STATE for a journal entry that is out of sequence) or StoreError."""
-        match question:
+        match message:
             case PrepareOpening():
                 account, now_ms = (
-                    await self.staff.require_emergency_staff(question.subject),
+                    await self.staff.require_emergency_staff(message.subject),
                     self.ledger().time.now_ms(),
                 )
                 found = await trio.to_thread.run_sync(
-                    lambda: self.shelf.prepare(question.pid, account, question.reason, now_ms)
+                    lambda: self.store.prepare(message.pid, account, message.reason, now_ms)
                 )
                 return PreparedReply(found.opening, Bytes32(found.salt))
             case OpenSummary():
-                await self.staff.require_emergency_staff(question.subject, question.opening.reader)
-                prepared = PreparedOpening(question.opening, question.salt, question.reason)
+                await self.staff.require_emergency_staff(message.subject, message.opening.reader)
+                prepared = PreparedOpening(message.opening, message.salt, message.reason)
                 try:
-                    shown = await trio.to_thread.run_sync(self.shelf.open_signed, prepared, question.signature)
-                except InvalidInput as error:  # another one was opened meanwhile
+                    shown = await trio.to_thread.run_sync(self.store.open_signed, prepared, message.signature)
+                except InvalidInput as error:  # Another summary was opened meanwhile.
                     raise Rejected(Code.E_STATE, str(error)) from error
                 _log.warning("emergency_summary_opened", number=shown.entry.number)
                 return SummaryReply(shown.content)
             case ShowSummary():
-                found_access = await self.readers.access(ShowAccess(question.access_id, question.reader))
+                found_access = await self.readers.access(ShowAccess(message.access_id, message.reader))
                 request = found_access.request
                 if found_access.code != Code.OK or request is None or request.purpose != "BTG":
                     raise Rejected(Code.E_ROLE, "the chain has not let this reader break the glass")
-                return SummaryReply(await trio.to_thread.run_sync(self.shelf.content, request.pid))
-        assert_never(question)
+                return SummaryReply(await trio.to_thread.run_sync(self.store.content, request.pid))
+        assert_never(message)
 
     async def anchor_always(self) -> None:
         """Periodically report to the chain the emergency summaries that were opened offline, until cancelled."""
@@ -93,4 +93,4 @@ class Summaries:
         if not (self.folder / "openings").is_dir():
             return 0
         async with self.staff.tables.locks.hold("emergency openings"):
-            return await self.shelf.anchor(self.ledger())
+            return await self.store.anchor(self.ledger())

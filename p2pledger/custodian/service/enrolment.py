@@ -1,6 +1,6 @@
 """Enrol an organisation's patients without their help, merge their duplicates, and note their deaths.
 
-Every change is durable in the custodian's database before the chain hears of it, so neither an outage nor a crash
+Every change is durable in the custodian's database before it is sent to the chain, so neither an outage nor a crash
 loses one, and repeating a call changes nothing. Any number of processes can do this on the same database.
 """
 
@@ -30,7 +30,7 @@ from p2pledger.wallet.keyring import Custodian
 
 T = TypeVar("T")
 DEATHS = "deaths"
-"""By pid, the DeceasedMark that a second organisation must cosign."""
+"""The table of reported deaths: for each pid, the DeceasedMark that a second organisation must cosign."""
 WAIT_S = 2.0
 """How long a change waits for the chain. After that it is sent in the background."""
 SEND_EVERY_S = 2.0
@@ -44,7 +44,7 @@ class PatientRegistry:
     def __init__(
         self, tables: Tables, ledger: Callable[[], LedgerClient], custodian: Custodian, wait_s: float = WAIT_S
     ) -> None:
-        """`ledger` returns a client that acts as the organisation."""
+        """Send changes through `ledger`, which returns a client that acts as the organisation."""
         self._tables, self._custodian, self._wait_s = tables, custodian, wait_s
         self._ledger = ledger
         self.sender = EnrolmentSender(tables, ledger, custodian)
@@ -110,7 +110,7 @@ class PatientRegistry:
     # By Patient resource
 
     async def enrol_entries(self, system: str, entries: Sequence[PatientEntry], wait_s: float) -> list[EnrolledPatient]:
-        """Enrol the patients of a FHIR server that are new, and follow the others' identifiers and links."""
+        """Enrol the patients of a FHIR server that are new, and update the others' identifiers and links."""
 
         def unchanged(patients: EnrolmentRows) -> list[EnrolledPatient] | None:
             is_current = all(patients.is_current(system, one) for one in entries)
@@ -150,7 +150,7 @@ class PatientRegistry:
 
     async def waiting(self, pids: Sequence[bytes]) -> list[bytes]:
         """Return those of these patients whose enrolment the chain has yet to confirm."""
-        return [*await trio.to_thread.run_sync(self._tables.several, WAITING, pids)] if pids else []
+        return [*await trio.to_thread.run_sync(self._tables.get_many, WAITING, pids)] if pids else []
 
     async def group(self, pid: bytes) -> list[bytes]:
         """Return the other identities that the organisation has merged with this one."""

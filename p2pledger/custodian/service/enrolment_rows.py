@@ -74,7 +74,7 @@ class EnrolmentRows:
         return not added and not dropped and not self._changed_links(person.pid, system, entry)
 
     def enrol(self, system: str, entries: Sequence[PatientEntry]) -> list[EnrolledPatient]:
-        """Enrol the patients that are new, and then follow everybody's identifiers and links."""
+        """Enrol the patients that are new, and then update every patient's identifiers and links."""
         new = {entry.id for entry in entries if self._bind(system, entry)}
         problems = [self._follow(system, entry) for entry in entries]
         return [
@@ -112,7 +112,7 @@ class EnrolmentRows:
         """Return the patient whom an admission or an import gave this identifier, if they have no FHIR id yet.
 
         An identifier that was copied from another Patient resource does not count, because families share insurance
-        numbers and strangers share placeholders.
+        numbers and unrelated patients share placeholders.
         """
         pid = self._own(identifier)
         if pid is None or self.index.name(system, pid) is not None:

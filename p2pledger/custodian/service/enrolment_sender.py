@@ -1,4 +1,4 @@
-"""Send the chain the enrolments and merges that wait in the custodian's database.
+"""Submit the enrolments and merges that are queued in the custodian's database.
 
 A row is removed only after its receipt, and sending one twice is harmless. Protocol version 2 has no enrolment, so
 there a patient is registered with a key that the custodian derives. That key is retired after the upgrade.
@@ -31,8 +31,8 @@ T = TypeVar("T")
 TO_CONVERT = "patients with custodial keys"
 """The pids that were registered under protocol version 2, until their keys are retired."""
 _PAGE = 2_000
-_AT_ONCE = 128
-"""Transactions in flight. The organisation's nonce window has room for 1,024, which its other work needs too."""
+_IN_FLIGHT_MAX = 128
+"""The most transactions in flight. The organisation's nonce window holds 1,024, and its other work needs some."""
 
 log = structlog.get_logger()
 
@@ -72,7 +72,7 @@ class EnrolmentSender:
     async def enrol(self, pids: Sequence[bytes]) -> None:
         """Enrol patients on the chain. An enrolment that the chain refuses stays queued and is retried later."""
         if self.has_enrolment:
-            await _each(self._enrol_together, _parts(pids, limits.ENROL_PATIENTS_MAX))
+            await _send_concurrently(self._enrol_together, _parts(pids, limits.ENROL_PATIENTS_MAX))
         elif pids:
             await self._register(pids)
 
@@ -87,7 +87,7 @@ class EnrolmentSender:
                 log.error("enrolment_refused", code=error.code.name)
                 return
             # Somebody else has registered one of these ids. That must not hold up the other patients.
-            await _each(self._enrol_together, _parts(pids, (len(pids) + 1) // 2))
+            await _send_concurrently(self._enrol_together, _parts(pids, (len(pids) + 1) // 2))
         else:
             await self._remove(WAITING, pids)
 
@@ -110,8 +110,8 @@ class EnrolmentSender:
                 raise outcome
 
     def _registration(self, ledger: LedgerClient, pid: bytes) -> bytes:
-        persona = custodial_persona(self.custodian, pid)
-        return ledger.sponsor(persona.signing, persona.registration("patient", CUSTODIAL))
+        keys = custodial_persona(self.custodian, pid)
+        return ledger.sponsor(keys.signing, keys.registration("patient", CUSTODIAL))
 
     async def _is_registered(self, pid: bytes) -> bool:
         data = await self.ledger().current(state_keys.identity(pid))
@@ -120,8 +120,8 @@ class EnrolmentSender:
 
     async def convert(self, pids: Sequence[bytes]) -> None:
         """Retire the custodial keys of those of these patients who were registered under protocol version 2."""
-        registered = await trio.to_thread.run_sync(self.tables.several, TO_CONVERT, pids)
-        await _each(self._convert_together, _parts([*registered], limits.COSIGNERS_MAX))
+        registered = await trio.to_thread.run_sync(self.tables.get_many, TO_CONVERT, pids)
+        await _send_concurrently(self._convert_together, _parts([*registered], limits.COSIGNERS_MAX))
 
     async def _convert_together(self, pids: Sequence[bytes]) -> None:
         keys = [custodial_persona(self.custodian, pid).signing for pid in pids]
@@ -129,7 +129,7 @@ class EnrolmentSender:
             await self.ledger().submit(*(PatientConvert(Bytes16(pid)) for pid in pids), cosigners=keys)
         except (Refused, Rejected) as error:
             if len(pids) > 1:
-                await _each(self._convert_together, _parts(pids, 1))
+                await _send_concurrently(self._convert_together, _parts(pids, 1))
                 return
             if not await self._is_converted(pids[0]):
                 log.error("enrolment_refused", code=error.code.name)
@@ -162,7 +162,7 @@ class EnrolmentSender:
 
     async def _send_merges(self, pairs: Sequence[Duplicate]) -> None:
         pids = [pid for pair in pairs for pid in (pair.first, pair.second)]
-        waiting = await trio.to_thread.run_sync(self.tables.several, WAITING, pids)
+        waiting = await trio.to_thread.run_sync(self.tables.get_many, WAITING, pids)
         await self.convert([pid for pid in pids if pid not in waiting])
         sent = list[Duplicate]()
 
@@ -176,7 +176,9 @@ class EnrolmentSender:
                     MergeRows(rows).confirm(pair)
 
         try:
-            await _each(send, [pair for pair in pairs if pair.first not in waiting and pair.second not in waiting])
+            await _send_concurrently(
+                send, [pair for pair in pairs if pair.first not in waiting and pair.second not in waiting]
+            )
         finally:
             if sent:
                 with trio.CancelScope(shield=True):
@@ -197,7 +199,7 @@ def _parts(pids: Sequence[bytes], size: int) -> list[Sequence[bytes]]:
     return [pids[start : start + size] for start in range(0, len(pids), size)]
 
 
-async def _each(send: Callable[[T], Awaitable[None]], items: Sequence[T]) -> None:
+async def _send_concurrently(send: Callable[[T], Awaitable[None]], items: Sequence[T]) -> None:
     """Send the items concurrently. After a failure no more are started, and the first failure is raised."""
     left, failures = [*reversed(items)], list[P2PLedgerError]()
 
@@ -209,7 +211,7 @@ async def _each(send: Callable[[T], Awaitable[None]], items: Sequence[T]) -> Non
                 failures.append(error)
 
     async with trio.open_nursery() as nursery:
-        for _ in range(min(_AT_ONCE, len(items))):
+        for _ in range(min(_IN_FLIGHT_MAX, len(items))):
             nursery.start_soon(work)
     if failures:
         raise failures[0]

@@ -23,7 +23,7 @@ async def erasure_of(ledger: LedgerClient, erase_id: bytes) -> Erasure:
 
 @dataclass(frozen=True, slots=True)
 class ErasureLetters:
-    """One custodian's letters. All calls block, and may raise StoreError."""
+    """Stores the letters of one custodian's erasure requests. All calls block, and may raise StoreError."""
 
     tables: Tables
     custodian: Custodian

@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class ReaderDirectory:
-    """Lookups of readers at any organisation. Every call may raise Unavailable."""
+    """Looks up the readers of any organisation. Every call may raise Unavailable."""
 
     ledger: Callable[[], LedgerClient]
     """Returns a client of the organisation's own node."""
@@ -49,19 +49,19 @@ class ReaderDirectory:
             any(group.is_break_glass for group in groups),
         )
 
-    async def access(self, question: ShowAccess) -> AccessReply:
+    async def access(self, request: ShowAccess) -> AccessReply:
         """Return an access request and whether it is still allowed.
 
         Raises Rejected(E_ROLE) if it is another reader's.
         """
         ledger = self.ledger()
-        data = await ledger.current(state_keys.access(question.access_id))
+        data = await ledger.current(state_keys.access(request.access_id))
         if data is None:
             return AccessReply(Code.E_NOT_FOUND, None)
         decided = decode_access(data)
-        if decided.author != question.reader:
-            raise Rejected(Code.E_ROLE, f"access {question.access_id.hex()} is another reader's")
-        return AccessReply(await ledger.recheck_access(question.access_id), decided.request)
+        if decided.author != request.reader:
+            raise Rejected(Code.E_ROLE, f"access {request.access_id.hex()} is another reader's")
+        return AccessReply(await ledger.recheck_access(request.access_id), decided.request)
 
     async def request(self, access_id: bytes) -> AccessRequest:
         """Return the request of an access. Raises Rejected(E_NOT_FOUND)."""

@@ -1,4 +1,4 @@
-"""Serve another custodian's readers from its replica, so that they can read while that custodian is down.
+"""Serve another custodian's readers from our replica of its vault while that custodian is down.
 
 It uses the same code that lists and serves our own records, and our own node checks each request. Records stay
 encrypted: validators release the keys to the reader, never to us. The custodian's side is in `replica_handover.py`.
@@ -38,30 +38,30 @@ class FailoverReplica:
     """The failover replica for one custodian. Every call may raise StoreError."""
 
     def __init__(self, copies: ObjectStore, tables: Tables, ledger: Callable[[], LedgerClient], judge: Judge) -> None:
-        """`tables` must be used for this custodian only. `ledger` and `judge` query our own node."""
+        """Serve `copies`, using `tables` for this custodian only. `ledger` and `judge` query our own node."""
         self.vault = CopiedVault(copies, tables)
         self._tables, self._ledger, self._judge = tables, ledger, judge
         self._lists = ChartLists(ledger, self.vault, Cards(tables, ledger))
-        self._learning = trio.Lock()
+        self._updating = trio.Lock()
 
-    async def learn(self, told: Briefing) -> Answer:
+    async def learn(self, update: Briefing) -> Answer:
         """Store the failover settings (`StandInTerms`), consent cards or manifest keys that the custodian sends."""
-        async with self._learning:
-            return await trio.to_thread.run_sync(self._learn, told)
+        async with self._updating:
+            return await trio.to_thread.run_sync(self._apply_update, update)
 
-    def _learn(self, told: Briefing) -> Answer:
-        match told:
+    def _apply_update(self, update: Briefing) -> Answer:
+        match update:
             case StandInTerms():
-                return TermsReply(self.vault.renew(told).until_ms)
+                return TermsReply(self.vault.renew(update).until_ms)
             case BriefCards():
-                self._tables.put(CARDS, dict(told.rows))
+                self._tables.put(CARDS, dict(update.rows))
                 return Done()
             case BriefKeys():
-                self.vault.unlock(told.keys)
-                return NamesReply(self.vault.locked(told.after))
-        assert_never(told)
+                self.vault.unlock(update.keys)
+                return NamesReply(self.vault.locked(update.after))
+        assert_never(update)
 
-    async def answer(self, caller: Caller, question: ReaderQuestion) -> Answer:
+    async def answer(self, caller: Caller, request: ReaderQuestion) -> Answer:
         """Answer a reader as the custodian would, if both the custodian and we allow the reader's gateway.
 
         Raises Rejected or Unavailable.
@@ -71,11 +71,11 @@ class FailoverReplica:
             raise Rejected(Code.E_UNAVAILABLE, "that custodian has not recently listed this vault in vault.stand_ins")
         if caller.gateway not in terms.gateways:
             raise Rejected(Code.E_UNAVAILABLE, "the failover replica and the custodian must both list this gateway")
-        if isinstance(question, FetchRecords):
+        if isinstance(request, FetchRecords):
             sealed = self.vault.sealed_records
-            return await hand_out(caller.key, question, lambda refs: trio.to_thread.run_sync(sealed, refs), self._judge)
-        if isinstance(question, ListAllowed):
-            return await self._lists.allowed(caller.key, question)
-        if isinstance(question, ListChanged):
-            return await self._lists.changed(caller.key, question)
-        return await self._lists.versions(caller.key, question)
+            return await hand_out(caller.key, request, lambda refs: trio.to_thread.run_sync(sealed, refs), self._judge)
+        if isinstance(request, ListAllowed):
+            return await self._lists.allowed(caller.key, request)
+        if isinstance(request, ListChanged):
+            return await self._lists.changed(caller.key, request)
+        return await self._lists.versions(caller.key, request)

@@ -46,7 +46,7 @@ AT_ONCE_MAX = 4
 
 
 @dataclass(slots=True)
-class _Found:
+class _PlannedBatches:
     """The batches that a request results in, before anything is stored."""
 
     batches: list[bytes] = field(default_factory=list)
@@ -67,42 +67,42 @@ class RecordIntake:
     people: PeopleTable
     labels: Path
     """The directory of the organisation's code tables."""
-    _room: trio.Semaphore = field(default_factory=lambda: trio.Semaphore(AT_ONCE_MAX))
+    _slots: trio.Semaphore = field(default_factory=lambda: trio.Semaphore(AT_ONCE_MAX))
 
-    async def take(self, question: TakeIn) -> TakenReply:
+    async def take(self, request: TakeIn) -> TakenReply:
         """Ingest a request's records.
 
         Raises Rejected, Refused or InvalidInput if nothing was ingested, and Unavailable if the outcome is unknown.
         """
-        async with self._room, AsyncExitStack() as stack:
-            for pid in sorted({pid for _, pid in question.patients}):
+        async with self._slots, AsyncExitStack() as stack:
+            for pid in sorted({pid for _, pid in request.patients}):
                 await stack.enter_async_context(self._locked(pid))
-            charts = await trio.to_thread.run_sync(_read, question)
-            patients = {name: await self._patient(pid) for name, pid in question.patients}
-            origin = await self._origin(question, list(patients.values()))
-            found = await trio.to_thread.run_sync(self._prepared, charts, patients, origin)
-            await trio.to_thread.run_sync(self._keep, found)
+            charts = await trio.to_thread.run_sync(_read, request)
+            patients = {name: await self._patient(pid) for name, pid in request.patients}
+            context = await self._ingest_context(request, list(patients.values()))
+            found = await trio.to_thread.run_sync(self._plan_batches, charts, patients, context)
+            await trio.to_thread.run_sync(self._store, found)
             await self._commit(found)
             await trio.to_thread.run_sync(self.people.enter, found.names)
             return TakenReply(await trio.to_thread.run_sync(self._records, found.batches))
 
-    async def revise(self, question: ReviseRecord) -> TakenReply:
+    async def revise(self, request: ReviseRecord) -> TakenReply:
         """Ingest a record as the next version of another. Raises like `take`; see also `ReviseRecord`."""
-        name, pid = question.patient
-        async with self._room, self._locked(pid):
+        name, pid = request.patient
+        async with self._slots, self._locked(pid):
             patient = await self._patient(pid)
-            taken = TakeIn(with_meta(question.data, lastUpdated=instant(self.ledger().time.now_ms())), ((name, pid),))
-            origin = await self._origin(taken, [patient])
-            if not origin.tells_reasons:
+            taken = TakeIn(with_meta(request.data, lastUpdated=instant(self.ledger().time.now_ms())), ((name, pid),))
+            context = await self._ingest_context(taken, [patient])
+            if not context.tells_reasons:
                 raise Rejected(Code.E_UNKNOWN_KIND, "this chain's protocol version does not support record versions")
             charts = await trio.to_thread.run_sync(_read, taken)
             (part, *others) = charts.parts(name)
             if others or len(part.items) != 1:
                 raise Rejected(Code.E_FHIR_INVALID, "more than one record: revise one record per request")
-            digest = sha256(question.data + str(question.earlier).encode())  # the same request gives the same batch
-            part = replace(part, digest=digest, taken=[(0, question.earlier)])
-            found = await trio.to_thread.run_sync(self._revised, part, patient, origin)
-            await trio.to_thread.run_sync(self._keep, found)
+            digest = sha256(request.data + str(request.earlier).encode())  # the same request gives the same batch
+            part = replace(part, digest=digest, taken=[(0, request.earlier)])
+            found = await trio.to_thread.run_sync(self._plan_revision, part, patient, context)
+            await trio.to_thread.run_sync(self._store, found)
             await self._commit(found)
             return TakenReply(await trio.to_thread.run_sync(self._records, found.batches))
 
@@ -110,22 +110,22 @@ class RecordIntake:
         """Lock a chart, so that the version that a record supersedes cannot change during a request."""
         return self.people.tables.locks.hold("ingest", pid)
 
-    def _revised(self, part: ChartPart, patient: Patient, origin: IngestContext) -> _Found:
+    def _plan_revision(self, part: ChartPart, patient: Patient, context: IngestContext) -> _PlannedBatches:
         """Prepare a new version. Raises Rejected: E_NOT_FOUND for a wrong earlier record, E_STATE if it is outdated."""
         ((_, earlier),) = part.taken or ()
         assert earlier is not None, "a revision names the version before it"
         chart = {manifest.batch_id: manifest for manifest in self.vault.chart(patient.pid)}
-        batch_id, (item,) = batch_id_of(part, origin, patient), part.items
+        batch_id, (item,) = batch_id_of(part, context, patient), part.items
         if batch_id in chart:
-            return _Found([batch_id])
+            return _PlannedBatches([batch_id])
         held = chart[earlier.batch_id].entry(earlier.index) if earlier.batch_id in chart else None
         if held is None or (held.resource_type, held.fhir_id) != (item.resource_type, item.resource.get("id")):
             raise Rejected(Code.E_NOT_FOUND, f"record {earlier} is not an earlier version of this one")
         if Lineage(chart.values()).later(earlier) is not None:
             raise Rejected(Code.E_STATE, f"record {earlier} has a newer version already")
         source = chart[earlier.batch_id].sources.get(earlier.index, "")
-        prepared = prepare_part(replace(part, sources={0: source}), origin, patient)
-        return _Found([batch_id], [prepared], {earlier.batch_id})
+        prepared = prepare_part(replace(part, sources={0: source}), context, patient)
+        return _PlannedBatches([batch_id], [prepared], {earlier.batch_id})
 
     async def _patient(self, pid: bytes) -> Patient:
         """Look up a patient on our own node. Raises Rejected(E_NOT_FOUND)."""
@@ -135,19 +135,19 @@ class RecordIntake:
             raise Rejected(Code.E_NOT_FOUND, f"there is no patient {pid.hex()}")
         return Patient(pid, identity.box)
 
-    async def _origin(self, question: TakeIn, patients: Sequence[Patient]) -> IngestContext:
+    async def _ingest_context(self, request: TakeIn, patients: Sequence[Patient]) -> IngestContext:
         ledger = self.ledger()
         capsules = await capsules_of(ledger)
         if capsules is None:
             raise Unavailable("there is no threshold key yet, so no reader could decrypt these records; try later")
-        judges = await trio.to_thread.run_sync(LabellingPolicy.of_folder, self.labels)
-        return await ingest_context(ledger, self.vault, self.custodian, judges, patients, capsules, question.source)
+        policy = await trio.to_thread.run_sync(LabellingPolicy.of_folder, self.labels)
+        return await ingest_context(ledger, self.vault, self.custodian, policy, patients, capsules, request.source)
 
-    def _prepared(self, charts: Charts, patients: dict[str, Patient], origin: IngestContext) -> _Found:
-        found = _Found()
+    def _plan_batches(self, charts: Charts, patients: dict[str, Patient], context: IngestContext) -> _PlannedBatches:
+        found = _PlannedBatches()
         for name in charts.patients:
             patient = patients[name]
-            standing = ChartComparison(self.vault, patient.pid, origin, knows_versions=origin.tells_reasons)
+            comparison = ChartComparison(self.vault, patient.pid, context, knows_versions=context.tells_reasons)
             parts = list(charts.parts(name))
             if len(parts) > 1:
                 raise Rejected(Code.E_TOO_LARGE, "too many records of one patient for one batch: split the request")
@@ -155,56 +155,58 @@ class RecordIntake:
             for part in parts:
                 described = (item.resource for item in part.items if item.resource_type == "Patient")
                 found.names |= dict.fromkeys(identifiers_in(described), person)
-                batch_id = batch_id_of(part, origin, patient)
+                batch_id = batch_id_of(part, context, patient)
                 if self.vault.has_batch(batch_id):
                     found.batches.append(batch_id)
                     continue
-                portions = standing.portions(replace(part, judged=judge(part, origin, patient)))
+                portions = comparison.portions(replace(part, judged=judge(part, context, patient)))
                 for number, portion in enumerate(portions):
                     if number:
                         raise Rejected(Code.E_FHIR_INVALID, "several versions of one record: send one at a time")
-                    prepared = prepare_part(portion, origin, patient)
+                    prepared = prepare_part(portion, context, patient)
                     found.batches.append(prepared.operation.batch_id)
                     found.fresh.append(prepared)
-                    standing.add(prepared.manifest)
-            found.relied_on |= standing.relied_on
+                    comparison.add(prepared.manifest)
+            found.relied_on |= comparison.relied_on
         return found
 
-    def _keep(self, found: _Found) -> None:
+    def _store(self, found: _PlannedBatches) -> None:
         for prepared in found.fresh:
             self.vault.put_batch(prepared.operation.batch_id, prepared.sealed_manifest, prepared.objects)
 
-    async def _commit(self, found: _Found) -> None:
+    async def _commit(self, found: _PlannedBatches) -> None:
         """Replicate the new batches, and commit to all of them in one transaction."""
         ledger = self.ledger()
         await commit_missing(ledger, self.vault, found.relied_on - {*found.batches}, self.replicas)
-        open_ = [batch_id for batch_id in found.batches if await ledger.current(state_keys.batch(batch_id)) is None]
+        uncommitted = [
+            batch_id for batch_id in found.batches if await ledger.current(state_keys.batch(batch_id)) is None
+        ]
         fresh = [prepared.operation.batch_id for prepared in found.fresh]
-        lost = [batch_id for batch_id in fresh if batch_id not in open_ and not await self._has_chain(batch_id)]
+        lost = [batch_id for batch_id in fresh if batch_id not in uncommitted and not await self._is_on_chain(batch_id)]
         if lost:
             await self._drop(fresh)
             raise Rejected(
                 Code.E_DUP, "these records are on the chain but not in the vault: run 'vault repair --restore'"
             )
-        if not open_:
+        if not uncommitted:
             return
-        operations, objects = await trio.to_thread.run_sync(self._operations, open_)
-        await self.replicas.keep([*objects, *open_])
+        operations, objects = await trio.to_thread.run_sync(self._operations, uncommitted)
+        await self.replicas.keep([*objects, *uncommitted])
         try:
             await ledger.submit(*operations)
         except (Refused, Rejected) as error:
-            if error.code is Code.E_DUP and not found.fresh:  # committed to meanwhile
+            if error.code is Code.E_DUP and not found.fresh:  # Another process has committed them meanwhile.
                 return
-            await self._drop(open_)
+            await self._drop(uncommitted)
             raise
 
     async def _drop(self, batches: Sequence[bytes]) -> None:
         """Remove these batches by deleting their manifests, unless another process has committed them meanwhile."""
         for batch_id in batches:
-            if not await self._has_chain(batch_id):
+            if not await self._is_on_chain(batch_id):
                 await trio.to_thread.run_sync(self.vault.drop_batch, batch_id)
 
-    async def _has_chain(self, batch_id: bytes) -> bool:
+    async def _is_on_chain(self, batch_id: bytes) -> bool:
         """Return whether the chain has the batch that is in the vault, rather than a lost one with the same id."""
         data = await self.ledger().current(state_keys.batch(batch_id))
         if data is None:
@@ -229,20 +231,18 @@ class RecordIntake:
         )
 
 
-def _read(question: TakeIn) -> Charts:
-    """Parse a request's records. Raises InvalidInput, or Rejected(E_FHIR_INVALID), also for patients it
-    does not name.
-    """
+def _read(request: TakeIn) -> Charts:
+    """Parse a request's records. Raises InvalidInput, or Rejected(E_FHIR_INVALID) also for an unnamed patient."""
     charts = Charts()
-    charts.read_data(question.data, "request")
+    charts.read_data(request.data, "request")
     charts.leave_missing_pages()
-    strangers = {*charts.patients} - {name for name, _ in question.patients}
-    if strangers or not charts.patients or charts.left_out:
+    unnamed = {*charts.patients} - {name for name, _ in request.patients}
+    if unnamed or not charts.patients or charts.left_out:
         reasons = "; ".join(f"{why}: {reason}" for why, reason in charts.left_out.items())
         raise Rejected(
             Code.E_FHIR_INVALID,
             "nothing was ingested, because every record must be about a patient whom the request names. It has "
-            f"records about {len(strangers)} patients who are not named, and about {len(charts.patients)} in all"
+            f"records about {len(unnamed)} patients who are not named, and about {len(charts.patients)} in all"
             f"{'; left out would be ' if reasons else ''}{reasons}",
         )
     return charts

@@ -41,7 +41,7 @@ async def line_at(ledger: LedgerClient, ref: LineRef) -> LogLine:
 
 
 def staff_in(line: LogLine) -> StaffId | None:
-    """Return the member of staff who made a request. None for patients, proxies, organisations and strangers."""
+    """Return the member of staff who made a request. None for patients, proxies, organisations and unknown keys."""
     is_staff = line.basis not in ("owner", "proxy") and line.decision != Code.E_UNKNOWN_ACTOR
     if not is_staff or line.actor is None or line.actor in (line.organisation, line.pid):
         return None
@@ -104,7 +104,7 @@ class LogExplainer:
 def roles_at(credentials: Sequence[Credential], line: LogLine) -> tuple[Role, ...]:
     """Return the reader's roles at the time of a request.
 
-    A renewal replaces a credential. So if none goes back to that time, those that had not ended by then count.
+    A renewal replaces a credential. So if none had begun at that time, all those that had not yet ended count.
     """
     unended = [
         one

@@ -1,4 +1,4 @@
-"""What a hospital's desk records for patients without a wallet: paper forms, claim codes and merges.
+"""Record what a hospital's registration desk does for patients without a wallet: paper forms, claim codes, merges.
 
 Unlike enrolment, these wait for the chain, because somebody at the desk needs to know that they have taken effect.
 """
@@ -56,10 +56,10 @@ class PaperForm:
 
 
 class PatientDesk:
-    """One organisation's desk. Every call may raise InvalidInput, Refused, Unavailable or StoreError."""
+    """An organisation's registration desk. Every call may raise InvalidInput, Refused, Unavailable or StoreError."""
 
     def __init__(self, tables: Tables, ledger: LedgerClient, custodian: Custodian) -> None:
-        """`ledger` acts as the organisation."""
+        """Submit transactions through `ledger`, which acts as the organisation."""
         self.tables, self.ledger, self.custodian = tables, ledger, custodian
         self.registry = PatientRegistry(tables, lambda: ledger, custodian, wait_s=0)
 
@@ -75,7 +75,7 @@ class PatientDesk:
         return patient if (found.kind, found.organisation) == ("patient", self.custodian.organisation) else None
 
     async def state_of(self, pid: bytes) -> str:
-        """Say in words who decides about a patient's record."""
+        """Describe in words whether a patient is enrolled, has claimed their record, or has their own wallet."""
         data, status = await self.ledger.current(state_keys.identity(pid)), await patient_status(self.ledger, pid)
         if data is None:
             return "enrolled here; the chain has yet to confirm it"
@@ -99,7 +99,7 @@ class PatientDesk:
     async def record(self, terms: ConsentGrant, form: PaperForm, card: ConsentCard | None = None) -> None:
         """Record a consent or an objection, and store the card with which staff can use the consent."""
         await self._prepare(terms.pid, "paper consents and objections need")
-        with _explained(_ADVICE):
+        with _with_advice(_ADVICE):
             operation = PaperConsent(terms, Bytes16(form.clerk.did), form.document)
             await self.ledger.submit(operation, cosigners=[form.clerk.signing])
         if card is not None:
@@ -110,7 +110,7 @@ class PatientDesk:
         await self._prepare(pid, "paper consents and objections need")
         if consent_id not in (await patient_status(self.ledger, pid)).paper:
             raise InvalidInput(f"{consent_id.hex()} is not a paper form of this patient; 'patient show' lists them")
-        with _explained({**_ADVICE, Code.E_STATE: "this form has already been withdrawn"}):
+        with _with_advice({**_ADVICE, Code.E_STATE: "this form has already been withdrawn"}):
             operation = PaperWithdraw(Bytes16(consent_id), reason, Bytes16(form.clerk.did), form.document)
             await self.ledger.submit(operation, cosigners=[form.clerk.signing])
 
@@ -119,7 +119,7 @@ class PatientDesk:
     async def issue_codes(self, pid: bytes, span_ms: int, clerk: Persona | None) -> tuple[dict[bytes, ClaimCode], int]:
         """Issue a code for each of a patient's unclaimed identities. Return them by pid, and when they expire."""
         offers = await self.prepare_codes(pid, span_ms, None if clerk is None else clerk.did)
-        with _explained(_ADVICE):
+        with _with_advice(_ADVICE):
             await self.ledger.submit(*(offer for offer, _ in offers), cosigners=[clerk.signing] if clerk else [])
         return {offer.pid: code for offer, code in offers}, offers[0][0].expires_ms
 
@@ -191,7 +191,7 @@ class PatientDesk:
         return await self.ledger.current(state_keys.deceased(pid)) is not None
 
     async def _death_notes(self, pids: Sequence[bytes]) -> list[DeceasedMark]:
-        rows = await trio.to_thread.run_sync(self.tables.several, DEATHS, pids)
+        rows = await trio.to_thread.run_sync(self.tables.get_many, DEATHS, pids)
         return [decode(DeceasedMark, data, ROW_BYTES_MAX) for data in rows.values()]
 
     # The chain
@@ -214,8 +214,8 @@ class PatientDesk:
 
 
 @contextmanager
-def _explained(advice: Mapping[Code, str]) -> Iterator[None]:
-    """Say what a refusal means at the desk."""
+def _with_advice(advice: Mapping[Code, str]) -> Iterator[None]:
+    """Replace a refusal's bare code with advice that the clerk can act on."""
     try:
         yield
     except Refused as error:

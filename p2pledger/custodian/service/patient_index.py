@@ -13,7 +13,7 @@ from p2pledger.primitives.ids import Bytes16
 from p2pledger.primitives.table import SURPLUS, read_headed
 
 Identifier: TypeAlias = tuple[str, str]
-"""A system and a value."""
+"""A FHIR identifier, as (system, value)."""
 TABLE, NAMES = "people", "people by pid"
 _COLUMNS = ("system", "value", "pid")
 _ROUNDED = re.compile(r"\d([.,]\d+)?E\+\d+")
@@ -39,7 +39,7 @@ class PeopleTable:
         with self.tables.reading() as rows:
             return IndexRows(rows).find((system, value))
 
-    def called(self, system: str, value: str) -> list[Identifier]:
+    def all_identifiers(self, system: str, value: str) -> list[Identifier]:
         """Given one identifier of a patient, return all of that patient's identifiers, oldest first."""
         with self.tables.reading() as rows:
             person = IndexRows(rows).find((system, value))

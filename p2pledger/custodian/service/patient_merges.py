@@ -1,6 +1,6 @@
 """Record which of an organisation's patients are duplicates of each other, and why they are thought to be.
 
-Two records are merged if the desk or an admission message says so, or if a `Patient.link` on the FHIR server does. An
+Two records are merged if a clerk or an admission message says so, or if a `Patient.link` on the FHIR server does. An
 explicit decision overrides the links, so that a link which nobody has removed yet cannot undo a separation.
 """
 

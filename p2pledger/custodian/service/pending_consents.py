@@ -1,4 +1,4 @@
-"""Hold consents that were written for patients who keep their own key, until they sign. They grant nothing before.
+"""Hold the consents that were proposed to patients with their own key. A proposal grants nothing until it is signed.
 
 The patient signs a draft with `p2pledger tx sign`. Drafts expire within hours, so they are created on demand. Once the
 consent is on the chain, its cards are added to the organisation's consent cards.
@@ -37,7 +37,7 @@ from p2pledger.wallet.consents import ConsentCard, revoke_consent
 from p2pledger.wallet.keyring import Custodian
 
 TABLE = "proposals"
-_WAITS_MS = 30 * 24 * 3600 * 1000
+_PROPOSAL_LIFETIME_MS = 30 * 24 * 3600 * 1000
 _DRAFT_MS = 12 * 3600 * 1000
 _ID = re.compile(r"[0-9a-f]{32}")
 _log = structlog.get_logger(__name__)
@@ -69,35 +69,35 @@ class Proposals:
     vault: Vault
     custodian: Custodian
 
-    async def propose(self, question: ProposeConsent, *, names_upstream: bool = False) -> Bytes16:
+    async def propose(self, request: ProposeConsent, *, names_upstream: bool = False) -> Bytes16:
         """Queue a consent and return its id. Proposing the same document while it is pending returns the same id.
 
         Raises Rejected with E_CONSENT_INCOMPLETE or E_UNENFORCEABLE, or E_NOT_FOUND if the consent to replace is
         unknown.
         """
-        read = read_consent(question.document.encode())
+        read = read_consent(request.document.encode())
         if not read.is_own:
             raise Rejected(Code.E_UNENFORCEABLE, "Consent.performer[0]: a proxy must sign with their own wallet")
-        await self.settle(question.pid)
-        names = await self._names(question.pid, read)
+        await self.settle(request.pid)
+        names = await self._names(request.pid, read)
         if names_upstream:
-            names = with_upstream(names, self.custodian, question.pid, (one.reference for one in data_of(read)))
-        patient = ConsentingPatient(question.patient, question.pid, self.custodian.organisation)
+            names = with_upstream(names, self.custodian, request.pid, (one.reference for one in data_of(read)))
+        patient = ConsentingPatient(request.patient, request.pid, self.custodian.organisation)
         policy = self.ledger().epochs.charters.newest.parameters.default_policy
-        async with self.tables.locks.hold(TABLE, question.pid):
-            waiting = await self._waiting(question.pid)
+        async with self.tables.locks.hold(TABLE, request.pid):
+            waiting = await self._waiting(request.pid)
             for one in waiting:
-                if any(ConsentCard.load(card).document == question.document for card in one.cards):
+                if any(ConsentCard.load(card).document == request.document for card in one.cards):
                     return one.consent_id
-            made = grant_of_document(question.document.encode(), patient, names, policy)
+            made = grant_of_document(request.document.encode(), patient, names, policy)
             ended = []
-            is_unsigned = any(one.consent_id == question.replaces and one.cards for one in waiting)
-            if question.replaces is not None and not is_unsigned:
-                await self._require_standing(question.pid, question.replaces)
-                ended.append(revoke_consent(question.replaces, "superseded"))
-            waiting = [one for one in waiting if one.consent_id != question.replaces]
+            is_unsigned = any(one.consent_id == request.replaces and one.cards for one in waiting)
+            if request.replaces is not None and not is_unsigned:
+                await self._require_in_force(request.pid, request.replaces)
+                ended.append(revoke_consent(request.replaces, "superseded"))
+            waiting = [one for one in waiting if one.consent_id != request.replaces]
             new = self._new(made.operation.consent_id, (*ended, made.operation), made.cards)
-            await self._keep(question.pid, [*waiting, new])
+            await self._keep(request.pid, [*waiting, new])
         return new.consent_id
 
     async def propose_end(self, pid: bytes, consent_id: bytes) -> bool:
@@ -112,7 +112,7 @@ class Proposals:
             if any(one.consent_id == consent_id and one.cards for one in waiting):
                 await self._keep(pid, others)
                 return False
-            await self._require_standing(pid, consent_id)
+            await self._require_in_force(pid, consent_id)
             ending = self._new(Bytes16(consent_id), (revoke_consent(consent_id),), ())
             await self._keep(pid, [*others, ending])
         return True
@@ -188,13 +188,13 @@ class Proposals:
         is_reader = data is not None and decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).kind != "patient"
         return found if is_reader else None
 
-    async def _require_standing(self, pid: bytes, consent_id: bytes) -> None:
+    async def _require_in_force(self, pid: bytes, consent_id: bytes) -> None:
         consents = await self.ledger().consents(pid)
         if not any(one.terms.consent_id == consent_id and one.revoked is None for one in consents):
             raise Rejected(Code.E_NOT_FOUND, "this patient has no such consent in force")
 
     def _new(self, consent_id: Bytes16, operations: Sequence[Record], cards: Sequence[ConsentCard]) -> ConsentProposal:
-        until_ms = Millis(self.ledger().time.now_ms() + _WAITS_MS)
+        until_ms = Millis(self.ledger().time.now_ms() + _PROPOSAL_LIFETIME_MS)
         return ConsentProposal(consent_id, encode(tuple(operations)), tuple(card.dump() for card in cards), until_ms)
 
     async def _waiting(self, pid: bytes) -> list[ConsentProposal]:

@@ -40,7 +40,7 @@ from p2pledger.wallet.keyring import Custodian
 
 @dataclass(frozen=True, slots=True)
 class PrivacyRequests:
-    """The handler of one organisation's custodian service."""
+    """Handles requests to explain log entries, and to store complaints, erasure letters and staff names."""
 
     tables: Tables
     ledger: Callable[[], LedgerClient]
@@ -77,7 +77,10 @@ class PrivacyRequests:
         return [await line_at(self.ledger(), ref) for ref in refs]
 
     async def _require_own(self, pid: bytes, named: set[bytes]) -> None:
-        """Allow the patient's id and her merged duplicates, as nodes do: not a duplicate that has its own wallet."""
+        """Raise Rejected(E_ROLE) unless each id is the patient's own, or a merged duplicate without its own wallet.
+
+        Nodes apply the same rule.
+        """
         for other in named - {pid}:
             is_merged = any(one.pid == other for one in (await patient_status(self.ledger(), pid)).merged)
             status = await patient_status(self.ledger(), other)

@@ -22,7 +22,7 @@ TABLE = "reader notes"
 
 @dataclass(frozen=True, slots=True)
 class ReaderNotes:
-    """The notes of all patients: at most one for each consent on the chain."""
+    """Stores at most one note for each consent on the chain."""
 
     tables: Tables
     ledger: Callable[[], LedgerClient]

@@ -64,15 +64,15 @@ class FailoverUpdater:
         withheld = await trio.to_thread.run_sync(self.vault.withheld)
         terms = StandInTerms(self.now_ms() + TERM_MS, tuple(sorted(self.gateways)), tuple(sorted(withheld)))
         if (await connection.ask(terms, TermsReply)).earlier_until_ms != self._until_ms:
-            self._sent.clear()  # it has lost its tables, or has older ones
+            self._sent.clear()  # The replica has lost its tables, or has restored older ones.
         self._until_ms = terms.until_ms
         for rows in _portions(await trio.to_thread.run_sync(self._changed_cards)):
             await connection.ask(BriefCards(rows), Done)
             self._sent.update((pid, sha256(row)) for pid, row in rows)
-        told, keys = BriefKeys((), b""), 0
-        while (locked := (await connection.ask(told, NamesReply)).names) and locked[-1] > told.after:
-            told = BriefKeys(await trio.to_thread.run_sync(self._keys, locked), locked[-1])
-            keys += len(told.keys)
+        update, keys = BriefKeys((), b""), 0
+        while (locked := (await connection.ask(update, NamesReply)).names) and locked[-1] > update.after:
+            update = BriefKeys(await trio.to_thread.run_sync(self._keys, locked), locked[-1])
+            keys += len(update.keys)
         if keys:
             _log.info("stand_in_briefed", vault=connection.address.name, batches=keys)
 

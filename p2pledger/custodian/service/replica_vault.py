@@ -49,15 +49,15 @@ class CopiedVault(Vault):
 
     def unlock(self, keys: Sequence[tuple[bytes, bytes]]) -> None:
         """Store each (batch id, key) whose key decrypts our copy of the manifest. Do not call this concurrently."""
-        fitting, charts = dict[bytes, bytes](), dict[bytes, set[bytes]]()
+        working, charts = dict[bytes, bytes](), dict[bytes, set[bytes]]()
         for batch_id, key in keys:
             with suppress(Rejected, InvalidInput):  # our copy is older or newer than the custodian's
                 pid = open_manifest_with_key(self.sealed_manifest(batch_id), batch_id, key).pid
                 charts.setdefault(pid, set()).add(batch_id)
-                fitting[batch_id] = key
+                working[batch_id] = key
         rows = {pid: encode(tuple(sorted({*self._batches_of(pid), *new}))) for pid, new in charts.items()}
         self._tables.put(_CHARTS, rows)
-        self._tables.put(_KEYS, fitting)  # last: after a crash the keys are asked for again
+        self._tables.put(_KEYS, working)  # last: after a crash the keys are asked for again
 
     def locked(self, after: bytes) -> tuple[bytes, ...]:
         """Return the next batch ids after `after` whose manifests we cannot decrypt, in ascending order."""

@@ -30,13 +30,13 @@ from p2pledger.wallet.keyring import OrganisationWallet
 TABLE = "staff"
 WAITING = "staff to be entered"
 CHECK_EVERY_S = 60.0
-ENTER_S = 7.0
+REGISTER_WAIT_S = 7.0
 """How long a staff member's first sign-in waits for their registration, which takes two blocks.
 
 After that, the registration is deferred. Gateways wait 10 s for the reply.
 """
-ENTER_AGAIN_S = 2.0
-_AGAIN_MS = 5_000
+REGISTER_RETRY_S = 2.0
+_DEFERRED_RECHECK_MS = 5_000
 
 log = structlog.get_logger()
 
@@ -84,36 +84,36 @@ class Staff:
 
     # Signing in
 
-    async def enrol(self, question: Enrol) -> EnrolledReply:
+    async def enrol(self, request: Enrol) -> EnrolledReply:
         """Register or look up a person, and issue or renew their credential.
 
         Raises Rejected, Unavailable or InvalidInput.
 
         If the chain is unavailable at somebody's first sign-in, the registration is deferred.
         """
-        if question.subject not in self._waiting:
-            with trio.move_on_after(ENTER_S), suppress(Unavailable):
-                return await self._enrolled(question)
-        if question.draft is None:
+        if request.subject not in self._waiting:
+            with trio.move_on_after(REGISTER_WAIT_S), suppress(Unavailable):
+                return await self._enrol_now(request)
+        if request.draft is None:
             raise Unavailable("the chain is unavailable; try again later")
-        operation, now_ms = _registration(Draft.load(question.draft), self.wallet), self.ledger().time.now_ms()
-        employee = await self._employee(question.subject, now_ms)
-        await trio.to_thread.run_sync(self.tables.put, WAITING, {question.subject.encode(): question.draft.encode()})
-        self._waiting[question.subject] = question.draft
-        until_ms, may_break = Millis(now_ms + _AGAIN_MS), employee.emergency is not None
+        operation, now_ms = _registration(Draft.load(request.draft), self.wallet), self.ledger().time.now_ms()
+        employee = await self._employee(request.subject, now_ms)
+        await trio.to_thread.run_sync(self.tables.put, WAITING, {request.subject.encode(): request.draft.encode()})
+        self._waiting[request.subject] = request.draft
+        until_ms, may_break = Millis(now_ms + _DEFERRED_RECHECK_MS), employee.emergency is not None
         return EnrolledReply(operation.did, employee.role, until_ms, may_break, is_waiting=True)
 
     async def retry_deferred_forever(self) -> None:
         """Keep retrying the staff registrations that were deferred while the chain was unavailable, until cancelled."""
         while True:
             try:
-                await self.remember_waiting()
+                await self.load_deferred()
                 await self.submit_deferred()
             except P2PLedgerError as error:
                 log.warning("staff_waits", reason=str(error))
-            await trio.sleep(ENTER_AGAIN_S)
+            await trio.sleep(REGISTER_RETRY_S)
 
-    async def remember_waiting(self) -> None:
+    async def load_deferred(self) -> None:
         """Load the staff registrations that an earlier run or another service has deferred. Raises StoreError."""
         found = await trio.to_thread.run_sync(lambda: list(self.tables.all(WAITING)))
         self._waiting.update((name.decode(), draft.decode()) for name, draft in found if draft)
@@ -122,24 +122,24 @@ class Staff:
         """Submit the deferred staff registrations. Raises Unavailable if the chain is still unavailable."""
         for subject, draft in list(self._waiting.items()):
             try:
-                await self._enrolled(Enrol(subject, draft))
+                await self._enrol_now(Enrol(subject, draft))
             except (Refused, Rejected) as error:  # no longer listed, or the draft has expired
                 log.warning("staff_not_entered", code=error.code.name)
             await trio.to_thread.run_sync(self.tables.put, WAITING, {subject.encode(): b""})
             del self._waiting[subject]
 
-    async def _enrolled(self, question: Enrol) -> EnrolledReply:
+    async def _enrol_now(self, request: Enrol) -> EnrolledReply:
         now_ms = self.ledger().time.now_ms()
-        employee = await self._employee(question.subject, now_ms)
-        async with self.tables.locks.hold(TABLE, question.subject.encode()):
-            known = await self._known(question.subject)
-            if question.draft is not None:
-                known = await self._enter(question.subject, question.draft, known)
+        employee = await self._employee(request.subject, now_ms)
+        async with self.tables.locks.hold(TABLE, request.subject.encode()):
+            known = await self._load(request.subject)
+            if request.draft is not None:
+                known = await self._register(request.subject, request.draft, known)
             if known is None:
                 raise Rejected(Code.E_NOT_FOUND, "this person is on the staff list, but is not registered yet")
             if known.is_suspended:
-                known = await self._suspend(question.subject, known, is_suspended=False)
-            until_ms = await self._update_credential(question.subject, known, employee, now_ms)
+                known = await self._suspend(request.subject, known, is_suspended=False)
+            until_ms = await self._update_credential(request.subject, known, employee, now_ms)
         return EnrolledReply(known.did, employee.role, Millis(until_ms), employee.emergency is not None)
 
     async def require_emergency_staff(self, subject: str, account: AccountKey | None = None) -> AccountKey:
@@ -148,20 +148,20 @@ class Staff:
         Raises Rejected(E_ROLE).
         """
         employee = await self._employee(subject, self.ledger().time.now_ms())
-        known = await self._known(subject)
+        known = await self._load(subject)
         if known is None or known.is_suspended or employee.emergency is None or account not in (None, known.account):
             raise Rejected(Code.E_ROLE, "the staff list does not let this person break the glass")
         return known.account
 
-    async def cosign(self, question: CosignEmergency) -> CosignedReply:
+    async def cosign(self, message: CosignEmergency) -> CosignedReply:
         """Cosign a break-the-glass request from authorised staff. Raises Rejected(E_ROLE) or InvalidInput."""
-        employee = await self._employee(question.subject, self.ledger().time.now_ms())
-        known, draft = await self._known(question.subject), Draft.load(question.draft)
+        employee = await self._employee(message.subject, self.ledger().time.now_ms())
+        known, draft = await self._load(message.subject), Draft.load(message.draft)
         match draft.operations:
             case (AccessRequest(purpose="BTG") as request,) if known is not None and employee.emergency is not None:
                 if draft.body.sender == known.account and not known.is_suspended:
-                    if question.slip is not None:
-                        await EmergencyReasons(self.tables).keep(question.slip, request)
+                    if message.slip is not None:
+                        await EmergencyReasons(self.tables).keep(message.slip, request)
                     return CosignedReply(draft.signed(self.wallet.account).dump())
         raise Rejected(Code.E_ROLE, "the organisation only cosigns break-the-glass requests of authorised staff")
 
@@ -173,7 +173,7 @@ class Staff:
             raise Rejected(Code.E_ROLE, "this person has no current role on the organisation's staff list")
         return employee
 
-    async def require_sound_list(self) -> None:
+    async def require_usable_list(self) -> None:
         """Raise Rejected(E_FORMAT) with the reason if the staff list, or any row of it, is unusable."""
         try:
             staff = await trio.to_thread.run_sync(self._reader.current, self.path, self.tables)
@@ -189,14 +189,14 @@ class Staff:
             (name.decode() for name, row in rows if decode(Enrolled, row, ROW_BYTES_MAX).account == account), None
         )
 
-    async def _known(self, subject: str) -> Enrolled | None:
+    async def _load(self, subject: str) -> Enrolled | None:
         data = await trio.to_thread.run_sync(self.tables.get, TABLE, subject.encode())
         return None if data is None else decode(Enrolled, data, ROW_BYTES_MAX)
 
-    async def _keep(self, subject: str, person: Enrolled) -> None:
+    async def _save(self, subject: str, person: Enrolled) -> None:
         await trio.to_thread.run_sync(self.tables.put, TABLE, {subject.encode(): encode(person)})
 
-    async def _enter(self, subject: str, text: str, before: Enrolled | None) -> Enrolled:
+    async def _register(self, subject: str, text: str, before: Enrolled | None) -> Enrolled:
         """Cosign and submit a registration. New keys make a new identity, and the previous one is suspended."""
         draft = Draft.load(text)
         operation = _registration(draft, self.wallet)
@@ -209,13 +209,13 @@ class Staff:
             code = (await self.ledger().send(draft.signed(self.wallet.account).transaction().data)).code
         except Rejected as error:
             code = error.code
-        if code != Code.OK and not await self._has_entered(person):
+        if code != Code.OK and not await self._is_registered(person):
             raise Rejected(Code(code), "the chain refused this registration")
-        await self._keep(subject, person)
+        await self._save(subject, person)
         log.info("staff_enrolled")
         return person
 
-    async def _has_entered(self, person: Enrolled) -> bool:
+    async def _is_registered(self, person: Enrolled) -> bool:
         """Return whether this person is already registered with this key, for example through another gateway."""
         data = await self.ledger().current(state_keys.identity(person.did))
         return data is not None and decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).key == person.account
@@ -224,10 +224,10 @@ class Staff:
         """Update a person's credential to match the staff list, and return when to check again."""
         credentials = StaffCredentials(self.ledger, self.wallet.custodian)
         if person.role not in (None, employee.role):
-            await credentials.take_back(person.did, person.role)
-        until_ms = await credentials.see_to(person.did, employee, now_ms, subject)
+            await credentials.revoke(person.did, person.role)
+        until_ms = await credentials.issue_or_renew(person.did, employee, now_ms, subject)
         if not person.matches_list(employee):
-            await self._keep(subject, replace(person, role=employee.role, emergency=employee.emergency))
+            await self._save(subject, replace(person, role=employee.role, emergency=employee.emergency))
         return until_ms
 
     # Following changes to the list
@@ -264,7 +264,7 @@ class Staff:
     async def _settle(self, subject: str, employee: ListedPerson | None, now_ms: int) -> bool:
         """Update or suspend one person, and return whether they were suspended."""
         async with self.tables.locks.hold(TABLE, subject.encode()):
-            person = await self._known(subject)  # who may have signed in with new keys since
+            person = await self._load(subject)  # They may have signed in with new keys meanwhile.
             if person is None or person.is_settled(employee, now_ms):
                 return False
             if employee is not None and employee.works_at(now_ms):
@@ -281,7 +281,7 @@ class Staff:
             if error.code is not Code.E_STATE:  # somebody has done it by hand
                 raise
         changed = replace(person, is_suspended=is_suspended)
-        await self._keep(subject, changed)
+        await self._save(subject, changed)
         log.info("staff_suspended" if is_suspended else "staff_resumed")
         return changed
 

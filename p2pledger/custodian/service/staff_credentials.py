@@ -21,10 +21,10 @@ DAY_MS = 24 * 3600 * 1000
 CREDENTIAL_MS = 30 * DAY_MS
 RENEWED_MS = 5 * DAY_MS
 """How long before its expiry a credential is renewed."""
-_BEFORE_MS = 60_000
+_BACKDATE_MS = 60_000
 """Credentials are backdated by this much, to allow for clock skew."""
-_SOON_MS = 60_000
-"""When to check again if the chain has a credential that our node does not show yet, or that is just expiring."""
+_RECHECK_MS = 60_000
+"""How soon to check again if the chain has a credential that our node does not show yet, or that is expiring."""
 
 
 def personal_group(custodian: Custodian, subject: str) -> Bytes16:
@@ -39,7 +39,7 @@ class StaffCredentials:
     ledger: Callable[[], LedgerClient]
     custodian: Custodian
 
-    async def see_to(self, did: bytes, employee: ListedPerson, now_ms: int, subject: str | None = None) -> int:
+    async def issue_or_renew(self, did: bytes, employee: ListedPerson, now_ms: int, subject: str | None = None) -> int:
         """Issue or renew a person's credential if needed, and return when to check again. Raises like `submit`.
 
         With `subject`, the person's account name, the credential includes their personal group.
@@ -47,7 +47,7 @@ class StaffCredentials:
         ends_ms = min(now_ms + CREDENTIAL_MS, employee.until_ms or 2**62)
         personal = () if subject is None else (Group(personal_group(self.custodian, subject), False),)
         groups = (*self._groups(employee), *personal)
-        new = issue_credential(did, employee.role, now_ms - _BEFORE_MS, ends_ms, groups=groups)
+        new = issue_credential(did, employee.role, now_ms - _BACKDATE_MS, ends_ms, groups=groups)
         held = await self._held(did, employee.role)
         if held is None or not held.is_valid(now_ms):
             try:
@@ -55,7 +55,7 @@ class StaffCredentials:
             except Refused as error:
                 if error.code is not Code.E_DUP:
                     raise
-                return now_ms + _SOON_MS
+                return now_ms + _RECHECK_MS
         elif (
             held.valid_to_ms - now_ms < RENEWED_MS < ends_ms - now_ms
             or held.groups != new.groups
@@ -66,9 +66,9 @@ class StaffCredentials:
             ends_ms = held.valid_to_ms
         return min(ends_ms, now_ms + DAY_MS)
 
-    async def take_back(self, did: bytes, role: Role) -> None:
+    async def revoke(self, did: bytes, role: Role) -> None:
         """Revoke the credential for a role that a person no longer has. Raises like `submit`."""
-        with suppress(Refused):  # it has none, or none any more
+        with suppress(Refused):  # The person has no such credential, or it has already ended.
             await self.ledger().submit(CredentialRevoke(Bytes16(did), role))
 
     async def _held(self, did: bytes, role: Role) -> Credential | None:

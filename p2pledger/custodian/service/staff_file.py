@@ -63,7 +63,7 @@ class StaffListReader:
             if str(error) != self._reported:
                 self._reported = str(error)
                 log.error("staff_list_unusable", reason=str(error))
-            rows = tables.several(TABLE, (_TEXT, _UNUSABLE_SINCE))
+            rows = tables.get_many(TABLE, (_TEXT, _UNUSABLE_SINCE))
             since = rows.get(_UNUSABLE_SINCE)
             if not since:
                 tables.put(TABLE, {_UNUSABLE_SINCE: str(now_ms).encode()})

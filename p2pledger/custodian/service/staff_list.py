@@ -259,7 +259,7 @@ def _scim_users(text: str) -> Iterator[tuple[str, Any]]:
 
 
 def _of_scim(resource: object) -> tuple[str, ListedPerson | None]:
-    """Do for a SCIM user what `_of_csv` does for a row."""
+    """Return a SCIM user's subject and contract, as `_of_csv` does for a row."""
     user = _attributes(resource)
     active = str(user.get("active", True)).casefold()  # Entra ID sends the strings "True" and "False".
     if active not in ("true", "false"):

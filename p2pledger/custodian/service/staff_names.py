@@ -32,7 +32,7 @@ class StaffNames:
 
     def of(self, people: Iterable[StaffId]) -> dict[StaffId, StaffName]:
         """Return the names of those people who have one."""
-        return _by_id(self.tables.several(_TABLE, {organisation + did for organisation, did in people}).values())
+        return _by_id(self.tables.get_many(_TABLE, {organisation + did for organisation, did in people}).values())
 
     def all(self) -> dict[StaffId, StaffName]:
         """Return every name."""

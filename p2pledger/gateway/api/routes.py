@@ -23,7 +23,7 @@ from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.api.responses.resources import binary_reply, document_reply, resource_reply
 from p2pledger.gateway.api.write import Writing
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
-from p2pledger.gateway.disclosure.grants import cut
+from p2pledger.gateway.disclosure.grants import truncate
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Origin, Trail
 from p2pledger.gateway.errors import NO_SCOPE, NOT_ENROLLED
@@ -205,9 +205,9 @@ class Fhir:
         who = Requestor(
             organisation=Bytes16(self.reads.directory.custodian.organisation),
             did=None if reader is None else Bytes16(reader.did),
-            issuer=cut(caller.issuer),
-            subject=cut(caller.subject),
-            application=cut(caller.application or request.headers.get("user-agent", ""), _APPLICATION_MAX),
+            issuer=truncate(caller.issuer),
+            subject=truncate(caller.subject),
+            application=truncate(caller.application or request.headers.get("user-agent", ""), _APPLICATION_MAX),
             address="" if request.client is None else request.client.host,
         )
         parameters = request.scope["query_string"].decode(errors="replace")

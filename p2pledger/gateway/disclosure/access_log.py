@@ -1,4 +1,4 @@
-"""Fetches a patient's access log from the vault service, and verifies it against the validators' signatures."""
+"""Fetch a patient's access log from the custodian service, and verify it against the validators' signatures."""
 
 from functools import partial
 
@@ -14,7 +14,7 @@ from p2pledger.primitives.ids import Bytes16
 
 
 async def proven_log(custodian: CustodianClient, ledger: LedgerClient, pid: bytes) -> VerifiedLog:
-    """Complete up to the last checkpoint, whoever hands it over. Raises ProofError, Unavailable."""
+    """Return a patient's log, proven to be complete up to the last checkpoint. Raise ProofError or Unavailable."""
     lines, releases, reached = list[bytes](), list[bytes](), EMPTY
     while True:
         reply = await custodian.ask_node(GetLog(0, Bytes16(pid), reached.count + 1, reached.releases + 1))

@@ -12,7 +12,7 @@ import trio
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.break_glass import refusal, requester_for
-from p2pledger.gateway.disclosure.coalescing import Asked, SharedAccesses
+from p2pledger.gateway.disclosure.coalescing import SharedAccesses, WantedRecords
 from p2pledger.gateway.disclosure.decisions import AccessOutcome, Decisions
 from p2pledger.gateway.disclosure.grants import Basis, Grant
 from p2pledger.gateway.disclosure.leases.lookups import LeaseLookups
@@ -31,7 +31,7 @@ from p2pledger.http.errors import RequestError
 from p2pledger.records.chart_index import ChartIndex
 
 ACCESS_MS = 60_000
-"""An access lasts only as long as its answer needs."""
+"""How long an access stays valid. It only has to last until its response is sent."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,9 +40,9 @@ class Verdict:
 
     grant: Grant
     places: frozenset[int]
-    """The records that it has allowed, by their places in the prediction."""
+    """The records that the chain has allowed, by their positions in the prediction."""
     is_refusal: bool
-    """Whether it has denied everything, against the prediction, as it does for a suspended reader."""
+    """Whether the chain denied everything despite the prediction, as it does for a suspended reader."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,11 +53,11 @@ class Authoriser:
     decisions: Decisions
     labeller: Labeller
     accesses: SharedAccesses
-    pace: DecisionTiming = field(default_factory=DecisionTiming)
+    timing: DecisionTiming = field(default_factory=DecisionTiming)
     leased: LeaseLookups | None = None
 
     async def requester(self, query: RecordQuery) -> Requester | None:
-        """Return who asks the chain, or None for a patient. Refuse a caller without a usable purpose.
+        """Return the identity under which the chain is asked, or None for a patient. Refuse an unusable purpose.
 
         Call this before looking for a record, because a later refusal would reveal that the record exists.
         """
@@ -72,14 +72,17 @@ class Authoriser:
     # Predicting
 
     async def merged(self, query: RecordQuery, requester: Requester | None, patient: str) -> tuple[str, ...]:
-        """Follow a patient's links, which bring a duplicate's objections, and return the patient's other ids."""
+        """Return the patient's other ids. This follows `Patient.link`, so that a duplicate's objections apply too."""
         if not query.is_about(patient):
             return ()
         visit = self._visit(query, requester, patient)
         return await (self.leased.merged(visit) if visit and self.leased else self.directory.merged(patient))
 
     async def chart(self, query: RecordQuery, requester: Requester, patient: str, kind: str) -> PatientChart | None:
-        """Return what decides about a patient's records of a type, or None if the token or the index lacks her."""
+        """Return the state that decides access to a patient's records of one type.
+
+        Return None if the patient is unknown, or if the token is limited to another patient.
+        """
         pid = await self.directory.pid(patient)
         if pid is None or not query.is_about(patient):
             return None
@@ -104,7 +107,7 @@ class Authoriser:
         """
         kind, lookup = items[0].resource_type, await self.labeller.begin(patient, items, requester.purpose)
         pid = await self._screen_by_lease(self._visit(query, requester, patient), lookup)
-        with self.accesses.coming(requester, pid or await self._screen(requester, patient, lookup)):
+        with self.accesses.preparing(requester, pid or await self._screen(requester, patient, lookup)):
             await self.merged(query, requester, patient)
             chart = await self.chart(query, requester, patient, kind)
             if chart is None:
@@ -117,7 +120,7 @@ class Authoriser:
     async def _screen_by_lease(self, visit: Visit | None, lookup: LabelLookup) -> bytes | None:
         """Return the patient's pid if the consents that a lease last saw allow a record, judged by its own labels.
 
-        Nobody is asked before that is known. A hidden record thus takes the same way as without a lease.
+        This check makes no requests, so a hidden record causes the same requests with a lease as without one.
         """
         lease = next(iter(self.leased.leases.of(visit)), None) if visit and self.leased else None
         if visit is None or lease is None:
@@ -160,17 +163,19 @@ class Authoriser:
         await self._log_and_refuse(await chart.rules.judged(requester, index), requester, index)
 
     async def _log_and_refuse(self, rules: Chart, requester: Requester, index: ChartIndex) -> NoReturn:
-        await self.decisions.later(requester, [one for one in rules.plan(requester, index) if not one.should_allow])
+        await self.decisions.log_denials_later(
+            requester, [one for one in rules.plan(requester, index) if not one.should_allow]
+        )
         await self._wait_and_refuse()
 
     async def _wait_and_refuse(self) -> NoReturn:
-        await self.pace.wait()
+        await self.timing.wait()
         raise RequestError(NOT_FOUND)
 
     # Granting
 
     async def decide(self, query: RecordQuery, patient: str, prediction: Prediction, places: Sequence[int]) -> Verdict:
-        """Get the chain's permission for the predicted records at these places, or for a look at an empty result."""
+        """Ask the chain to allow the predicted records at these positions. With none, it logs an empty search."""
         requester, chart, index = prediction.requester, prediction.chart, await prediction.index_for(places)
         outcome = await self._outcome(query, Visit(requester, patient), chart.rules, index)
         basis = Basis.JOURNAL if outcome.is_journalled else Basis.DECISION
@@ -186,9 +191,9 @@ class Authoriser:
             leased = await self.leased.leases.cover(visit, rules, index)
             if leased is not None:
                 return leased
-        began, asked = trio.current_time(), Asked(index, rules.plan(visit.requester, index))
-        outcome = await self.accesses.on(visit.requester, rules, asked, may_wait=query.may_wait)
-        self.pace.took(trio.current_time() - began)
+        began, asked = trio.current_time(), WantedRecords(index, rules.plan(visit.requester, index))
+        outcome = await self.accesses.decide(visit.requester, rules, asked, may_wait=query.may_wait)
+        self.timing.record(trio.current_time() - began)
         return outcome
 
     def _visit(self, query: RecordQuery, requester: Requester | None, patient: str) -> Visit | None:

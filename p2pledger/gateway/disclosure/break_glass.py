@@ -1,4 +1,4 @@
-"""Emergency access (breaking the glass). A refusal tells eligible staff that they can ask again with a reason.
+"""Handle emergency access (breaking the glass). A refusal tells eligible staff that they can retry with a reason.
 
 The caller must have used a second factor in the last few minutes, and the vault service co-signs the request. Whether a
 refusal offers this depends only on the caller, never on the patient.
@@ -31,24 +31,27 @@ _NO_FACTOR = Fault(
 
 
 def refusal(query: RecordQuery, member: Practitioner | None) -> RequestError:
-    """For who may see nothing of a patient."""
+    """Return the error for a caller who may see none of a patient's records, offering emergency access if eligible."""
     may_break = member is not None and member.reader.may_break_glass and query.named_purpose != "BTG"
     return RequestError(_BREAKABLE if may_break else DENIED)
 
 
 def is_refusal(fault: Fault) -> bool:
-    """Return whether this says that no consent allows the access, or that the patient is unknown."""
+    """Return whether a fault means that no consent allows the access, or that the patient is unknown."""
     return fault in (DENIED, _BREAKABLE)
 
 
 def requester_for(query: RecordQuery, member: Practitioner, directory: PeopleDirectory, for_ms: int) -> Requester:
-    """Who asks the chain, with a colleague where the glass is to be broken. Raises RequestError."""
+    """Return the identity under which the chain is asked, with a cosigner if the caller is breaking the glass.
+
+    Raise RequestError for an unusable purpose, or if emergency access lacks a reason or a recent second factor.
+    """
     if query.named_purpose != "BTG" or not member.reader.may_break_glass:
         return query.as_requester(member, for_ms)
     if not query.reason or len(query.reason) > _REASON_MAX:
         raise RequestError(_NO_REASON)
-    shown_s = query.caller.second_factor_s
-    if shown_s is None or query.now_ms / 1000 - shown_s > FRESH_S:
+    second_factor_s = query.caller.second_factor_s
+    if second_factor_s is None or query.now_ms / 1000 - second_factor_s > FRESH_S:
         raise RequestError(_NO_FACTOR)
     return Requester(
         member.keys,

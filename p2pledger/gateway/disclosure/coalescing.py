@@ -1,4 +1,4 @@
-"""Combines one caller's concurrent requests about a patient into one access, as when an application opens a chart.
+"""Combine one caller's concurrent requests about a patient into one access, as when an application opens a chart.
 
 The patient's log gets one line instead of ten, and the chain is asked once. A lone request is not delayed.
 """
@@ -16,7 +16,7 @@ from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 
 SHARE_S = 0.03
-"""For others that are on their way."""
+"""How long an access waits for the same caller's other requests that are still being prepared."""
 _Key = tuple[bytes, str, bytes | None, bytes]
 
 
@@ -25,17 +25,17 @@ def _key(requester: Requester, pid: bytes) -> _Key:
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
-    """What one request would have the chain decide."""
+class WantedRecords:
+    """The records of one request, on which the chain must decide."""
 
     index: ChartIndex
     requests: Sequence[Request]
-    """For these records alone."""
+    """The access requests to submit if no other request joins this one."""
 
 
 @dataclass(slots=True, eq=False)
 class _Round:
-    """Records that are asked for together."""
+    """The records of the requests that share one access, and the result of that access."""
 
     entries: list[IndexEntry]
     decided: trio.Event = field(default_factory=trio.Event)
@@ -44,65 +44,69 @@ class _Round:
 
 
 class SharedAccesses:
-    """Of one gateway."""
+    """Groups a gateway's concurrent requests by reader, purpose and patient."""
 
     def __init__(self, decisions: Decisions) -> None:
         self._decisions = decisions
-        self._coming: Counter[_Key] = Counter()
-        self._here: dict[_Key, trio.Event] = {}
-        """Set when nobody else is coming."""
+        self._preparing: Counter[_Key] = Counter()
+        self._all_prepared: dict[_Key, trio.Event] = {}
+        """Set once no other request of the group is still being prepared."""
         self._rounds: dict[_Key, _Round] = {}
 
     @contextmanager
-    def coming(self, requester: Requester, pid: bytes) -> Iterator[None]:
-        """While somebody finds out what to ask for; `on` follows."""
+    def preparing(self, requester: Requester, pid: bytes) -> Iterator[None]:
+        """Announce a request that is still working out what to ask for, so that others wait for it in `decide`."""
         key = _key(requester, pid)
-        self._coming[key] += 1
+        self._preparing[key] += 1
         try:
             yield
         finally:
-            self._coming[key] -= 1
-            if not self._coming[key]:
-                del self._coming[key]
-                self._here.pop(key, trio.Event()).set()
+            self._preparing[key] -= 1
+            if not self._preparing[key]:
+                del self._preparing[key]
+                self._all_prepared.pop(key, trio.Event()).set()
 
-    async def on(self, requester: Requester, chart: Chart, asked: Asked, *, may_wait: bool = True) -> AccessOutcome:
-        """Which of these records the chain allows, by their places. Raises what `Decisions.on` does."""
+    async def decide(
+        self, requester: Requester, chart: Chart, wanted: WantedRecords, *, may_wait: bool = True
+    ) -> AccessOutcome:
+        """Return the positions of the records that the chain allows. Raise what `Decisions.decide` raises."""
         if not may_wait:
-            return await self._decisions.on(requester, asked.requests, may_wait=False)
-        key = _key(requester, asked.index.pid)
-        found = self._rounds.get(key)
-        if found is None:
-            found = self._rounds[key] = _Round(list(asked.index.entries))
-            await self._decide(key, found, requester, chart, asked)
+            return await self._decisions.decide(requester, wanted.requests, may_wait=False)
+        key = _key(requester, wanted.index.pid)
+        round_ = self._rounds.get(key)
+        if round_ is None:
+            round_ = self._rounds[key] = _Round(list(wanted.index.entries))
+            await self._decide_round(key, round_, requester, chart, wanted)
             first = 0
         else:
-            first = len(found.entries)
-            found.entries += asked.index.entries
-            await found.decided.wait()
-        if found.failure is not None:
-            raise found.failure
-        if found.outcome is None:  # whoever has asked for all of us was cancelled
-            return await self.on(requester, chart, asked)
-        own = range(first, first + len(asked.index.entries))
-        places = frozenset(place - first for place in found.outcome.places if place in own)
-        return replace(found.outcome, places=places)
+            first = len(round_.entries)
+            round_.entries += wanted.index.entries
+            await round_.decided.wait()
+        if round_.failure is not None:
+            raise round_.failure
+        if round_.outcome is None:  # The request that was asking for the whole round was cancelled.
+            return await self.decide(requester, chart, wanted)
+        own = range(first, first + len(wanted.index.entries))
+        places = frozenset(place - first for place in round_.outcome.places if place in own)
+        return replace(round_.outcome, places=places)
 
-    async def _decide(self, key: _Key, found: _Round, requester: Requester, chart: Chart, asked: Asked) -> None:
-        """For whoever has come by then."""
+    async def _decide_round(
+        self, key: _Key, round_: _Round, requester: Requester, chart: Chart, wanted: WantedRecords
+    ) -> None:
+        """Wait briefly for other requests to join the round, and then ask the chain about all their records."""
         try:
-            if key in self._coming:
+            if key in self._preparing:
                 with trio.move_on_after(SHARE_S):
-                    await self._here.setdefault(key, trio.Event()).wait()
+                    await self._all_prepared.setdefault(key, trio.Event()).wait()
             del self._rounds[key]
-            requests = asked.requests
-            if len(found.entries) > len(asked.index.entries):
-                index = ChartIndex(asked.index.pid, asked.index.custodian, tuple(found.entries))
+            requests = wanted.requests
+            if len(round_.entries) > len(wanted.index.entries):
+                index = ChartIndex(wanted.index.pid, wanted.index.custodian, tuple(round_.entries))
                 requests = await trio.to_thread.run_sync(chart.plan, requester, index)
-            found.outcome = await self._decisions.on(requester, requests)
+            round_.outcome = await self._decisions.decide(requester, requests)
         except Exception as error:
-            found.failure = error
+            round_.failure = error
         finally:
-            if self._rounds.get(key) is found:
+            if self._rounds.get(key) is round_:
                 del self._rounds[key]
-            found.decided.set()
+            round_.decided.set()

@@ -1,4 +1,4 @@
-"""Gets the chain's decision on each access before the answer is sent, and journals accesses while there is no quorum.
+"""Get the chain's decision on each access before the answer is sent, and journal accesses while there is no quorum.
 
 For this organisation's own records, its own node is trusted; another node's answer needs a proof. Without a quorum, the
 organisation's staff can read what its node's last state allows. The signed request is journalled first, and is
@@ -45,42 +45,44 @@ one chart view makes a dozen searches, so logging all of them would soon shut th
 _DENIED_S, _DENIED_MAX = 60.0, 100_000
 _DEFERRED_MAX = 1_024
 _AFTER_REGISTRATION = 2
-"""The first nonce that is free: the registration has number 1, and may still wait."""
+"""The first nonce that an access may use. The reader's registration has nonce 1, and may still be pending."""
 
 
 @dataclass(frozen=True, slots=True)
 class AccessOutcome:
-    """What became of a reader's requests."""
+    """The result of a reader's access requests."""
 
     places: frozenset[int]
-    """The records that may be shown."""
+    """The positions of the records that may be shown."""
     is_journalled: bool = False
-    """The chain has not decided yet."""
+    """Whether the accesses are only in the journal, because the chain has not decided yet."""
     access_ids: tuple[bytes, ...] = ()
     leases: tuple[Lease, ...] = ()
     """The leases among those accesses."""
 
 
 class Decisions:
-    """Of one gateway."""
+    """Signs and submits a gateway's access requests, and falls back on the journal during an outage."""
 
     def __init__(self, ledgers: Ledgers, journal: Journal, own: Node | None) -> None:
-        """`own`: whose word suffices; without one everything is proven."""
+        """Trust the results from `own`, the organisation's node. If it is None, every result needs a proof."""
         self._ledgers, self._journal, self._own = ledgers, journal, own
         self._resumed: set[bytes] = set()
-        """Accounts whose numbers begin after those that the journal has from an earlier life."""
+        """The accounts whose nonces have been advanced past those that an earlier run left in the journal."""
         self._caught_up: set[bytes] = set()
-        """Accounts about which our node was asked since the chain has last decided."""
+        """The accounts whose next nonce has been fetched from our node since the chain last decided an access."""
         self._denied = TTLCache[object, bool](_DENIED_MAX, _DENIED_S, trio.current_time)
         """The denials that were logged within the last minute."""
         self._deferred = LRUCache[bytes, tuple[Requester, Request]](_DEFERRED_MAX)
-        """The newest denials that went into the journal, by transaction: what it takes to sign them again."""
+        """The most recently journalled denials by transaction id, kept in case they must be signed again."""
         self.sendable: set[bytes] = set()
-        """Journalled transactions about patients whom the chain is known to have."""
+        """The ids of journalled transactions whose patients are known to be enrolled on the chain."""
         self.is_degraded = False
-        """The chain did not decide in time, and journalled accesses still wait for it."""
+        """Whether the chain has failed to decide in time, and journalled accesses are still waiting for it."""
 
-    async def on(self, requester: Requester, requests: Sequence[Request], *, may_wait: bool = True) -> AccessOutcome:
+    async def decide(
+        self, requester: Requester, requests: Sequence[Request], *, may_wait: bool = True
+    ) -> AccessOutcome:
         """Have the chain decide all these requests in one block. Raise NO_LEDGER or Rejected.
 
         With `may_wait`, journalling them is enough if there is no quorum. That is for records that this organisation
@@ -91,24 +93,24 @@ class Decisions:
             await self._catch_up(ledger)
         is_outage = self.is_degraded or requester.is_waiting or any(one.is_early for one in requests)
         if is_outage:
-            requests = [await _without_quorum(one, requester) for one in requests]
-            requests = [_shown_in_outage(one, requester, ledger) if one.should_allow else one for one in requests]
-        signed = await self._signed(ledger, requester, requests)
+            requests = [await _check_without_quorum(one, requester) for one in requests]
+            requests = [_mark_shown_in_outage(one, requester, ledger) if one.should_allow else one for one in requests]
+        signed = await self._sign_all(ledger, requester, requests)
         if not is_outage:
             outcomes = await self._send(ledger, signed)
             if any(isinstance(outcome, Rejected) and outcome.code is Code.E_NONCE for outcome in outcomes):
-                self._collided(ledger)
-                signed = await self._signed(ledger, requester, requests)
+                self._on_nonce_collision(ledger)
+                signed = await self._sign_all(ledger, requester, requests)
                 outcomes = await self._send(ledger, signed)
             if not any(isinstance(outcome, Unavailable) for outcome in outcomes):
                 self._caught_up.clear()
                 return _outcome(requests, [self._is_allowed(outcome) for outcome in outcomes])
             self.is_degraded = True
             _log.warning("decisions_missing")
-            requests = [await _without_quorum(one, requester) for one in requests]
+            requests = [await _check_without_quorum(one, requester) for one in requests]
         if not may_wait:
             raise RequestError(NO_LEDGER)
-        await self._keep(requester, signed, requests)
+        await self._write_to_journal(requester, signed, requests)
         return _outcome(requests, [request.should_allow for request in requests], is_journalled=True)
 
     async def _send(self, ledger: LedgerClient, signed: Sequence[bytes]) -> list[Outcome]:
@@ -132,11 +134,11 @@ class Decisions:
                 pass
         self._caught_up.add(ledger.account)
 
-    async def later(self, requester: Requester, requests: Sequence[Request]) -> None:
-        """Have denials written down after the answer, which looks like that about nothing: it must not wait for them.
+    async def log_denials_later(self, requester: Requester, requests: Sequence[Request]) -> None:
+        """Journal denials for later submission, so that a hidden record is refused as quickly as a missing one.
 
-        They are in the journal when this returns; without any node, which would say how to number them, they are not.
-        Equal ones are written down once a minute: a program that follows all links of a chart would soon be shut out.
+        The denials are on disk when this returns, unless no node can be reached to supply their nonces. Identical
+        denials are logged only once a minute, or a program that follows every link in a chart would soon be locked out.
         """
         await self._defer(requester, [one for one in requests if self._is_new(requester, one.operation)])
 
@@ -144,29 +146,29 @@ class Decisions:
         """Sign a request, by default with the next nonce, and journal it without waiting. Raises NO_LEDGER."""
         ledger = self._ledgers.of(requester.keys.signing)
         if nonce is None:
-            await self._keep(requester, await self._signed(ledger, requester, [request]), [request])
+            await self._write_to_journal(requester, await self._sign_all(ledger, requester, [request]), [request])
         else:
-            await self._keep(requester, [await _sign_with(nonce, ledger, requester, request)], [request])
+            await self._write_to_journal(requester, [await _sign_with(nonce, ledger, requester, request)], [request])
 
     async def renumber(self, transaction: Transaction) -> bool:
-        """Put a denial whose nonce another gateway has used into the journal again; whether it was one."""
+        """Journal a denial again after another gateway has used its nonce. Return False if it is not a known denial."""
         if transaction.id not in self._deferred:
             return False
         requester, request = self._deferred.pop(transaction.id)
-        self._collided(self._ledgers.of(requester.keys.signing))
+        self._on_nonce_collision(self._ledgers.of(requester.keys.signing))
         await self._defer(requester, [request])
         return True
 
-    def _collided(self, ledger: LedgerClient) -> None:
-        """Handle a nonce that another gateway has already used or is far ahead of."""
+    def _on_nonce_collision(self, ledger: LedgerClient) -> None:
+        """Handle a nonce that was rejected because another gateway has used it, or has moved far beyond it."""
         ledger.collided()
         self._resumed.discard(ledger.account)
 
     async def _defer(self, requester: Requester, denials: Sequence[Request]) -> None:
         try:
-            signed = await self._signed(self._ledgers.of(requester.keys.signing), requester, denials)
+            signed = await self._sign_all(self._ledgers.of(requester.keys.signing), requester, denials)
             self._deferred.update((parse(data).id, (requester, one)) for data, one in zip(signed, denials, strict=True))
-            await self._keep(requester, signed, denials)
+            await self._write_to_journal(requester, signed, denials)
         except RequestError:
             _log.warning("denials_not_logged", requests=len(denials))
 
@@ -177,7 +179,9 @@ class Decisions:
         self._denied.setdefault(name, True)
         return is_new
 
-    async def _keep(self, requester: Requester, signed: Sequence[bytes], requests: Sequence[Request]) -> None:
+    async def _write_to_journal(
+        self, requester: Requester, signed: Sequence[bytes], requests: Sequence[Request]
+    ) -> None:
         try:
             if requester.caller is not None and signed:
                 reader = JournalledReader(
@@ -188,11 +192,11 @@ class Decisions:
                 await trio.to_thread.run_sync(partial(self._journal.keep, data, is_shown=request.should_allow))
                 if not request.is_early:
                     self.sendable.add(parse(data).id)
-        except InvalidInput as error:  # a full disk: what cannot be logged is not shown
+        except InvalidInput as error:  # The disk is full. Records that cannot be logged must not be shown.
             raise RequestError(NO_LEDGER) from error
 
-    async def _signed(self, ledger: LedgerClient, requester: Requester, requests: Sequence[Request]) -> list[bytes]:
-        """Raises NO_LEDGER where nobody says which numbers are free."""
+    async def _sign_all(self, ledger: LedgerClient, requester: Requester, requests: Sequence[Request]) -> list[bytes]:
+        """Sign each request with the reader's next nonce. Raise NO_LEDGER if no node can say which nonces are free."""
         try:
             if ledger.account not in self._resumed:
                 after = await trio.to_thread.run_sync(self._journal.nonce_after, ledger.account)
@@ -217,8 +221,8 @@ def with_access_id(request: Request, access_id: bytes, requester: Requester, cha
     return replace(request, operation=structs.replace(old, access_id=access_id, pop=pop), slip=slip)
 
 
-async def _without_quorum(request: Request, requester: Requester) -> Request:
-    """Have the node judge exactly this request if policies apply. Raise NO_LEDGER if one of them needs the chain."""
+async def _check_without_quorum(request: Request, requester: Requester) -> Request:
+    """Check a request against the policies on our node, if any apply. Raise NO_LEDGER if one needs a quorum."""
     if request.governed_by is None or not request.should_allow:
         return request
     (check,) = await request.governed_by.check(requester, [request.operation])
@@ -227,8 +231,8 @@ async def _without_quorum(request: Request, requester: Requester) -> Request:
     return replace(request, should_allow=check.code == Code.OK)
 
 
-def _shown_in_outage(request: Request, requester: Requester, ledger: LedgerClient) -> Request:
-    """Make a request say that its records are shown now, so that the log has this whatever the chain decides."""
+def _mark_shown_in_outage(request: Request, requester: Requester, ledger: LedgerClient) -> Request:
+    """Mark a request's access id as shown during an outage, so that the log says so whatever the chain decides."""
     access_id = outage_access_id(request.operation.access_id, ledger.time.now_ms())
     return with_access_id(request, access_id, requester, ledger.founding.chain)
 
@@ -241,7 +245,7 @@ async def _sign(ledger: LedgerClient, requester: Requester, request: Request) ->
 
 
 async def _sign_with(nonce: Nonce, ledger: LedgerClient, requester: Requester, request: Request) -> bytes:
-    """Sign a request with this nonce, and have the colleague cosign it if there is one."""
+    """Sign a request with this nonce, and add the cosignature that breaking the glass needs."""
     cosigners = [] if requester.colleague is None else [await requester.colleague.account()]
     draft = Draft.new(ledger.founding.chain, ledger.account, nonce, ledger.expiry(), [request.operation], cosigners)
     draft = draft.signed(requester.keys.signing)

@@ -79,7 +79,7 @@ class DetailQueue:
         return await trio.to_thread.run_sync(run)
 
     async def send(self) -> None:
-        """Deliver the details that are waiting now. Raises what the custodian service does."""
+        """Deliver the details that are waiting now. Errors of the custodian service propagate."""
         async with self._sending:
             newest, rows = await trio.to_thread.run_sync(lambda: (last := self._newest(), self._oldest(last)))
             while rows:
@@ -115,7 +115,7 @@ class DetailQueue:
         with self._transaction() as store:
             store.execute("BEGIN IMMEDIATE")
             chains = LeaseChains(store, self._key)
-            kept = [all(map(chains.takes, details)) for details in answers]
+            kept = [all(map(chains.accepts, details)) for details in answers]
             for detail in chain.from_iterable(compress(answers, kept)):
                 store.execute("INSERT INTO details (sealed) VALUES (?)", (bytes(self._box.encrypt(encode(detail))),))
                 chains.append(detail)
@@ -147,7 +147,7 @@ class DetailQueue:
     def _transaction(self) -> Iterator[sqlite3.Connection]:
         try:
             with self._store_lock:
-                self._store = self._store or _opened(self._path)
+                self._store = self._store or _open_database(self._path)
                 with self._store:
                     yield self._store
         except (sqlite3.Error, OSError) as error:
@@ -157,13 +157,13 @@ class DetailQueue:
 def is_drained(folder: Path) -> bool:
     """Return whether a journal folder has no details to deliver and no leases to close. Raises StoreError."""
     try:
-        with closing(_opened(folder / FILE)) as store:
+        with closing(_open_database(folder / FILE)) as store:
             return store.execute("SELECT 1 FROM details UNION ALL SELECT 1 FROM leases").fetchone() is None
     except (sqlite3.Error, OSError) as error:
         raise StoreError(f"{folder / FILE}: {error}") from error
 
 
-def _opened(path: Path) -> sqlite3.Connection:
+def _open_database(path: Path) -> sqlite3.Connection:
     if not path.exists():
         path.touch(0o600)
     store = sqlite3.connect(path, check_same_thread=False)

@@ -1,4 +1,4 @@
-"""The one way out of the gateway for records.
+"""Release records through one gate, which is their only way out of the gateway.
 
 Sources differ in when they fetch, label and ask the chain, but every answer passes the gate's two steps:
 
@@ -48,7 +48,7 @@ class Opened:
     grants: Sequence[Grant] = ()
     """The grants for further charts that the reader has looked into, even if only to count."""
     refused: Collection[str] = ()
-    """The keys of results on other pages that the chain has denied."""
+    """The keys of the results on other pages that the chain has denied."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,11 +59,11 @@ class Page:
     total: int
     """The number of results on all pages that the reader may see."""
     order: tuple[str, ...]
-    """Their keys."""
+    """The keys of the results on all pages, in order."""
     warnings: tuple[str, ...] = ()
-    """Why records may be missing, so that a result is never partial in silence."""
+    """The reasons why records may be missing. The reader is always told when a result is incomplete."""
     may_tell_total: bool = True
-    """False if the total counts patients whose logs do not have this search."""
+    """False if the total counts patients whose logs do not record this search."""
     is_merged: bool = False
     """Whether several sources were searched, so that the reader needs each record's Provenance."""
 
@@ -72,19 +72,19 @@ class Page:
         """The contents of the records."""
         return [one.item for one in self.records]
 
-    def warned(self, warnings: Iterable[str]) -> "Page":
+    def with_warnings(self, warnings: Iterable[str]) -> "Page":
         """Return the page with further warnings."""
         return replace(self, warnings=tuple(dict.fromkeys((*self.warnings, *warnings))))
 
 
 @dataclass(frozen=True, slots=True)
 class Released:
-    """An answer that may be sent. Its records have grants, and the patients' logs have them."""
+    """An answer that may be sent: each of its records has a grant, and is recorded in its patient's log."""
 
     matches: tuple[GrantedRecord, ...]
     included: tuple[GrantedRecord, ...]
     total: int | None
-    """None if the reader must not be told."""
+    """The number of results on all pages, or None if the reader must not be told."""
     warnings: tuple[str, ...]
     is_journalled: bool
     """Whether the chain has yet to decide one of the accesses."""
@@ -133,7 +133,7 @@ def merge(pages: Sequence[Page], order: Sequence[str], part: Slice) -> Page:
 def within_limits(query: RecordQuery, results: Sequence[C]) -> Sequence[C]:
     """Return the results that the token's scopes and the role's limits cover.
 
-    The gate applies this to everything. A source calls it earlier only to spare itself lookups.
+    The gate applies this to everything. A source calls it earlier only to save lookups.
     """
     scopes = query.caller.scopes
     return results if scopes.are_unlimited else [one for one in results if _is_covered(scopes, one)]

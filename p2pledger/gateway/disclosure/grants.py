@@ -40,17 +40,17 @@ _LOGGED = (Basis.DECISION, Basis.JOURNAL, Basis.OWN_CHART)
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Grant:
-    """The permission to show certain records. A grant without any says that the reader has looked into a chart."""
+    """The permission to show certain records. A grant that names none records that the reader searched a chart."""
 
     basis: Basis
     pid: bytes | None = None
-    """Whose chart it is. None if there is no patient, or if the patient is not on the ledger and so has no log."""
+    """The chart's patient. None if there is no patient, or if the patient is not on the ledger and so has no log."""
     purpose: str = ""
     access_ids: tuple[bytes, ...] = ()
     leases: tuple[Lease, ...] = ()
     """The leases among those accesses, which the gate confirms once more."""
     names: frozenset[str] = frozenset()
-    """The records, as `logged_name` writes them."""
+    """The names of the granted records, in the form that `logged_name` returns."""
 
     def __post_init__(self) -> None:
         if self.basis in (Basis.DECISION, Basis.JOURNAL):
@@ -75,14 +75,14 @@ class GrantedRecord:
     """A record together with the grant under which it was opened."""
 
     key: str
-    """What identifies it among the results of a search."""
+    """The key that identifies the record among the results of a search."""
     item: ExtractedResource
-    """Its content. In a merged chart, this has our ids in place of its custodian's."""
+    """The record's content. In a merged chart, it has our ids in place of its custodian's."""
     grant: Grant
     name: str
-    """Its name in the grant and in the patient's log."""
+    """The record's name in the grant and in the patient's log."""
     patient: str | None = None
-    """Our id for the patient whose chart has it."""
+    """Our id for the patient whose chart contains the record."""
     provenance: ExtractedResource | None = None
     """A Provenance that names its custodian, if the source can have several."""
     proof: bytes = b""
@@ -108,11 +108,11 @@ def versioned(name: str, version: object) -> str:
     return f"{name}/_history/{version}" if isinstance(version, str) and version else name
 
 
-def cut(text: str, most: int = TEXT_MAX) -> str:
-    """Return text from outside in a form that an access detail can hold: valid Unicode, and not too long."""
+def truncate(text: str, length_max: int = TEXT_MAX) -> str:
+    """Truncate untrusted text and replace invalid Unicode, so that an access detail can hold it."""
     text = text.encode(errors="replace").decode()
-    return text if len(text) <= most else f"{text[: most - 1]}…"
+    return text if len(text) <= length_max else f"{text[: length_max - 1]}…"
 
 
 def _versioned_name(item: ExtractedResource) -> str:
-    return cut(versioned(name_of(item), next(values_at(item.resource, ["meta", "versionId"]), None)), NAME_MAX)
+    return truncate(versioned(name_of(item), next(values_at(item.resource, ["meta", "versionId"]), None)), NAME_MAX)

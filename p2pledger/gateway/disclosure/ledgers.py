@@ -5,20 +5,20 @@ from cachetools import LRUCache
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.primitives.crypto import SigningKey
 
-_KEPT = 4_096
-"""People whose nonces are remembered; of others the nodes are asked again."""
+_CLIENTS_MAX = 4_096
+"""How many accounts' clients are cached. A client that was evicted has to fetch its nonce from a node again."""
 
 
 class Ledgers:
-    """The clients of one gateway."""
+    """A cache of ledger clients, one for each account that the gateway signs for."""
 
     def __init__(self, ledger: LedgerClient) -> None:
-        """`ledger`: whose sessions all of them use."""
+        """Make all clients share the connections of `ledger`."""
         self._ledger = ledger
-        self._kept = LRUCache[bytes, LedgerClient](_KEPT)
+        self._clients = LRUCache[bytes, LedgerClient](_CLIENTS_MAX)
 
     def of(self, key: SigningKey) -> LedgerClient:
-        """The client of this key's owner; any number of calls may use it at once."""
-        if key.public not in self._kept:
-            self._kept[key.public] = self._ledger.as_account(key)
-        return self._kept[key.public]
+        """Return the client that signs with this key. It is safe to use concurrently."""
+        if key.public not in self._clients:
+            self._clients[key.public] = self._ledger.as_account(key)
+        return self._clients[key.public]

@@ -36,7 +36,7 @@ class Prediction:
     """A warning, if a record is hidden that might have been shown had a lookup of labels not failed."""
 
     async def index_for(self, places: Sequence[int]) -> ChartIndex:
-        """Return the index with which the chain is asked about the records at these places, or else about none."""
+        """Return the index of the records at these positions, or that of the ordinary record if there are none."""
         if not places:
             return self.chart.ordinary
         chart, index = self.chart, self.index.at(places)
@@ -54,28 +54,28 @@ class PatientChart:
     pid: bytes
     rules: Chart
     ordinary: ChartIndex
-    """One ordinary record of the type that was asked for."""
+    """The index of an imaginary record without labels, of the type that was requested."""
     is_plain: bool = False
     """Whether records are checked without asking the custodian service for their handles."""
 
     @staticmethod
     async def of(directory: MemberDirectory, pid: bytes, resource_type: str) -> "PatientChart":
-        """Fetch the current state from the vault service. Raise Unavailable."""
+        """Fetch the current state from the custodian service. Raise Unavailable."""
         return PatientChart(directory, pid, await directory.chart(pid), await directory.ordinary(pid, resource_type))
 
     @staticmethod
     async def for_lease(directory: MemberDirectory, pid: bytes, resource_type: str, rules: Chart) -> "PatientChart":
-        """Return a chart with this state, which asks the vault service as little as its consents allow."""
+        """Return a chart with this state, which asks the custodian service as little as its consents permit."""
         if not is_plain(rules.all_consents):
             return PatientChart(directory, pid, rules, await directory.ordinary(pid, resource_type))
         return PatientChart(directory, pid, rules, await directory.handles.plain_of_type(pid, resource_type), True)
 
     def is_open_to(self, requester: Requester) -> bool:
-        """Whether there may be anything to see; depends on no record."""
+        """Return whether the consents could allow the reader anything. This does not depend on which records exist."""
         return self.rules.is_open_to(requester, self.ordinary)
 
     async def is_open_by_policies(self, requester: Requester) -> bool:
-        """Like `is_open_to`, but False if policies refuse everything that the consents allow."""
+        """Return what `is_open_to` returns, or False if policies deny everything that the consents allow."""
         return self.is_open_to(requester) and not await self.rules.is_closed_by_policies(requester, self.ordinary)
 
     def nothing(self, requester: Requester) -> Prediction:
@@ -112,7 +112,7 @@ class PatientChart:
         return self.directory.handles.draft_index(self.pid, items, consents, labels)
 
     async def _candidates(self, requester: Requester, lookup: LabelLookup) -> list[int]:
-        """Return the places of the records that their own content does not hide.
+        """Return the positions of the records that their own content does not hide.
 
         Nothing is looked up for the others, so the time that an answer takes does not reveal them.
         """
@@ -123,7 +123,7 @@ class PatientChart:
     async def _allowed_by_own_labels(
         self, requester: Requester, lookup: LabelLookup, places: Sequence[int]
     ) -> set[int]:
-        """Return those of these places whose records would be allowed if they inherited no label."""
+        """Return the positions, out of these, whose records would be allowed if they inherited no label."""
         if self.is_plain and not places:
             return set()
         own = lookup.own
@@ -138,7 +138,7 @@ def deciding_consents(chart: Chart, requester: Requester) -> Sequence[Consent]:
 
 
 def decidable(chart: Chart, requester: Requester, items: Sequence[ExtractedResource]) -> list[int]:
-    """Return the places of all records, except those with an unreadable date if a consent depends on dates."""
+    """Return the positions of all records, except those with an unreadable date if a consent depends on dates."""
     consents = () if requester.purpose == "BTG" else chart.all_consents
     terms = [one.terms for one in consents if one.revoked is None]
     needs_dates = any(one.months or any(part.months for part in one.exceptions) for one in terms)

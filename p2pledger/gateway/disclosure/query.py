@@ -28,7 +28,7 @@ class RecordQuery:
     may_wait: bool = True
     """Whether records may be sent before the chain has decided, with the access kept in the journal."""
     trail: Trail = field(default_factory=Trail, compare=False)
-    """Records what the request shows or writes."""
+    """Logs the records that the request shows or writes."""
     may_lease: bool = False
     """Whether the request only reads. A write always gets a decision and a log entry of its own."""
 
@@ -46,13 +46,22 @@ class RecordQuery:
         return self.caller.patient in (None, patient)
 
     def as_requester(self, member: Practitioner, for_ms: int) -> Requester:
-        """Return who asks the chain and why. Raises RequestError for a purpose that is unknown or not allowed."""
+        """Return the identity and purpose for access requests.
+
+        Raise RequestError for an unknown or forbidden purpose.
+        """
         role_limits, is_clinical = self.caller.scopes.role_limits, not CLINICAL_ROLES.isdisjoint(member.reader.roles)
-        unsaid = role_limits.purposes[0] if role_limits.purposes else "TREAT" if is_clinical else ""
-        purpose = _PURPOSES.get(self.named_purpose or unsaid)
+        default_purpose = role_limits.purposes[0] if role_limits.purposes else "TREAT" if is_clinical else ""
+        purpose = _PURPOSES.get(self.named_purpose or default_purpose)
         if purpose is None or purpose == "BTG" or not role_limits.serves(purpose):
             raise RequestError(_NO_PURPOSE)
-        ends_ms, waits = self.ends_ms(for_ms), member.is_waiting
+        ends_ms, is_waiting = self.ends_ms(for_ms), member.is_waiting
         return Requester(
-            member.keys, member.reader, purpose, ends_ms, role_limits=role_limits, is_waiting=waits, caller=self.caller
+            member.keys,
+            member.reader,
+            purpose,
+            ends_ms,
+            role_limits=role_limits,
+            is_waiting=is_waiting,
+            caller=self.caller,
         )

@@ -1,4 +1,4 @@
-"""Evens out response times, so that timing does not reveal whether a record is missing or hidden."""
+"""Even out response times, so that timing does not reveal whether a record is missing or hidden."""
 
 from collections import deque
 from random import SystemRandom
@@ -7,14 +7,16 @@ import trio
 
 
 class DecisionTiming:
-    """What is not there takes as long as what is hidden: as one of the last decisions did."""
+    """Delays a response that needs no decision by the duration of a recent one, as if the record were hidden."""
 
     def __init__(self) -> None:
-        self._last: deque[float] = deque([0.15], maxlen=64)
+        self._durations: deque[float] = deque([0.15], maxlen=64)
         self._random = SystemRandom()
 
-    def took(self, seconds: float) -> None:
-        self._last.append(seconds)
+    def record(self, seconds: float) -> None:
+        """Record how long a decision by the chain took."""
+        self._durations.append(seconds)
 
     async def wait(self) -> None:
-        await trio.sleep(self._random.choice(self._last))
+        """Sleep for as long as a randomly chosen recent decision took."""
+        await trio.sleep(self._random.choice(self._durations))

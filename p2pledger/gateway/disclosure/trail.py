@@ -12,7 +12,7 @@ import structlog
 from msgspec.structs import replace
 
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
-from p2pledger.gateway.disclosure.grants import NAME_MAX, Basis, Grant, GrantedRecord, cut
+from p2pledger.gateway.disclosure.grants import NAME_MAX, Basis, Grant, GrantedRecord, truncate
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Bytes16, Millis
@@ -26,7 +26,7 @@ _log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """Who sent a request to which gateway, and where its details go."""
+    """The sender of a request, the gateway that received it, and the queue for its access details."""
 
     queue: DetailQueue
     now_s: Callable[[], float]
@@ -58,16 +58,19 @@ class Change:
 
 @dataclass(slots=True)
 class Trail:
-    """The trail of one request. Without an origin, as in a patient's own gateway, nothing is recorded."""
+    """Collects one request's grants and logs them.
+
+    Without an origin, as in a patient's own gateway, it logs nothing.
+    """
 
     origin: Origin | None = None
     request: str = ""
     """The method, path and query as they were sent."""
     grants: dict[Grant, None] = field(default_factory=dict)
-    """The grants that the gate has seen since the last entry. Each of their charts gets the next one."""
+    """The grants that the gate has seen since the last log entry. The next entry is written to each of their charts."""
 
     def fork(self) -> "Trail":
-        """Return an empty trail of the same request, for work that runs beside other work, as in an export."""
+        """Return an empty trail of the same request, for work that runs concurrently, as in an export."""
         return Trail(self.origin, self.request)
 
     async def shown(self, entry: LogEntry, records: Sequence[GrantedRecord]) -> None:
@@ -76,7 +79,7 @@ class Trail:
         for record in records:
             if record.grant.pid and record.grant.is_logged_here:
                 names[record.grant.pid][record.name] = None
-        search, others = cut(entry.search), entry.may_name_others
+        search, others = truncate(entry.search), entry.may_name_others
         details = [
             replace(self._detail(pid, entry.action, part), search=search, may_name_others=others)
             for pid, shown in (names.items() if self.origin is not None else ())
@@ -123,8 +126,8 @@ class Trail:
             result="done",
             requestor=self.origin.requestor,
             purpose=next((one.purpose for one in grants if one.purpose), ""),
-            server=cut(self.origin.server),
-            request=cut(self.request),
+            server=truncate(self.origin.server),
+            request=truncate(self.request),
             search="",
             may_name_others=False,
             records=names,

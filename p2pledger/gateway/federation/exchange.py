@@ -86,7 +86,7 @@ class Exchange:
         search, secret = question.search if isinstance(question, AskChart) else question, BoxKey(token_bytes(32))
         for _ in range(_OFFERS_MAX):
             requests = [self._own(search, one, secret, place) for place, one in enumerate(offer.requests)]
-            if not (await self.decisions.on(self.requester, requests, may_wait=False)).places:
+            if not (await self.decisions.decide(self.requester, requests, may_wait=False)).places:
                 return None
             slips = tuple((one.operation.access_id, one.slip.dump()) for one in requests if one.slip is not None)
             again = replace(search, note=offer.note, slips=slips)

@@ -32,7 +32,7 @@ class EmergencySummaries:
 
     directory: MemberDirectory
     decisions: Decisions
-    pace: DecisionTiming = field(default_factory=DecisionTiming)
+    timing: DecisionTiming = field(default_factory=DecisionTiming)
 
     async def open(self, query: RecordQuery, patient: str) -> Released | None:
         """Return the patient's emergency summary, or None if there is none. Raises RequestError."""
@@ -42,7 +42,7 @@ class EmergencySummaries:
         requester = requester_for(query, member, self.directory, ACCESS_MS)
         pid = await self.directory.pid(patient) if query.is_about(patient) else None
         if pid is None:
-            await self.pace.wait()
+            await self.timing.wait()
             raise RequestError(NOT_FOUND)
         try:
             prepared = await self._prepared(query, requester, pid)
@@ -68,7 +68,7 @@ class EmergencySummaries:
         """Ask the chain, and return the summary. Raise DENIED, or NO_LEDGER or Unavailable if it cannot decide."""
         chart, ordinary = await self.directory.chart(pid), await self.directory.ordinary(pid, "Patient")
         requests = chart.plan(requester, ordinary)
-        outcome = await self.decisions.on(requester, requests, may_wait=False)
+        outcome = await self.decisions.decide(requester, requests, may_wait=False)
         if not outcome.places:
             raise RequestError(DENIED)
         content = await self.directory.custodian.summary(requests[0].operation.access_id, requester.keys.account)

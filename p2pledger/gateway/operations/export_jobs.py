@@ -35,9 +35,9 @@ from p2pledger.gateway.operations.export_files import (
     read_lines,
 )
 from p2pledger.gateway.sources.export_source import NO_PATIENT, Cohort, ExportLine, ExportSource, ExportTask
-from p2pledger.gateway.sources.overlay import OverlayReading
+from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.sources.overlay_export import OverlayExport
-from p2pledger.gateway.sources.vault import VaultReading
+from p2pledger.gateway.sources.vault import VaultReader
 from p2pledger.gateway.sources.vault_export import VaultExport
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.memory import apart
@@ -205,13 +205,13 @@ class Exports:
     def __init__(
         self,
         files: ExportFolder,
-        records: OverlayReading | VaultReading,
+        records: OverlayReader | VaultReader,
         nursery: trio.Nursery,
         now_s: Callable[[], float],
     ) -> None:
         self.files = files
         self._source: ExportSource = (
-            VaultExport(records) if isinstance(records, VaultReading) else OverlayExport(records)
+            VaultExport(records) if isinstance(records, VaultReader) else OverlayExport(records)
         )
         self._nursery, self._now_s = nursery, now_s
         self._running: dict[str, _Job] = {}

@@ -18,7 +18,7 @@ from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.paging import WHOLE, Parameters
 from p2pledger.gateway.search.references import comma_lists, name_of, referred_to, target_of
-from p2pledger.gateway.sources.source import RecordReading
+from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.http.errors import RequestError
 
 
@@ -27,7 +27,7 @@ class IncludedRecords:
     """Collects the included records of one page."""
 
     interface: Interface
-    records: RecordReading
+    records: RecordSource
     query: RecordQuery
     base: str | None
     """The base URL of the records' absolute references."""
@@ -108,7 +108,7 @@ class IncludedRecords:
     async def _search(self, resource_type: str, patient: str | None, parameters: Parameters) -> Page | None:
         types = self._types(resource_type)
         if self._is_directory(resource_type):
-            return await self.records.shared(self.query, resource_type, parameters, WHOLE)
+            return await self.records.search_directory(self.query, resource_type, parameters, WHOLE)
         if patient is not None and types[0] in self.interface.chart_types:
             return await self.records.search(self.query, types, patient, parameters, WHOLE)
         return None

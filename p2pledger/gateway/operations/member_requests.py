@@ -214,7 +214,7 @@ class MemberRequests:
             return Opened(grant.for_records([one.item for one in wanted], results.patient), [grant])
 
         query = self._query(search, requester)
-        page = (await gate.select(query, offered, _part(ask), open_page)).warned(results.warnings)
+        page = (await gate.select(query, offered, _part(ask), open_page)).with_warnings(results.warnings)
         warnings = [_DUPLICATE] if await self.directory.merged(results.patient) else []
         try:
             directory = [] if results.ranking is None else await self._directory(query, page)

@@ -19,9 +19,9 @@ from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import NOBODY
 from p2pledger.gateway.search.page_orders import PageOrders
 from p2pledger.gateway.search.paging import Slice
-from p2pledger.gateway.sources.ledger import LedgerRecords, whose
+from p2pledger.gateway.sources.ledger import LedgerRecords, authorised_pid
 from p2pledger.gateway.sources.provenance import custodian_reference
-from p2pledger.gateway.sources.source import RecordReading
+from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.stored import RecordWriting
 from p2pledger.http.errors import RequestError
@@ -33,7 +33,7 @@ class Reads:
 
     interface: Interface
     directory: PeopleDirectory
-    records: RecordReading
+    records: RecordSource
     urls: BaseUrls
     cursors: Cursors
     writes: RecordWriting | None = None
@@ -62,7 +62,7 @@ class Reads:
     async def accounting(self, query: RecordQuery, patient: str) -> Released:
         """Report who has accessed a patient's records, in HTML."""
         pid, ledger = (
-            await whose(self.directory, query, patient),
+            await authorised_pid(self.directory, query, patient),
             LedgerRecords(self.directory.custodian, self.directory.ledger),
         )
         report = await ledger.accounting(query, pid, await self.directory.chart(pid))

@@ -27,7 +27,7 @@ from p2pledger.gateway.search.paging import Parameters, Slice
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.search.subsets import subset_in
 from p2pledger.gateway.sources.ledger import search_ledger
-from p2pledger.gateway.sources.source import RecordReading
+from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.vault.details_wire import Action
@@ -72,7 +72,7 @@ class SearchPages:
     interface: Interface
     """What works at the moment."""
     directory: PeopleDirectory
-    records: RecordReading
+    records: RecordSource
     urls: BaseUrls
     cursors: Cursors
     orders: PageOrders
@@ -84,7 +84,7 @@ class SearchPages:
         search = parse(self.interface, resource_type, relative, is_strict=is_strict, patient=self.query.caller.patient)
         patient = search.patient
         if search.identifier is not None:
-            named = await self.records.named(self.query, search.identifier)
+            named = await self.records.resolve_identifier(self.query, search.identifier)
             patient = named if named is not None and patient in (None, named) else NOBODY
         first = self._first((resource_type,), (resource_type,), patient, search.parameters, search.count)
         first = replace(first, includes=search.includes, subset=search.subset)
@@ -152,7 +152,7 @@ class SearchPages:
         page = await self._results(cursor, Slice(cursor.start, cursor.count or None, order))
         has_more = cursor.count > 0 and cursor.start + cursor.count < page.total
         if order is not None:
-            page = page.warned(cursor.warnings)
+            page = page.with_warnings(cursor.warnings)
         else:
             key = fingerprint(page.order, page.total)
             if cursor.order not in (b"", key):
@@ -166,7 +166,7 @@ class SearchPages:
         following = [(CURSOR, self.cursors.seal(replace(cursor.after(), included=marks)))] if has_more else None
         own = self.urls.url(cursor.path, cursor.own)
         entry = LogEntry(_action(cursor), own, may_name_others=_is_across_charts(cursor))
-        released = await gate.release(self.query, entry, page.warned(included.warnings), new)
+        released = await gate.release(self.query, entry, page.with_warnings(included.warnings), new)
         if released.total is None and not cursor.count:
             raise RequestError(_TOO_MANY_TO_COUNT)
         return ReleasedPage(
@@ -195,7 +195,7 @@ class SearchPages:
                 types = cursor.types[:2]
             return await self.records.search(self.query, types, cursor.patient, cursor.parameters, part)
         if served is not None and served.source == "directory":
-            return await self.records.shared(self.query, resource_type, cursor.parameters, part)
+            return await self.records.search_directory(self.query, resource_type, cursor.parameters, part)
         page = part if cursor.count else Slice(0, 0)  # A bare total shows no record.
         return await self.records.across_charts(self.query, resource_type, cursor.parameters, page)
 

@@ -18,7 +18,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import DENIED, NOT_ENROLLED, OURS, fault_of
 from p2pledger.gateway.operations.subscription_store import Allowed, Subscription, SubscriptionFolder
 from p2pledger.gateway.people.member_directory import MemberDirectory
-from p2pledger.gateway.sources.ledger import whose
+from p2pledger.gateway.sources.ledger import authorised_pid
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
@@ -84,7 +84,9 @@ class SubscriptionSender:
             purpose=None,
             ends_s=self._now_s(),
         )
-        pid = Bytes16(await whose(self._directory, RecordQuery(subscriber, None, self._now_ms), subscription.about))
+        pid = Bytes16(
+            await authorised_pid(self._directory, RecordQuery(subscriber, None, self._now_ms), subscription.about)
+        )
         if subscription.type == "Consent":
             return await self._consents(pid)
         return str(await self._lines(pid, int(subscription.told or "0")))

@@ -17,7 +17,7 @@ from p2pledger.gateway.operations.summary_sections import SECTIONS, Section, ref
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.search.paging import WHOLE, Slice
 from p2pledger.gateway.search.references import name_of, target_of
-from p2pledger.gateway.sources.source import RecordReading
+from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.http.errors import RequestError
 
 _ESSENTIAL = tuple(one for one in SECTIONS if one.most is None)
@@ -57,7 +57,7 @@ class SummaryRecords:
     """The searches for one summary."""
 
     interface: Interface
-    records: RecordReading
+    records: RecordSource
     query: RecordQuery
     patient: str
     base: str | None
@@ -108,7 +108,7 @@ class SummaryRecords:
             return nothing
         with _in_spare_time(), suppress(RequestError):
             return await self.records.search(self.query, types, self.patient, section.filters, Slice(0, section.most))
-        return nothing.warned([_FAILED])
+        return nothing.with_warnings([_FAILED])
 
     async def _referenced(self, records: Sequence[GrantedRecord]) -> list[GrantedRecord]:
         """Fetch the medications and devices that these records refer to, as far as that succeeds."""

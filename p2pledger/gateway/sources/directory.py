@@ -42,8 +42,8 @@ class DirectoryRecords:
     upstream: Upstream
     labeller: Labeller
 
-    async def sorted_out(self, found: UpstreamResult) -> DirectoryResults:
-        """Separate the public records from the labelled ones."""
+    async def split_by_label(self, found: UpstreamResult) -> DirectoryResults:
+        """Split the results into public and labelled records."""
         marked = await self.labeller.are_marked(found.items)
         public, labelled = list[ExtractedResource](), list[ExtractedResource]()
         for item, is_marked in zip(found.items, marked, strict=True):
@@ -56,7 +56,7 @@ class DirectoryRecords:
         found = await self.upstream.find((resource_type,), parameters)
         if any(item.resource_type != resource_type for item in found.items):
             raise RequestError(STRANGERS)
-        return await self.sorted_out(found)
+        return await self.split_by_label(found)
 
     async def read(self, *path: str) -> DirectoryResults:
         """Read a record or one of its versions. An old version also has the labels of the current one."""
@@ -64,7 +64,7 @@ class DirectoryRecords:
         if item.resource_type != path[0]:
             raise RequestError(STRANGERS)
         current = await still_there(self.upstream, "/".join(path[:2])) if len(path) > 2 else []
-        found = await self.sorted_out(UpstreamResult([item, *current]))
+        found = await self.split_by_label(UpstreamResult([item, *current]))
         if found.warnings:
             raise RequestError(NO_UPSTREAM, "the labelling program has failed")
         return DirectoryResults((), [item], ()) if found.labelled else replace(found, public=found.public[:1])
@@ -76,12 +76,14 @@ class DirectoryRecords:
         records, warnings = list[GrantedRecord](), list[str]()
         for some in comma_lists(ids):
             found = await self.search(resource_type, [("_id", some)])
-            records += (*found.public, *self.beside(referrers, found.labelled))
+            records += (*found.public, *self.attach_to_referrers(referrers, found.labelled))
             warnings += found.warnings
         wanted = [one for one in records if one.item.resource.get("id") in ids]  # The server might ignore `_id`.
-        return gate.select_granted(query, wanted).warned(warnings)
+        return gate.select_granted(query, wanted).with_warnings(warnings)
 
-    def beside(self, referrers: Sequence[GrantedRecord], labelled: Sequence[ExtractedResource]) -> list[GrantedRecord]:
+    def attach_to_referrers(
+        self, referrers: Sequence[GrantedRecord], labelled: Sequence[ExtractedResource]
+    ) -> list[GrantedRecord]:
         """Return each labelled record that one of the patient's records refers to, under that record's grant."""
         by_target = {
             "/".join(target): one

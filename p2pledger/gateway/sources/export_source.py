@@ -1,4 +1,4 @@
-"""What a bulk export needs from the place where records are stored: the upstream server, or vaults."""
+"""Define what a bulk export needs from a source of records: the upstream server, or vaults."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
@@ -56,7 +56,7 @@ class ExportTask:
     """Adds one patient's records, and the warnings about them, to the export."""
     retried_statuses: Sequence[int]
     note_search_time: Callable[[int], None]
-    """Is told when a search ran, in milliseconds by the clock that stamps the records."""
+    """Receives the time at which a search ran, in milliseconds by the clock that timestamps the records."""
     labelled: set[tuple[str, str]] = field(default_factory=set)
     """The labelled directory records that have yet to be written beside a record that refers to them."""
 
@@ -66,7 +66,7 @@ class ExportTask:
         await self.write(patient, await gate.release(self.query(), entry, page, included))
 
     async def attempt(self, step: Callable[[], Awaitable[T]]) -> T:
-        """Run a step with a memory allowance of its own, and retry it after a temporary failure."""
+        """Run a step with its own memory budget, and retry it after a temporary failure."""
         for _ in range(_ATTEMPTS - 1):
             try:
                 with apart():

@@ -21,7 +21,7 @@ from p2pledger.vault.wire import Answer, AskStandIn, Question, ReaderQuestion
 R = TypeVar("R", bound=Answer)
 NEXT_SERVICE_S = 1.0
 """How long to wait for one service before the next one is asked as well. A slow answer still counts if it is first."""
-_AGAIN_S = 10.0
+_SKIP_CUSTODIAN_S = 10.0
 """After the custodian has failed to answer, requests go straight to its failover replica for this long."""
 _log = structlog.get_logger()
 
@@ -35,6 +35,7 @@ class Failover:
     patience_s: float
     """How long to wait for the custodian's own answer."""
     silent_until_s: float = float("-inf")
+    """Until this time, requests skip the custodian and go straight to the replica."""
     served_s: float = float("-inf")
     """When the failover replica last answered."""
 
@@ -52,42 +53,40 @@ class FailoverLinks(VaultConnectionPool):
         """Name further services that can answer the requests for this address."""
         self._services[address] = [address, *others]
 
-    async def ask(
-        self, address: VaultAddress, question: Question, kind: type[R], reader: SigningKey | None = None
-    ) -> R:
+    async def ask(self, address: VaultAddress, request: Question, kind: type[R], reader: SigningKey | None = None) -> R:
         """Send a request. A custodian's refusal is final. If its failover replica fails too, wait for the custodian."""
         failover = self.failovers.get(address)
-        if failover is None or not isinstance(question, ReaderQuestion):
-            return await self._ask_custodian(address, question, kind, reader)
+        if failover is None or not isinstance(request, ReaderQuestion):
+            return await self._ask_custodian(address, request, kind, reader)
         if failover.silent_until_s <= trio.current_time():
             try:
                 with trio.fail_after(failover.patience_s):
-                    return await self._ask_custodian(address, question, kind, reader)
+                    return await self._ask_custodian(address, request, kind, reader)
             except (Unavailable, PeerFault, trio.TooSlowError):
-                failover.silent_until_s = trio.current_time() + _AGAIN_S
+                failover.silent_until_s = trio.current_time() + _SKIP_CUSTODIAN_S
                 _log.warning("vault_silent", vault=address.name)
         try:
-            found = await super().ask(failover.stand_in, AskStandIn(failover.custodian, question), kind, reader)
+            found = await super().ask(failover.stand_in, AskStandIn(failover.custodian, request), kind, reader)
         except (Unavailable, PeerFault, Rejected) as error:
             if isinstance(error, Rejected) and error.code is not Code.E_FORMAT:  # An older vault replies E_FORMAT.
                 raise
             _log.warning("stand_in_failed", reason=str(error))
-            return await self._ask_custodian(address, question, kind, reader)
+            return await self._ask_custodian(address, request, kind, reader)
         failover.served_s = trio.current_time()
         return found
 
     async def _ask_custodian(
-        self, address: VaultAddress, question: Question, kind: type[R], reader: SigningKey | None
+        self, address: VaultAddress, request: Question, kind: type[R], reader: SigningKey | None
     ) -> R:
         """Return the first answer of any of the custodian's services. Requests are idempotent, so two may get one."""
         services, ask_one = self._services.get(address, [address]), super().ask
         if len(services) == 1:
-            return await ask_one(address, question, kind, reader)
+            return await ask_one(address, request, kind, reader)
         answers, failures = list[tuple[VaultAddress, R | P2PLedgerError]](), list[Exception]()
 
         async def ask(service: VaultAddress, failed: trio.Event) -> None:
             try:
-                answers.append((service, await ask_one(service, question, kind, reader)))
+                answers.append((service, await ask_one(service, request, kind, reader)))
             except (Unavailable, PeerFault) as error:
                 failures.append(error)
                 failed.set()

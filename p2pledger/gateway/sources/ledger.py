@@ -57,7 +57,7 @@ class LedgerRecords:
     async def of_type(
         self, query: RecordQuery, resource_type: str, patient: str, pid: bytes, chart: Chart
     ) -> list[ExtractedResource]:
-        """Return a patient's consents or audit events, the newest first."""
+        """Return a patient's consents or audit events, newest first."""
         if resource_type == "Consent":
             by_id = {card.consent_id: card for card in chart.cards}
             found = [
@@ -71,7 +71,7 @@ class LedgerRecords:
                     # A system that read only the provision would take the consent for wider than it is.
                     one["modifierExtension"] = [{"url": "urn:p2pledger:fhir:has-condition", "valueBoolean": True}]
             waiting = [one for one in await self.custodian.proposed(pid) if one.document is not None]
-            found = [proposed(one) for one in waiting] + found
+            found = [proposed_consent(one) for one in waiting] + found
         else:
             found = await self._events(query, patient, pid, chart)
         return [ExtractedResource(0, json.dumps(one, ensure_ascii=False).encode(), one) for one in found]
@@ -110,15 +110,15 @@ class LedgerRecords:
 async def search_ledger(
     directory: PeopleDirectory, query: RecordQuery, resource_type: str, patient: str, search: LocalSearch, part: Slice
 ) -> Page:
-    """Return a page of a patient's audit events or consents. Raise what `whose` raises."""
-    pid = await whose(directory, query, patient)
+    """Return a page of a patient's audit events or consents. Raise as `authorised_pid` does."""
+    pid = await authorised_pid(directory, query, patient)
     records = LedgerRecords(directory.custodian, directory.ledger)
     items = await records.of_type(query, resource_type, patient, pid, await directory.chart(pid))
     found = search.results(items, lambda item: item.resource)
     return gate.select_granted(query, Grant(Basis.LEDGER, pid).for_records(found, patient), part)
 
 
-async def whose(directory: PeopleDirectory, query: RecordQuery, patient: str) -> bytes:
+async def authorised_pid(directory: PeopleDirectory, query: RecordQuery, patient: str) -> bytes:
     """Return the patient's pid. Raise DENIED for everybody but the patient and the organisation's auditors."""
     pid = await directory.pid(patient)
     is_theirs = query.caller.is_patient or "auditor" in (await directory.member(query.caller)).reader.roles
@@ -127,8 +127,8 @@ async def whose(directory: PeopleDirectory, query: RecordQuery, patient: str) ->
     return pid
 
 
-def proposed(one: ProposedConsent) -> dict[str, Any]:
-    """A document that waits for the patient's signature."""
+def proposed_consent(one: ProposedConsent) -> dict[str, Any]:
+    """Return the Consent resource for a proposal that is waiting for the patient's signature."""
     return {**json.loads(one.document or "{}"), "id": one.consent_id.hex(), "status": "proposed"}
 
 
@@ -152,9 +152,9 @@ def _consent(
         codes = [known.get(handle, handle.hex()) for handle in terms.compartments]
         provision["class"] = [{"system": _CLASS, "code": code} for code in codes]
     if card is not None and card.actor is not None:
-        who = _named(card.actor.kind, card.actor.handle)
-        provision["actor"] = [{"role": {"coding": [{"system": _ROLES, "code": "IRCP"}]}, "reference": who}]
-    her = {"reference": f"Patient/{patient}"}
+        reference = _ledger_reference(card.actor.kind, card.actor.handle)
+        provision["actor"] = [{"role": {"coding": [{"system": _ROLES, "code": "IRCP"}]}, "reference": reference}]
+    subject = {"reference": f"Patient/{patient}"}
     if terms.labels == ():
         sensitive = {"system": _CONFIDENTIALITY, "code": "R"}
         provision["provision"] = [{"type": "deny", "securityLabel": [sensitive]}]
@@ -163,16 +163,16 @@ def _consent(
         **state,
         "scope": {"coding": [{"system": _SCOPE, "code": "patient-privacy"}]},
         "category": [{"coding": [{"system": "http://loinc.org", "code": "59284-0"}]}],
-        "patient": her,
+        "patient": subject,
         "dateTime": instant(terms.valid_from_ms),
-        "performer": [her if terms.capacity == "patient" else {"display": f"the patient's {terms.capacity}"}],
-        "organization": [_named("organisation", organisation)],
-        "sourceReference": _named("document", terms.doc_commit),
+        "performer": [subject if terms.capacity == "patient" else {"display": f"the patient's {terms.capacity}"}],
+        "organization": [_ledger_reference("organisation", organisation)],
+        "sourceReference": _ledger_reference("document", terms.doc_commit),
         "policyRule": {"coding": [{"system": _ACT_CODE, "code": "OPTIN" if terms.base == "permit" else "OPTOUT"}]},
         "provision": provision,
     }
 
 
-def _named(kind: str, identifier: bytes) -> dict[str, Any]:
-    """A reference to what the ledger knows by this name."""
+def _ledger_reference(kind: str, identifier: bytes) -> dict[str, Any]:
+    """Return a FHIR Reference that identifies something by its id on the ledger."""
     return {"identifier": {"system": f"urn:p2pledger:{kind}", "value": identifier.hex()}}

@@ -22,7 +22,7 @@ class Location:
 
 
 class Locator:
-    """The locations that readers' answers have shown, by reader and `Type/id`."""
+    """Caches the locations of the records in each reader's results, by reader and `Type/id`."""
 
     def __init__(self) -> None:
         self._locations = LRUCache[tuple[str, str], Location](_LOCATIONS_MAX)

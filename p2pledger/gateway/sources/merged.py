@@ -1,6 +1,6 @@
 """Serve one chart from all sources: our own records, other members' servers, and vaults.
 
-For the first page, every source ranks its results and sends its best ones. The ranks give the order of all pages, which
+For the first page, every source ranks its results and sends the top ones. The ranks give the order of all pages, which
 `PageOrders` remembers. A later page asks each source only for its records on that page, so no record is lost or
 repeated. Every source decides and logs each access itself. A source that refuses looks like one that does not know the
 patient; a source that fails is named in a warning.
@@ -25,17 +25,17 @@ from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
 from p2pledger.gateway.search.ranking import Ranking
 from p2pledger.gateway.search.references import addresses_in, name_of, target_of
 from p2pledger.gateway.sources.locator import Location, Locator
-from p2pledger.gateway.sources.merged_source import Answer, ChartSearch, ChartSource
+from p2pledger.gateway.sources.merged_source import ChartSearch, ChartSource, SourceAnswer
 from p2pledger.http.errors import RequestError
 
 
 @dataclass(frozen=True, slots=True)
-class MergedReading:
+class MergedReader:
     """The records of several sources, as one chart under our own patient ids."""
 
     own: ChartSource
     others: Sequence[ChartSource]
-    pace: DecisionTiming = field(default_factory=DecisionTiming)
+    timing: DecisionTiming = field(default_factory=DecisionTiming)
     _locator: Locator = field(default_factory=Locator)
 
     async def read(self, query: RecordQuery, *path: str) -> Page:
@@ -46,7 +46,7 @@ class MergedReading:
         page = gate.select_granted(query, await self._read_other(query, source, path[0], [path[1]]))
         versions = {one for item in page.items for one in values_at(item.resource, ["meta", "versionId"])}
         if len(page.records) != 1 or not versions.issuperset(path[3:]):
-            await self.pace.wait()
+            await self.timing.wait()
             raise RequestError(NOT_FOUND)
         return page
 
@@ -56,22 +56,24 @@ class MergedReading:
             raise RequestError(NO_METHOD)
         return await self.own.records.history(query, *path)
 
-    async def named(self, query: RecordQuery, identifier: str) -> str | None:
+    async def resolve_identifier(self, query: RecordQuery, identifier: str) -> str | None:
         """Return our own id for the patient with this identifier."""
-        return await self.own.records.named(query, identifier)
+        return await self.own.records.resolve_identifier(query, identifier)
 
     async def across_charts(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
         """Search our own records. Other sources can only be asked about one patient, which the answer says."""
         shown = await self.own.records.across_charts(query, resource_type, parameters, part)
-        return shown if resource_type == "Patient" else self._alone(shown, "the search names no patient")
+        return shown if resource_type == "Patient" else self._with_skipped_sources(shown, "the search names no patient")
 
-    async def shared(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
+    async def search_directory(
+        self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice
+    ) -> Page:
         """Search our own directory. A search by `_id` alone also finds other sources' directory records."""
         theirs = await self._other_directories(query, resource_type, parameters)
         if not theirs:
-            return await self.own.records.shared(query, resource_type, parameters, part)
-        ours = await self.own.records.shared(query, resource_type, parameters, WHOLE)
-        return gate.select_granted(query, [*ours.records, *theirs], part).warned(ours.warnings)
+            return await self.own.records.search_directory(query, resource_type, parameters, part)
+        ours = await self.own.records.search_directory(query, resource_type, parameters, WHOLE)
+        return gate.select_granted(query, [*ours.records, *theirs], part).with_warnings(ours.warnings)
 
     async def referenced(
         self, query: RecordQuery, referrers: Sequence[GrantedRecord], resource_type: str, ids: Collection[str]
@@ -80,7 +82,7 @@ class MergedReading:
         own = [one for one in ids if self._source_of(one) is None]
         ours = await self.own.records.referenced(query, referrers, resource_type, own)
         theirs = await self._other_directories(query, resource_type, [("_id", ",".join(ids))])
-        return gate.select_granted(query, [*ours.records, *theirs]).warned(ours.warnings)
+        return gate.select_granted(query, [*ours.records, *theirs]).with_warnings(ours.warnings)
 
     async def search(
         self, query: RecordQuery, resource_types: Sequence[str], patient: str, parameters: Parameters, part: Slice
@@ -91,11 +93,11 @@ class MergedReading:
             return await ours.search(query, resource_types, patient, parameters, part)
         if len(resource_types) == 1 and (theirs := await self._other_directories(query, resource_types[0], parameters)):
             shown = await ours.search(query, resource_types, patient, parameters, WHOLE)  # This is vault mode.
-            return gate.select_granted(query, [*shown.records, *theirs], part).warned(shown.warnings)
+            return gate.select_granted(query, [*shown.records, *theirs], part).with_warnings(shown.warnings)
         ranking = Ranking.of(resource_types[0], ",".join(value for name, value in parameters if name == "_sort"))
         if ranking is None:
             shown = await ours.search(query, resource_types, patient, parameters, part)
-            return self._alone(shown, "several sources cannot be sorted in this way")
+            return self._with_skipped_sources(shown, "several sources cannot be sorted in this way")
         search = ChartSearch(query, resource_types, patient, parameters)
         if part.order is None:
             return await self._first_page(search, ranking, part)
@@ -115,15 +117,15 @@ class MergedReading:
         parts = [(one, Slice(order=names, ranking=replace(ranking, ranks={}))) for one, names in named if names]
         return self._page(search, await _ask_all(search, parts), part.order or (), part)
 
-    def _page(self, search: ChartSearch, answers: Sequence[Answer], order: Sequence[str], part: Slice) -> Page:
+    def _page(self, search: ChartSearch, answers: Sequence[SourceAnswer], order: Sequence[str], part: Slice) -> Page:
         """Put the sources' records in order. Those that have gone, or are hidden by now, are skipped."""
         page = gate.merge([one.page for one in answers if one.page is not None], order, part)
         self._remember(search, page.records)
-        return page.warned(text for one in answers for text in one.warnings)
+        return page.with_warnings(text for one in answers for text in one.warnings)
 
-    def _alone(self, page: Page, why: str) -> Page:
+    def _with_skipped_sources(self, page: Page, why: str) -> Page:
         """Return our own results with a warning that names the sources that were not searched."""
-        return page.warned(f"Records of {one.title} are not included, because {why}." for one in self.others)
+        return page.with_warnings(f"Records of {one.title} are not included, because {why}." for one in self.others)
 
     # Other sources' records by their ids
 
@@ -177,9 +179,9 @@ class MergedReading:
         return [*found.values()]
 
 
-async def _ask_all(search: ChartSearch, parts: Sequence[tuple[ChartSource, Slice]]) -> list[Answer]:
+async def _ask_all(search: ChartSearch, parts: Sequence[tuple[ChartSource, Slice]]) -> list[SourceAnswer]:
     """Ask the sources at the same time, and return their answers in the order given."""
-    answers: dict[int, Answer] = {}
+    answers: dict[int, SourceAnswer] = {}
 
     async def ask(place: int, source: ChartSource, part: Slice) -> None:
         answers[place] = await source.search(search, part)
@@ -190,7 +192,7 @@ async def _ask_all(search: ChartSearch, parts: Sequence[tuple[ChartSource, Slice
     return [answers[place] for place in range(len(parts))]
 
 
-def _require_access(answers: Sequence[Answer]) -> None:
+def _require_access(answers: Sequence[SourceAnswer]) -> None:
     """Raise our own source's fault if it finds the request mistaken, or if no source has allowed the access."""
     own, *others = answers
     if own.fault is None:

@@ -20,7 +20,7 @@ from p2pledger.gateway.search.ranking import Rank
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.provenance import custodian_reference, provenance
 from p2pledger.gateway.sources.remote import DOUBTFUL
-from p2pledger.gateway.sources.source import RecordReading
+from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import P2PLedgerError
 
@@ -39,7 +39,7 @@ class ChartSearch:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class SourceAnswer:
     """What one source has contributed. Without `page` and `fault`, the filters exclude all of its records."""
 
     source: "ChartSource"
@@ -55,7 +55,7 @@ class Answer:
 
     @property
     def warnings(self) -> list[str]:
-        """What the reader must be told about this source."""
+        """The warnings that the reader must be given about this source."""
         title = self.source.title
         if self.fault is not None:
             return [f"Records of {title} may be missing: {_reason(self.fault)}."] if self.has_failed else []
@@ -68,9 +68,9 @@ class ChartSource:
     """Our own records, or those of another member's server or of a vault."""
 
     title: str
-    """The name that readers are given."""
+    """The source's name as it is shown to readers."""
     organisation: bytes
-    records: RecordReading
+    records: RecordSource
     base: str | None
     """The base URL at which the custodian serves its records, unless they are in a vault."""
     aliases: Aliases | None = None
@@ -91,7 +91,7 @@ class ChartSource:
     def _key(self) -> str:
         return "" if self.aliases is None else self.aliases.prefix
 
-    async def search(self, search: ChartSearch, part: Slice) -> Answer:
+    async def search(self, search: ChartSearch, part: Slice) -> SourceAnswer:
         """Search this source, which decides the access itself. Raise RequestError only for a mistaken request."""
         parameters, types = search.parameters, search.types
         if self.aliases is not None:
@@ -99,7 +99,7 @@ class ChartSource:
             types = [one for one in types if one != "Patient"] or types
             translated = self.aliases.filters(types[0], parameters, search.patient)
             if translated is None:
-                return Answer(self)
+                return SourceAnswer(self)
             parameters = translated
         try:
             with trio.fail_after(self.patience_s):
@@ -115,15 +115,15 @@ class ChartSource:
                 fault if isinstance(error, RequestError) or not is_refusal(fault) else replace(fault, text=_REFUSED)
             )
         ranks = {} if part.ranking is None else {self.merged_name(key): part.ranking.ranks[key] for key in shown.order}
-        return Answer(self, self._ours(search, shown), ranks)
+        return SourceAnswer(self, self._with_our_ids(search, shown), ranks)
 
-    def _failed(self, fault: Fault) -> Answer:
-        answer = Answer(self, fault=fault)
+    def _failed(self, fault: Fault) -> SourceAnswer:
+        answer = SourceAnswer(self, fault=fault)
         if answer.has_failed:
             _log.warning("source_failed", source=self.title, status=fault.status, issue=fault.issue)
         return answer
 
-    def _ours(self, search: ChartSearch, page: Page) -> Page:
+    def _with_our_ids(self, search: ChartSearch, page: Page) -> Page:
         """Return the results with our ids, their keys in the merged order, and a Provenance for each."""
         records = tuple(self._our_record(search, one) for one in page.records)
         return replace(page, records=records, order=tuple(map(self.merged_name, page.order)))

@@ -45,7 +45,7 @@ class _Match:
     item: ExtractedResource
     patient: str
     place: int
-    """Its place in the prediction for its patient."""
+    """The record's position in the prediction for its patient."""
 
 
 P = TypeVar("P", _Match, ChartRecord)
@@ -54,14 +54,14 @@ V = TypeVar("V", _Match, GrantedRecord)
 
 @dataclass(frozen=True, slots=True)
 class Preview:
-    """The records that a reader would be allowed to see. They must not be shown on this basis."""
+    """The records that a reader would be allowed to see. A preview alone never permits showing them."""
 
     items: Sequence[ExtractedResource] = ()
     warnings: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class OverlayReading:
+class OverlayReader:
     """Serves the upstream server's records as far as consents allow. All methods raise RequestError."""
 
     upstream: Upstream
@@ -80,7 +80,9 @@ class OverlayReading:
         kind = path[0]
         if kind in DIRECTORY:
             await self._require_staff_or_patient(query)
-            return _found(gate.select_granted(query, await self._granted(query, await self.directory.read(*path))))
+            return _require_records(
+                gate.select_granted(query, await self._grant_directory_records(query, await self.directory.read(*path)))
+            )
         requester = await self.authoriser.requester(query)
         try:
             item = await self.upstream.read(*path)
@@ -115,15 +117,18 @@ class OverlayReading:
         if not eligible:
             await self.authoriser.not_found(requester, items[0].resource_type)
         if requester is None:
-            own = _numbered((await self._own_grant(patient)).for_records(eligible, patient))
-            return self._noted(query, gate.select_granted(query, own))
+            own = _with_unique_keys((await self._own_grant(patient)).for_records(eligible, patient))
+            return self._remember_targets(query, gate.select_granted(query, own))
         prediction = await self.authoriser.predict_by_id(query, requester, patient, eligible)
 
         async def open_page(wanted: Sequence[_Match], _: Sequence[_Match]) -> Opened:
-            return (await self._decided(query, prediction, patient, wanted, wanted))[0]
+            return (await self._decide_and_open(query, prediction, patient, wanted, wanted))[0]
 
-        return self._noted(
-            query, _found(await gate.select(query, _numbered(_matches(prediction, patient)), WHOLE, open_page))
+        return self._remember_targets(
+            query,
+            _require_records(
+                await gate.select(query, _with_unique_keys(_matches(prediction, patient)), WHOLE, open_page)
+            ),
         )
 
     async def _file(self, query: RecordQuery, requester: Requester | None, binary: ExtractedResource) -> Page:
@@ -135,7 +140,7 @@ class OverlayReading:
         if found is None or not query.is_about(found.patient) or not _covers_file(query, binary, found):
             await self.authoriser.not_found(requester, "DocumentReference")
         grant = await self._file_grant(query, requester, found)
-        return _found(gate.select_granted(query, grant.for_records([binary], found.patient)))
+        return _require_records(gate.select_granted(query, grant.for_records([binary], found.patient)))
 
     async def _file_grant(self, query: RecordQuery, requester: Requester | None, found: FileRecords) -> Grant:
         """Return the grant for all of a file's records. A failed search is reported only if the others are visible."""
@@ -153,13 +158,13 @@ class OverlayReading:
 
     # In one chart
 
-    async def named(self, query: RecordQuery, identifier: str) -> str | None:
+    async def resolve_identifier(self, query: RecordQuery, identifier: str) -> str | None:
         """Resolve an identifier with both the patient index and the upstream server, if that supports the search."""
         people = self.authoriser.directory
         ids = {value for system, value in await people.identifiers(identifier) if system == people.people}
         if finds(await self.upstream.stated(), "Patient", "identifier"):
             found = (await self.upstream.find(("Patient",), [("identifier", identifier)])).items
-            ids |= {str(one.resource.get("id")) for one in found if _is_called(one, identifier)}
+            ids |= {str(one.resource.get("id")) for one in found if _has_identifier(one, identifier)}
         return ids.pop() if len(ids) == 1 else None
 
     async def search(
@@ -183,8 +188,8 @@ class OverlayReading:
         elif others and query.caller.patient is not None:  # A merge must not widen a token that names one patient.
             others, warnings = (), [MERGED_NOT_COVERED]
 
-        async def find(whose: str) -> Sequence[ExtractedResource]:
-            records, incomplete = await patient_records(self.upstream, resource_types, whose, parameters, fetched)
+        async def find(owner: str) -> Sequence[ExtractedResource]:
+            records, incomplete = await patient_records(self.upstream, resource_types, owner, parameters, fetched)
             eligible = await self._eligible(query, requester, records)
             warnings.extend((*incomplete, *eligible.warnings))
             return eligible.items
@@ -194,19 +199,21 @@ class OverlayReading:
             if not query.is_about(patient):
                 await self._refuse_unknown(query)
             page = gate.select_granted(query, grant.for_records(await find(patient), patient), part, [grant])
-            return self._noted(query, page).warned(warnings)
-        charts = {patient: await self._predicted(query, requester, patient, resource_types[0], find)}
+            return self._remember_targets(query, page).with_warnings(warnings)
+        charts = {patient: await self._search_and_predict(query, requester, patient, resource_types[0], find)}
         for other in others:
             if await self.is_open(query, other, resource_types[0]):
-                charts[other] = await self._predicted(query, requester, other, resource_types[0], find)
-        matches = [one for whose, prediction in charts.items() for one in _matches(prediction, whose)]
+                charts[other] = await self._search_and_predict(query, requester, other, resource_types[0], find)
+        matches = [one for owner, prediction in charts.items() for one in _matches(prediction, owner)]
         if len(charts) > 1:
             matches, unsorted = in_search_order(matches, resource_types, parameters)
             warnings += unsorted
         page = await gate.select(query, part.ranked(matches), part, partial(self._open_charts, query, charts))
-        return self._noted(query, page).warned([*warnings, *(text for one in charts.values() for text in one.warnings)])
+        return self._remember_targets(query, page).with_warnings(
+            [*warnings, *(text for one in charts.values() for text in one.warnings)]
+        )
 
-    async def _predicted(
+    async def _search_and_predict(
         self,
         query: RecordQuery,
         requester: Requester,
@@ -214,18 +221,21 @@ class OverlayReading:
         kind: str,
         find: Callable[[str], Awaitable[Sequence[ExtractedResource]]],
     ) -> Prediction:
-        """Return what the reader should be allowed of a search. A closed chart is not searched, but logs the denial."""
+        """Search one chart and predict what the reader may see.
+
+        For a closed chart, log the denial and refuse instead.
+        """
         chart = await self.authoriser.chart(query, requester, patient, kind)
         if chart is None:
             await self._refuse_unknown(query)
-        with self.authoriser.accesses.coming(requester, chart.pid):
+        with self.authoriser.accesses.preparing(requester, chart.pid):
             if await chart.is_open_by_policies(requester):
                 return await self.authoriser.predict(chart, requester, patient, await find(patient))
         await self.authoriser.decide(query, patient, chart.nothing(requester), ())
         await self.authoriser.refuse_chart(query)
 
     async def _refuse_unknown(self, query: RecordQuery) -> NoReturn:
-        await self.authoriser.pace.wait()
+        await self.authoriser.timing.wait()
         await self.authoriser.refuse_chart(query)
 
     async def _open_charts(
@@ -235,11 +245,13 @@ class OverlayReading:
         parts, on_page, in_total = list[Opened](), _by_patient(wanted), _by_patient(counted)
         for patient, prediction in charts.items():
             shown = on_page.get(patient, [])
-            opened, verdict = await self._decided(query, prediction, patient, shown or in_total.get(patient, []), shown)
+            opened, verdict = await self._decide_and_open(
+                query, prediction, patient, shown or in_total.get(patient, []), shown
+            )
             if verdict.is_refusal:  # An empty list would mislead the reader.
                 await self.authoriser.refuse_chart(query)
             parts.append(opened)
-        return _together(parts)
+        return _combine(parts)
 
     # Across charts
 
@@ -247,7 +259,7 @@ class OverlayReading:
         """Search without a patient, for example by name. The patients on the page or in the total get a log entry.
 
         Hidden matches are left out and are not logged as denials, or one search for a common name would fill the logs
-        of strangers and use up the reader's allowance of denials.
+        of unrelated patients and use up the reader's quota of denials.
         """
         requester = await self.authoriser.requester(query)
         if requester is None or query.named_purpose == "BTG":
@@ -262,14 +274,16 @@ class OverlayReading:
             if (prediction := await self._prediction(query, requester, patient, eligible.items)) is not None:
                 charts[patient] = prediction
                 warnings += prediction.warnings
-        by_key = {one.key: one for whose, prediction in charts.items() for one in _matches(prediction, whose)}
+        by_key = {one.key: one for owner, prediction in charts.items() for one in _matches(prediction, owner)}
         matches = [by_key[key] for key in map(name_of, found.items) if key in by_key]
 
         async def open_page(wanted: Sequence[_Match], counted: Sequence[_Match]) -> Opened:
-            return await self._open_each(query, charts, [*wanted, *_only_counted(counted, wanted, part)], wanted)
+            return await self._open_each(
+                query, charts, [*wanted, *_counted_but_not_shown(counted, wanted, part)], wanted
+            )
 
-        page = self._noted(query, await gate.select(query, matches, part, open_page))
-        return replace(page.warned(warnings), may_tell_total=not _is_long_list_of_patients(matches))
+        page = self._remember_targets(query, await gate.select(query, matches, part, open_page))
+        return replace(page.with_warnings(warnings), may_tell_total=not _is_long_list_of_patients(matches))
 
     async def _open_each(
         self, query: RecordQuery, charts: Mapping[str, Prediction], asked: Sequence[_Match], wanted: Sequence[_Match]
@@ -279,23 +293,23 @@ class OverlayReading:
 
         async def decide(patient: str, own: Sequence[_Match]) -> None:
             async with limit:
-                prediction, left = await self._after_links(query, charts[patient], own)
+                prediction, left = await self._predict_after_links(query, charts[patient], own)
                 shown = [one for one in left if one.key in on_page]
                 opened, verdict = (
-                    await self._decided(query, prediction, patient, left, shown) if left else (Opened(), None)
+                    await self._decide_and_open(query, prediction, patient, left, shown) if left else (Opened(), None)
                 )
             allowed = {one.key for one in left if verdict is not None and one.place in verdict.places}
             refused = {one.key for one in own} - allowed - on_page
             parts.append(replace(opened, refused=refused) if allowed else Opened(refused=refused))
 
         if not asked:
-            await self.authoriser.pace.wait()
+            await self.authoriser.timing.wait()
         async with trio.open_nursery() as nursery:
             for patient, own in _by_patient(asked).items():
                 nursery.start_soon(decide, patient, own)
-        return _together(parts)
+        return _combine(parts)
 
-    async def _after_links(
+    async def _predict_after_links(
         self, query: RecordQuery, prediction: Prediction, matches: Sequence[_Match]
     ) -> tuple[Prediction, Sequence[_Match]]:
         """Follow the patient's links. If there are any, predict again, because a duplicate's objections apply too."""
@@ -307,12 +321,18 @@ class OverlayReading:
 
     # In the directory
 
-    async def shared(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
+    async def search_directory(
+        self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice
+    ) -> Page:
         """Search the directory. Only a search by `_id` alone finds labelled records, as a read does."""
         await self._require_staff_or_patient(query)
         found = await self.directory.search(resource_type, parameters)
-        records = await self._granted(query, found) if [name for name, _ in parameters] == ["_id"] else found.public
-        return gate.select_granted(query, records, part).warned(found.warnings)
+        records = (
+            await self._grant_directory_records(query, found)
+            if [name for name, _ in parameters] == ["_id"]
+            else found.public
+        )
+        return gate.select_granted(query, records, part).with_warnings(found.warnings)
 
     async def referenced(
         self, query: RecordQuery, referrers: Sequence[GrantedRecord], resource_type: str, ids: Collection[str]
@@ -320,23 +340,24 @@ class OverlayReading:
         """Return the directory records with these ids, which the reader's records refer to."""
         return await self.directory.referenced(query, referrers, resource_type, ids)
 
-    async def _granted(self, query: RecordQuery, found: DirectoryResults) -> list[GrantedRecord]:
+    async def _grant_directory_records(self, query: RecordQuery, found: DirectoryResults) -> list[GrantedRecord]:
         """Return the public records, and the labelled ones for which the reader may read a referring record now."""
         records = list(found.public)
         for item in found.labelled:
             if (referrer := await self._visible_referrer(query, item)) is not None:
                 try:
                     page = await self._read(query, await self.authoriser.requester(query), [referrer])
-                    records += self.directory.beside(page.records, [item])
+                    records += self.directory.attach_to_referrers(page.records, [item])
                 except RequestError as failure:
                     if failure.fault is not NOT_FOUND:  # The consent has just been withdrawn.
                         raise
         return records
 
     async def _visible_referrer(self, query: RecordQuery, item: ExtractedResource) -> ExtractedResource | None:
-        """Return a record that refers to a labelled one, in the chart in which the reader has met it.
+        """Return a record that refers to a labelled one, from the chart in which the reader saw the reference.
 
-        If that chart is not known, the records must all be one patient's, or the read would be logged for a stranger.
+        If that chart is not known, the records must all be one patient's, or the read would be logged for the wrong
+        patient.
         """
         location, target = self.locator.find(query, name_of(item)), (item.resource_type, item.resource.get("id"))
         found = [] if location is None else await still_there(self.upstream, location.referrer)
@@ -372,7 +393,7 @@ class OverlayReading:
     async def by_consents(
         self, query: RecordQuery, requester: Requester | None, patient: str, items: Sequence[ExtractedResource]
     ) -> Preview:
-        """Like `preview`, but by the patient's consents alone."""
+        """Return what `preview` does, but apply only the patient's consents, without scopes, limits or dependencies."""
         if requester is None:
             return Preview(items if query.is_about(patient) else ())
         prediction = await self._prediction(query, requester, patient, items)
@@ -414,7 +435,7 @@ class OverlayReading:
         """Return the grant for a patient's own token, which needs no decision by the chain."""
         return Grant(Basis.OWN_CHART, await self.authoriser.directory.pid(patient))
 
-    async def _decided(
+    async def _decide_and_open(
         self,
         query: RecordQuery,
         prediction: Prediction,
@@ -428,7 +449,7 @@ class OverlayReading:
         records = verdict.grant.for_records([one.item for one in allowed], patient, [one.key for one in allowed])
         return Opened(records, [verdict.grant]), verdict
 
-    def _noted(self, query: RecordQuery, page: Page) -> Page:
+    def _remember_targets(self, query: RecordQuery, page: Page) -> Page:
         """Remember the files and directory records that a page refers to, so that the reader can then read them."""
         targets = {name: one for one in page.records for name in one.item.derived(_located_targets)}
         for name, one in targets.items():
@@ -450,18 +471,18 @@ def _matches(prediction: Prediction, patient: str) -> list[_Match]:
     return [_Match(name_of(item), item, patient, place) for place, item in enumerate(prediction.items)]
 
 
-def _numbered(versions: Sequence[V]) -> list[V]:
-    """Give the versions of one record keys that differ."""
+def _with_unique_keys(versions: Sequence[V]) -> list[V]:
+    """Give each version of a record a unique key."""
     return [replace(one, key=f"{one.key}/{number}") for number, one in enumerate(versions)]
 
 
-def _found(page: Page) -> Page:
+def _require_records(page: Page) -> Page:
     if not page.records:
         raise RequestError(NOT_FOUND)
     return page
 
 
-def _together(parts: Sequence[Opened]) -> Opened:
+def _combine(parts: Sequence[Opened]) -> Opened:
     return Opened(
         [record for one in parts for record in one.records],
         [grant for one in parts for grant in one.grants],
@@ -469,7 +490,7 @@ def _together(parts: Sequence[Opened]) -> Opened:
     )
 
 
-def _only_counted(counted: Sequence[_Match], wanted: Sequence[_Match], part: Slice) -> list[_Match]:
+def _counted_but_not_shown(counted: Sequence[_Match], wanted: Sequence[_Match], part: Slice) -> list[_Match]:
     """Return the matches of the patients who are not on the page, but whose log must have the search all the same.
 
     A total tells whether a record matches the filters, so repeated counts can read its values. A long list of Patient
@@ -495,7 +516,7 @@ def _by_patient(records: Sequence[P]) -> dict[str, list[P]]:
     return found
 
 
-def _is_called(item: ExtractedResource, token: str) -> bool:
+def _has_identifier(item: ExtractedResource, token: str) -> bool:
     """Return whether the item is a Patient with this identifier: `VALUE` or `SYSTEM|VALUE`."""
     wanted_system, bar, wanted = token.rpartition("|")
     names = identifiers_in([item.resource]) if item.resource_type == "Patient" else []

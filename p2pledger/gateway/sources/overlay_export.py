@@ -1,6 +1,6 @@
 """Read from the upstream server for a bulk export: page by page, so that neither a chart nor a group can be too large.
 
-The upstream server's own `$export` is not used. Records are found by ordinary searches, and `OverlayReading` decides on
+The upstream server's own `$export` is not used. Records are found by ordinary searches, and `OverlayReader` decides on
 them as it does for any other reader.
 """
 
@@ -25,7 +25,7 @@ from p2pledger.gateway.search.matching import search_range
 from p2pledger.gateway.search.paging import WHOLE
 from p2pledger.gateway.search.references import comma_lists, name_of, referred_to, target_of
 from p2pledger.gateway.sources.export_source import NO_PATIENT, Cohort, ExportLine, ExportTask
-from p2pledger.gateway.sources.overlay import MERGED_NOT_COVERED, OverlayReading
+from p2pledger.gateway.sources.overlay import MERGED_NOT_COVERED, OverlayReader
 from p2pledger.gateway.upstream.charts import still_there
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, UpstreamResult
 from p2pledger.http.errors import Fault, RequestError
@@ -33,19 +33,19 @@ from p2pledger.http.errors import Fault, RequestError
 _BATCH_RECORDS, _BATCH_BYTES = 2_000, 8 * 1024 * 1024
 """A chart is decided on in batches of about this size. Each is one entry in the patient's log."""
 _LOOKUPS_S = 60.0
-"""The time for looking up the labels of one batch."""
+"""The time limit for looking up the labels of one batch."""
 _GROUPS_MAX = 100
 _TOO_NESTED = Fault(400, "too-costly", f"A Group can be exported only if it contains at most {_GROUPS_MAX} groups.")
 _NOT_LISTED = Fault(
     400, "not-supported", "The upstream server refuses to list all patients. Export a Group, or name the patients."
 )
-_Take = Callable[[ResultPage], Awaitable[None]]
+_PageHandler = Callable[[ResultPage], Awaitable[None]]
 
 
 class OverlayExport:
     """The source of exports in overlay mode."""
 
-    def __init__(self, records: OverlayReading) -> None:
+    def __init__(self, records: OverlayReader) -> None:
         # Care goes on with cached consents while the custodian service is down. Exports and downloads must not.
         authoriser, custodian = records.authoriser, records.authoriser.directory.custodian
         directory, labeller = copy(authoriser.directory), replace(authoriser.labeller, time_limit_s=_LOOKUPS_S)
@@ -60,13 +60,13 @@ class OverlayExport:
             return await self._members(task, task.criteria.group)
         patients = dict[str, None]()
 
-        async def take(page: ResultPage) -> None:
+        async def handle_page(page: ResultPage) -> None:
             if page.is_incomplete:
                 raise RequestError(NO_UPSTREAM)
             patients.update((str(item.resource.get("id")), None) for item in page.items)
 
         try:
-            await self._each_page(task, "Patient", (), take)
+            await self._each_page(task, "Patient", (), handle_page)
         except RequestError as failure:
             raise RequestError(_NOT_LISTED) if failure.fault is SEARCH_REFUSED else failure from None
         return Cohort([*patients])
@@ -86,7 +86,7 @@ class OverlayExport:
             if labels.has_failed or labels.own != [("N",)]:
                 sensitive.append(json.dumps(rest, default=str))
             for entity in _current_members(group.resource, task.query().now_ms):
-                kind, name = await self._resolved(task, entity)
+                kind, name = await self._resolve_member(task, entity)
                 if kind == "Patient":
                     patients[name] = None
                 elif kind == "Group" and name not in group_ids:
@@ -95,17 +95,17 @@ class OverlayExport:
                 raise RequestError(_TOO_NESTED)
         return Cohort([*patients], tuple(sensitive))
 
-    async def _resolved(self, task: ExportTask, entity: Mapping[str, Any]) -> tuple[str, str]:
+    async def _resolve_member(self, task: ExportTask, entity: Mapping[str, Any]) -> tuple[str, str]:
         """Return the type and id of a group's member; empty if the upstream server does not have it."""
         identifier = entity.get("identifier")
         if "reference" not in entity and isinstance(identifier, dict) and entity.get("type", "Patient") == "Patient":
             token = f"{identifier.get('system', '')}|{identifier.get('value')}"
-            found = await task.attempt(lambda: self._records.named(task.query(), token))
+            found = await task.attempt(lambda: self._records.resolve_identifier(task.query(), token))
             return ("", "") if found is None else ("Patient", found)
         return target_of(entity.get("reference"), self._upstream.base) or ("", "")
 
     async def includes(self, task: ExportTask, cohort: Cohort, patient: str) -> bool:
-        """Return whether the patient's chart is open to the reader, who may also know of the membership."""
+        """Return whether the reader may open the patient's chart, and may know that the patient is in the cohort."""
 
         async def check() -> bool:
             query = task.query()
@@ -120,7 +120,10 @@ class OverlayExport:
         return await self._authoriser.merged(query, None, patient)
 
     async def _shows_membership(self, query: RecordQuery, patient: str, groups: Sequence[str]) -> bool:
-        """Treat being in a sensitive group, such as an HIV register, as a record of the member."""
+        """Return whether the reader may know that the patient is in these groups.
+
+        Membership in a sensitive group, such as an HIV register, is treated as one of the patient's records.
+        """
         if not groups:
             return True
         member = [{"entity": {"reference": f"Patient/{patient}"}}]
@@ -150,8 +153,10 @@ class OverlayExport:
         wanted, included = task.labelled & frozenset().union(*targets), list[GrantedRecord]()
         for kind in sorted({kind for kind, _ in wanted}):
             ids = {identifier for one, identifier in wanted if one == kind}
-            beside = await task.attempt(partial(self._records.referenced, task.query(), page.records, kind, ids))
-            page, included = page.warned(beside.warnings), [*included, *beside.records]
+            directory_page = await task.attempt(
+                partial(self._records.referenced, task.query(), page.records, kind, ids)
+            )
+            page, included = page.with_warnings(directory_page.warnings), [*included, *directory_page.records]
         included = [one for one in included if (one.item.resource_type, one.item.resource["id"]) in task.labelled]
         task.labelled.difference_update((one.item.resource_type, one.item.resource["id"]) for one in included)
         await task.add(patient, page, included)
@@ -160,9 +165,11 @@ class OverlayExport:
         """Write the public organisations, practitioners and the like, and note which ones are labelled."""
 
         async def write(found: UpstreamResult) -> None:
-            results = await self._records.directory.sorted_out(found)
+            results = await self._records.directory.split_by_label(found)
             task.labelled.update((item.resource_type, str(item.resource.get("id"))) for item in results.labelled)
-            await task.add(NO_PATIENT, gate.select_granted(task.query(), results.public).warned(results.warnings))
+            await task.add(
+                NO_PATIENT, gate.select_granted(task.query(), results.public).with_warnings(results.warnings)
+            )
 
         await self._authoriser.requester(task.query())
         batch = _Batch(write)
@@ -178,20 +185,20 @@ class OverlayExport:
         return [name for name in task.types if OVERLAY.types[name].source == source and (name in listed or not listed)]
 
     async def _fetch(
-        self, task: ExportTask, resource_type: str, whose: Sequence[tuple[str, str]], batch: "_Batch"
+        self, task: ExportTask, resource_type: str, patient_filters: Sequence[tuple[str, str]], batch: "_Batch"
     ) -> None:
         """Add the matching records of one type to the batch, or a warning if the upstream server refuses."""
         since = [] if task.criteria.since is None else [("_lastUpdated", f"gt{task.criteria.since}")]
         for parameters in task.criteria.searches(resource_type):
             try:
-                await self._each_page(task, resource_type, [*whose, *since, *parameters], batch.add)
+                await self._each_page(task, resource_type, [*patient_filters, *since, *parameters], batch.add)
             except RequestError as failure:
                 if failure.fault not in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
                     raise
                 batch.warnings.append(f"The upstream server refuses to list {resource_type} records.")
 
     async def _each_page(
-        self, task: ExportTask, resource_type: str, parameters: Sequence[tuple[str, str]], take: _Take
+        self, task: ExportTask, resource_type: str, parameters: Sequence[tuple[str, str]], handle_page: _PageHandler
     ) -> None:
         page: ResultPage | None
         try:
@@ -206,7 +213,7 @@ class OverlayExport:
         while page is not None:
             if any(item.resource_type != resource_type for item in page.items):
                 raise RequestError(STRANGERS)
-            await take(page)
+            await handle_page(page)
             page = await task.attempt(partial(self._upstream.next_page, page))
 
     async def still_allowed(
@@ -234,7 +241,7 @@ class OverlayExport:
     async def _still_public(self, items: Sequence[ExtractedResource]) -> list[bool]:
         """Return whether each directory record is without a label, both as it was exported and as it is now."""
         directory = self._records.directory
-        results = [await directory.sorted_out(UpstreamResult([*items]))]
+        results = [await directory.split_by_label(UpstreamResult([*items]))]
         for some in comma_lists(str(item.resource.get("id")) for item in items):
             results.append(await directory.search(items[0].resource_type, [("_id", some)]))
         if any(one.warnings for one in results):
@@ -245,9 +252,9 @@ class OverlayExport:
 
 @dataclass(slots=True)
 class _Batch:
-    """Collects pages of search results, and hands on each record once."""
+    """Collects pages of search results, and passes them on in batches without duplicates."""
 
-    hand_on: Callable[[UpstreamResult], Awaitable[None]]
+    handle_batch: Callable[[UpstreamResult], Awaitable[None]]
     warnings: list[str] = field(default_factory=list)
     _items: list[ExtractedResource] = field(default_factory=list)
     _seen: set[str] = field(default_factory=set)
@@ -265,7 +272,7 @@ class _Batch:
     async def finish(self) -> None:
         found = UpstreamResult(self._items, tuple(dict.fromkeys(self.warnings)))
         self._items, self.warnings, self._size = [], [], 0
-        await self.hand_on(found)
+        await self.handle_batch(found)
 
 
 def _current_members(group: Mapping[str, Any], now_ms: int) -> Iterator[Mapping[str, Any]]:

@@ -1,4 +1,4 @@
-"""Read another member's records for our own staff. Its gateway offers them, and our reader asks the chain.
+"""Read another member's records for our own staff. Its gateway lists them, and we ask the chain for access.
 
 A record can be read by its id only after a search has shown it, because an id does not say whose log to write to.
 """
@@ -56,7 +56,7 @@ _NO_DISCOVERY = Fault(
     400, "not-supported", "The other organisation's gateway is too old to find patients by identifier."
 )
 _INCOMPLETE = "The other organisation reports that these results may be incomplete."
-_KEPT = 100_000
+_DENIALS_MAX = 100_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,26 +79,26 @@ class RemoteGateway:
 
 @dataclass(frozen=True, slots=True)
 class _Search:
-    """One search, and the exchange that carries it out."""
+    """One search, together with the exchange of messages that carries it out."""
 
     query: RecordQuery
     patient: str
     exchange: Exchange
-    question: AskRecords
+    request: AskRecords
     part: Slice
     is_known: bool
-    """Whether the pid in the question is the patient's. If not, it is random, and the offer is thrown away."""
+    """Whether the request has the patient's real pid. If not, the pid is random, and the offer is discarded."""
 
 
 @dataclass(frozen=True, slots=True)
 class RemoteGatewayReader:
-    """The records at one other member."""
+    """Reads another member's records through its gateway."""
 
     remote: RemoteGateway
     directory: MemberDirectory
     decisions: Decisions
     http: httpx2.AsyncClient
-    pace: DecisionTiming = field(default_factory=DecisionTiming)
+    timing: DecisionTiming = field(default_factory=DecisionTiming)
     upstream: Upstream | None = None
     """Our own server, which knows our patients' identifiers."""
     _locator: Locator = field(default_factory=Locator)
@@ -106,7 +106,7 @@ class RemoteGatewayReader:
     """The denials that were logged, by reader, purpose and pid."""
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "_denied", TTLCache(_KEPT, DENIAL_EVERY_MS, self.directory.ledger.time.now_ms))
+        object.__setattr__(self, "_denied", TTLCache(_DENIALS_MAX, DENIAL_EVERY_MS, self.directory.ledger.time.now_ms))
 
     async def read(self, query: RecordQuery, *path: str) -> Page:
         """Return a record of a chart that the caller is reading. Raises NOT_FOUND for all others."""
@@ -114,7 +114,7 @@ class RemoteGatewayReader:
         known = self._locator.find(query, "/".join(path)) or self._locator.find(query, f"/{identifier}")
         patient = identifier if resource_type == "Patient" else known and known.patient
         if not patient:
-            await self.pace.wait()
+            await self.timing.wait()
             raise RequestError(NOT_FOUND)
         parameters = () if resource_type == "Patient" else (("_id", identifier),)
         page = await self.search(query, (resource_type,), patient, parameters, WHOLE)
@@ -132,7 +132,9 @@ class RemoteGatewayReader:
         """Refuse, because another organisation is only asked for current versions."""
         raise RequestError(NO_METHOD)
 
-    async def shared(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
+    async def search_directory(
+        self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice
+    ) -> Page:
         """Refuse, because another organisation's directory cannot be searched."""
         raise RequestError(NO_METHOD)
 
@@ -140,7 +142,7 @@ class RemoteGatewayReader:
         """Refuse, because another organisation is only asked about one patient."""
         raise RequestError(NEEDS_PATIENT)
 
-    async def named(self, query: RecordQuery, identifier: str) -> str | None:
+    async def resolve_identifier(self, query: RecordQuery, identifier: str) -> str | None:
         """Return None, because a reader names the patient by id."""
         return None
 
@@ -153,10 +155,10 @@ class RemoteGatewayReader:
         member = await self.directory.member(query.caller)
         requester = requester_for(query, member, self.directory, ACCESS_MS)
         if not query.is_about(patient):
-            await self.pace.wait()
+            await self.timing.wait()
             raise refusal(query, member)
         types = tuple(one for one in resource_types if one in SHARED_TYPES)
-        given = self._sendable(patient, parameters, part)
+        given = self._parameters_to_send(patient, parameters, part)
         if not types:
             raise RequestError(NOT_SUPPORTED)
         exchange = Exchange(
@@ -168,8 +170,8 @@ class RemoteGatewayReader:
         if pid is not None or not self.remote.identifiers:
             custodian, asked_ms = Bytes16(self.remote.organisation), Millis(query.now_ms)
             about = Bytes16(pid or token_bytes(16))
-            question = AskRecords(custodian, requester.keys.account, about, requester.purpose, asked_ms, types, given)
-            shown = await self._search(_Search(query, patient, exchange, question, part, pid is not None))
+            request = AskRecords(custodian, requester.keys.account, about, requester.purpose, asked_ms, types, given)
+            shown = await self._search(_Search(query, patient, exchange, request, part, pid is not None))
         if shown is None:
             raise refusal(query, member)
         for item in shown.items:
@@ -177,7 +179,7 @@ class RemoteGatewayReader:
                 self._locator.note(query, f"{kind or ''}/{name}", Location(patient))
         return shown
 
-    def _sendable(self, patient: str, parameters: Parameters, part: Slice) -> tuple[tuple[str, str], ...]:
+    def _parameters_to_send(self, patient: str, parameters: Parameters, part: Slice) -> tuple[tuple[str, str], ...]:
         """Return the parameters to send. Raises NOT_SUPPORTED if they do not fit into a request."""
         if part.ranking is not None:  # The chart is merged, so `patient` is our id, and the ranking replaces `_sort`.
             ours = f"Patient/{patient}"
@@ -198,11 +200,11 @@ class RemoteGatewayReader:
             return pid
         identifiers, birth_date = await Demographics(self.directory, self.upstream).of(patient, remote.identifiers)
         requester, asked_ms = exchange.requester, Millis(query.now_ms)
-        question = FindPatient(
+        request = FindPatient(
             Bytes16(remote.organisation), requester.keys.account, requester.purpose, asked_ms, identifiers, birth_date
         )
         try:
-            found = await exchange.find(question)
+            found = await exchange.find(request)
         except OldRelease as error:
             raise RequestError(_NO_DISCOVERY) from error
         if found.is_doubtful:
@@ -211,52 +213,52 @@ class RemoteGatewayReader:
 
     async def _search(self, search: _Search) -> Page | None:
         """Return a page of results, or None if the reader may see nothing."""
-        part, question = search.part, search.question
+        part, request = search.part, search.request
         sort = None if part.ranking is None else part.ranking.sort
         try:
             if search.query.caller.scopes.depend_on_content:  # The other gateway does not know the reader's limits.
-                return self._paged_here(search, await self._fetch(search, AskChart(question, sort)))
+                return self._select_page(search, await self._fetch(search, AskChart(request, sort)))
             if part.order is not None:
-                page = await self._fetch(search, AskChart(question, sort, tuple(part.keys)))
-                return self._paged_here(search, page)
-            page = await self._fetch(search, AskChart(replace(question, start=part.start, count=part.count), sort))
+                page = await self._fetch(search, AskChart(request, sort, tuple(part.keys)))
+                return self._select_page(search, page)
+            page = await self._fetch(search, AskChart(replace(request, start=part.start, count=part.count), sort))
         except OldRelease:
             return await self._search_old_release(search)
         return None if page is None else await self._first_page(search, page)
 
     async def _search_old_release(self, search: _Search) -> Page | None:
         """Fetch all results from a gateway of release 0.2.0, whose own pages could lose or repeat a record."""
-        question = search.question
-        types = tuple(one for one in question.types if one in ELSEWHERE.types)
-        names_patient = any(THE_PATIENT in value for _, value in question.parameters)
-        if not types or names_patient or (question.parameters and len(types) > 1):
+        request = search.request
+        types = tuple(one for one in request.types if one in ELSEWHERE.types)
+        names_patient = any(THE_PATIENT in value for _, value in request.parameters)
+        if not types or names_patient or (request.parameters and len(types) > 1):
             raise RequestError(NOT_SUPPORTED)
-        shown = self._paged_here(search, await self._fetch(search, replace(question, types=types)))
-        if shown is None or types == question.types:
+        shown = self._select_page(search, await self._fetch(search, replace(request, types=types)))
+        if shown is None or types == request.types:
             return shown
-        missing = ", ".join(one for one in question.types if one not in types)
+        missing = ", ".join(one for one in request.types if one not in types)
         warning = f"The other organisation's gateway is too old to serve these types: {missing}."
-        return shown.warned([warning])
+        return shown.with_warnings([warning])
 
-    async def _fetch(self, search: _Search, question: AskChart | AskRecords) -> ChartPage | None:
-        """Go through the exchange, and return the reply. Return None if the reader may see nothing."""
+    async def _fetch(self, search: _Search, request: AskChart | AskRecords) -> ChartPage | None:
+        """Request an offer, have the chain decide on it, and return the reply. Return None if nothing may be shown."""
         if not search.is_known:
-            await search.exchange.offer(_without_filters(question))
-            await self.pace.wait()
+            await search.exchange.offer(_without_filters(request))
+            await self.timing.wait()
             return None
-        offered = await search.exchange.offer(question)
+        offered = await search.exchange.offer(request)
         if not offered.should_allow and search.part.ranking is not None and self._is_logged(search):
-            await self.pace.wait()
+            await self.timing.wait()
             return None
         began = trio.current_time()
-        page = await search.exchange.accept(question, offered.offer)
+        page = await search.exchange.accept(request, offered.offer)
         if page is None:
-            self.pace.took(trio.current_time() - began)
+            self.timing.record(trio.current_time() - began)
         return page
 
     def _is_logged(self, search: _Search) -> bool:
         """Return whether this reader's denial was logged a short while ago. If not, the caller must log it."""
-        key = (search.question.reader, search.question.purpose, search.question.pid)
+        key = (search.request.reader, search.request.purpose, search.request.pid)
         if key in self._denied:
             return True
         self._denied[key] = True
@@ -274,19 +276,19 @@ class RemoteGatewayReader:
             return Opened(records)
 
         listed = [Unopened(key) for key, _ in reply.listing]
-        return (await gate.select(search.query, listed, search.part, open_page)).warned(warnings)
+        return (await gate.select(search.query, listed, search.part, open_page)).with_warnings(warnings)
 
-    def _paged_here(self, search: _Search, reply: ChartPage | None) -> Page | None:
-        """Return the page from a reply that has at least all of the page's records."""
+    def _select_page(self, search: _Search, reply: ChartPage | None) -> Page | None:
+        """Select the page from a reply, which may hold more records than the page does."""
         if reply is None:
             return None
         records, warnings = self._granted(search, reply)
-        return gate.select_granted(search.query, search.part.ranked(records), search.part).warned(warnings)
+        return gate.select_granted(search.query, search.part.ranked(records), search.part).with_warnings(warnings)
 
     def _granted(self, search: _Search, reply: ChartPage) -> tuple[list[GrantedRecord], list[str]]:
         """Return the records in a reply, each with the directory records that it refers to, and any warning."""
-        items, warnings = _records(reply.page.items, search.question.types)
-        keys = [listed_name(search.question.pid, name_of(item)) for item in items]
+        items, warnings = _records(reply.page.items, search.request.types)
+        keys = [listed_name(search.request.pid, name_of(item)) for item in items]
         records = Grant(Basis.OTHER_CUSTODIAN).for_records(items, search.patient, keys)
         directory = {name_of(item): item for item in _records(reply.directory, DIRECTORY)[0]}
         for place, record in enumerate(records if directory else ()):
@@ -297,10 +299,10 @@ class RemoteGatewayReader:
         return records, warnings
 
 
-def _without_filters(question: AskChart | AskRecords) -> AskChart | AskRecords:
-    if isinstance(question, AskChart):
-        return replace(question, search=replace(question.search, parameters=()))
-    return replace(question, parameters=())
+def _without_filters(request: AskChart | AskRecords) -> AskChart | AskRecords:
+    if isinstance(request, AskChart):
+        return replace(request, search=replace(request.search, parameters=()))
+    return replace(request, parameters=())
 
 
 def _records(encoded: Sequence[bytes], resource_types: Collection[str]) -> tuple[list[ExtractedResource], list[str]]:

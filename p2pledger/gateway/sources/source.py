@@ -1,4 +1,4 @@
-"""The interface that every source of records has."""
+"""Define the interface that every source of records implements."""
 
 from collections.abc import Collection, Sequence
 from typing import Protocol
@@ -9,7 +9,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.search.paging import Parameters, Slice
 
 
-class RecordReading(Protocol):
+class RecordSource(Protocol):
     """The upstream server, vaults, another member, or several of these as one chart. All methods raise RequestError.
 
     Each method lists what the consents allow, and returns the page that the gate has selected from it.
@@ -21,7 +21,7 @@ class RecordReading(Protocol):
     async def history(self, query: RecordQuery, *path: str) -> Page:
         """Return all versions of a resource."""
 
-    async def named(self, query: RecordQuery, identifier: str) -> str | None:
+    async def resolve_identifier(self, query: RecordQuery, identifier: str) -> str | None:
         """Return the id of the patient with this identifier, or None. The reader must not be told which it was."""
 
     async def search(
@@ -32,7 +32,9 @@ class RecordReading(Protocol):
     async def across_charts(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
         """Search the records of whichever patients match."""
 
-    async def shared(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
+    async def search_directory(
+        self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice
+    ) -> Page:
         """Search the directory, whose records belong to no patient."""
 
     async def referenced(

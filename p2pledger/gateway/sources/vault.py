@@ -41,70 +41,70 @@ from p2pledger.records.staff_access import SESSION_MS
 
 T = TypeVar("T")
 _OPENED_MAX = 1_000
-"""Records that a search may open to look inside."""
+"""The most records that one search may decrypt in order to filter or sort them."""
 _TOO_MANY_TO_OPEN = Fault(
     400,
     "too-costly",
     f"A vault cannot filter or sort more than {_OPENED_MAX} records of one type. Search by patient alone.",
 )
-_NO_TIMES = Fault(400, "not-supported", "Records in vaults cannot be searched by the time of their last update.")
+_NO_LAST_UPDATED = Fault(400, "not-supported", "Records in vaults cannot be searched by the time of their last update.")
 _CLASSES_LIMITED = (
     "Types without a consent class of their own, such as Invoice, Flag or Media, may be missing, because the consent "
     "covers only part of the chart."
 )
-_PART = 50
-"""Records of an export that are opened together."""
+_EXPORT_BATCH_SIZE = 50
+"""How many records an export decrypts at a time."""
 _NO_PID = bytes(16)
 
 
 @dataclass(frozen=True, slots=True)
 class VaultCustodian:
-    """A custodian whose records are read."""
+    """A custodian whose vault the gateway reads."""
 
     custodian: CustodianClient
     name: str
     people: str
     """The system under which our identifier table lists this custodian's patient ids."""
     patience_s: float = math.inf
-    """After so long an answer leaves without its records, and says so."""
+    """How long to wait for this custodian. After that, the answer is sent without its records and with a warning."""
     failover: Failover | None = None
     is_foreign: bool = False
-    """Whether this is another organisation than the gateway's."""
+    """Whether the custodian is a different organisation from the one that runs the gateway."""
 
     @property
-    def is_from_copies(self) -> bool:
-        """Whether an access that is in use may rest on what its stand-in has listed."""
+    def may_be_from_replica(self) -> bool:
+        """Whether its failover replica answered so recently that an open session may rely on the replica's list."""
         return self.failover is not None and trio.current_time() - self.failover.served_s < SESSION_MS / 1000
 
 
 @dataclass(frozen=True, slots=True)
-class VaultReading:
-    """Records in vaults."""
+class VaultReader:
+    """Reads records from vaults. The custodians list the records, and the validators release their keys."""
 
     vaults: Sequence[VaultCustodian]
     directory: PeopleDirectory
     sessions: VaultSessions
-    pace: DecisionTiming = field(default_factory=DecisionTiming)
+    timing: DecisionTiming = field(default_factory=DecisionTiming)
     _sketches: CodeSketches = field(default_factory=CodeSketches)
     locator: Locator = field(default_factory=Locator)
-    """Lets a writer read a new record by its id without searching first."""
+    """Remembers newly written records, so that their writer can read them by id without searching first."""
 
     async def read(self, query: RecordQuery, *path: str) -> Page:
         """Return a record of a chart that the caller is reading, or one version of it. Raise NOT_FOUND for others."""
-        page = await _retried(lambda: self._versions(query, path[0], path[1], *path[3:]))
+        page = await _with_retry(lambda: self._versions(query, path[0], path[1], *path[3:]))
         return gate.select_granted(query, page.records[:1])
 
     async def history(self, query: RecordQuery, *path: str) -> Page:
-        """Return the versions that the caller may see. Only some purposes of use get more than the last one."""
-        return await _retried(lambda: self._versions(query, path[0], path[1], "*"))
+        """Return the versions that the caller may see. Only some purposes of use get more than the latest one."""
+        return await _with_retry(lambda: self._versions(query, path[0], path[1], "*"))
 
-    async def held(
+    async def find_records(
         self, query: RecordQuery, patient: str, names: Collection[tuple[str | None, str]]
     ) -> list[tuple[Readable, ExtractedResource]]:
-        """Return those of a patient's records that the caller may see, by id, and by type where that is known."""
-        return await _retried(lambda: self._held(query, patient, names))
+        """Return the visible records of a patient that have these (type, id) names. A type of None matches any type."""
+        return await _with_retry(lambda: self._find_records(query, patient, names))
 
-    async def _held(
+    async def _find_records(
         self, query: RecordQuery, patient: str, names: Collection[tuple[str | None, str]]
     ) -> list[tuple[Readable, ExtractedResource]]:
         requester = await self._requester(query)
@@ -117,7 +117,7 @@ class VaultReading:
         return [(wanted[one.key], one.item) for one in page.records]
 
     async def _versions(self, query: RecordQuery, resource_type: str, identifier: str, which: str = "") -> Page:
-        """Return the last version of a record, the version `which`, or all versions for `*`."""
+        """Return the latest version of a record, the version `which`, or all versions for `*`."""
         requester = await self._requester(query)
         for patient in self._patients_with(query, requester, resource_type, identifier):
             for one in (await self._readable(query, requester, patient))[0]:
@@ -130,7 +130,7 @@ class VaultReading:
                 opened = await self._open(query, requester, patient, {_version_key(each): each for each in wanted})
                 if (page := gate.select_granted(query, opened)).records:
                     return page
-        await self.pace.wait()
+        await self.timing.wait()
         raise RequestError(NOT_FOUND)
 
     def _patients_with(self, query: RecordQuery, requester: Requester, resource_type: str, name: str) -> Sequence[str]:
@@ -146,7 +146,9 @@ class VaultReading:
         """Refuse, because every record in a vault belongs to a chart."""
         raise RequestError(NO_METHOD)
 
-    async def shared(self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice) -> Page:
+    async def search_directory(
+        self, query: RecordQuery, resource_type: str, parameters: Parameters, part: Slice
+    ) -> Page:
         """Refuse, because every record in a vault belongs to a chart."""
         raise RequestError(NO_METHOD)
 
@@ -154,7 +156,7 @@ class VaultReading:
         """Refuse, because a vault can only be searched for one patient."""
         raise RequestError(NEEDS_PATIENT)
 
-    async def named(self, query: RecordQuery, identifier: str) -> str | None:
+    async def resolve_identifier(self, query: RecordQuery, identifier: str) -> str | None:
         """Look the patient up in this organisation's own identifier table."""
         known = await self.directory.identifiers(identifier)
         return next((value for system, value in known if system == self.directory.people), None)
@@ -167,56 +169,59 @@ class VaultReading:
         parameters: Parameters,
         part: Slice,
     ) -> Page:
-        """A patient's records at all custodians, the newest first. Raises DENIED where nothing may be seen."""
-        return await _retried(lambda: self._search(query, resource_types, patient, parameters, part))
+        """Search a patient's records at all custodians, newest first. Refuse if the reader may see nothing."""
+        return await _with_retry(lambda: self._search(query, resource_types, patient, parameters, part))
 
     async def _search(
         self, query: RecordQuery, resource_types: Sequence[str], patient: str, parameters: Parameters, part: Slice
     ) -> Page:
         filters = [(name, value) for name, value in parameters if name != "_id"]
         if any(name.partition(":")[0] == "_lastUpdated" for name, _ in filters):
-            raise RequestError(_NO_TIMES)
+            raise RequestError(_NO_LAST_UPDATED)
         search, requester = LocalSearch.of(resource_types[0], filters), await self._requester(query)
-        readable, warnings = await self._listed(query, requester, patient, resource_types)
-        found = [one for one in readable if one.record.resource_type in resource_types and _is_named(one, parameters)]
-        key, looked = _keys(found), [self._grant(requester, readable[0])]  # A search without results is logged too.
+        readable, warnings = await self._list_or_refuse(query, requester, patient, resource_types)
+        found = [one for one in readable if one.record.resource_type in resource_types and _matches_id(one, parameters)]
+        key, chart_grants = (
+            _keys(found),
+            [self._grant(requester, readable[0])],
+        )  # A search without results is logged too.
         found.sort(key=lambda one: date_text(one.record.clinical_date), reverse=True)
         if filters or query.caller.scopes.has_conditions:
             if len(found) > _OPENED_MAX:
                 raise RequestError(_TOO_MANY_TO_OPEN)
-            async with self._sketches.turn((requester.keys.account, patient, resource_types[0])):
+            async with self._sketches.lock_for((requester.keys.account, patient, resource_types[0])):
                 by_key = {key(one): one for one in self._sketches.candidates(found, resource_types[0], filters)}
                 opened = await self._open(query, requester, patient, by_key)
                 self._sketches.note((by_key[one.key], one.item) for one in opened)
-            fitting = part.ranked(search.results(opened, lambda one: one.item.resource))
-            page = gate.select_granted(query, fitting, part, looked)
+            matches = part.ranked(search.results(opened, lambda one: one.item.resource))
+            page = gate.select_granted(query, matches, part, chart_grants)
         else:  # The chart index has the dates, so only the page's records are opened.
             found = found if part.ranking is None else part.ranking.sorted(found, key, _clinical_rank)
             by_key = {key(one): one for one in found}
 
             async def open_page(wanted: Sequence[Unopened], _: Sequence[Unopened]) -> Opened:
                 opened = await self._open(query, requester, patient, {one.key: by_key[one.key] for one in wanted})
-                return Opened(opened, looked)
+                return Opened(opened, chart_grants)
 
             listed = [Unopened(name, one.record.month) for name, one in by_key.items()]
             page = await gate.select(query, listed, part, open_page)
-        return replace(page.warned(warnings), is_merged=len(self.vaults) > 1)
+        return replace(page.with_warnings(warnings), is_merged=len(self.vaults) > 1)
 
-    async def _listed(
+    async def _list_or_refuse(
         self, query: RecordQuery, requester: Requester, patient: str, resource_types: Sequence[str]
     ) -> tuple[list[Readable], list[str]]:
         """Return what the reader may read of a chart, with warnings about what may be missing, or refuse."""
-        readable, silent = await self._readable(query, requester, patient)
+        readable, unreachable = await self._readable(query, requester, patient)
         if not readable:
             raise refusal(query, await self.directory.member(query.caller))
-        warnings = [f"{name} does not answer just now." for name in sorted(silent)]
-        copied = (vault.name for vault in self.vaults if vault.is_from_copies and vault.name not in silent)
+        warnings = [f"{name} does not answer just now." for name in sorted(unreachable)]
+        copied = (vault.name for vault in self.vaults if vault.may_be_from_replica and vault.name not in unreachable)
         warnings += [f"Records of {name} may come from a copy, which can lack the newest." for name in copied]
         if any(one.may_limit_classes for one in readable) and not RELATED_CLASSES.keys().isdisjoint(resource_types):
             warnings.append(_CLASSES_LIMITED)
         return readable, warnings
 
-    async def committed(
+    async def pages_with_proofs(
         self,
         query: RecordQuery,
         resource_types: Sequence[str],
@@ -225,13 +230,13 @@ class VaultReading:
     ) -> AsyncIterator[Page]:
         """Yield a patient's records of these types in parts, each with its proof. Raise what `search` does."""
         requester = await self._requester(query)
-        readable, warnings = await self._listed(query, requester, patient, resource_types)
+        readable, warnings = await self._list_or_refuse(query, requester, patient, resource_types)
         found = [one for one in readable if one.record.resource_type in resource_types]
-        for start in range(0, len(found) or 1, _PART):
-            part = {_version_key(one): one for one in found[start : start + _PART]}
+        for start in range(0, len(found) or 1, _EXPORT_BATCH_SIZE):
+            part = {_version_key(one): one for one in found[start : start + _EXPORT_BATCH_SIZE]}
             opened = await self._open(query, requester, patient, part, _with_proof)
-            looked = [self._grant(requester, one) for one in ([*part.values()] or readable)[:1]]
-            yield gate.select_granted(query, [*filter(is_wanted, opened)], grants=looked).warned(warnings)
+            chart_grants = [self._grant(requester, one) for one in ([*part.values()] or readable)[:1]]
+            yield gate.select_granted(query, [*filter(is_wanted, opened)], grants=chart_grants).with_warnings(warnings)
 
     async def allowed_versions(self, query: RecordQuery, patient: str) -> set[str]:
         """Return the version ids of the records that the reader could request now, without asking the chain."""
@@ -252,7 +257,7 @@ class VaultReading:
 
         Another custodian is contacted even if it does not know the patient, or its silence would reveal that it does.
         """
-        found, silent = dict[str, tuple[Readable, ...]](), list[str]()
+        found, unreachable = dict[str, tuple[Readable, ...]](), list[str]()
 
         async def at(vault: VaultCustodian, pid: bytes | None) -> None:
             try:
@@ -265,7 +270,7 @@ class VaultReading:
                         with suppress(Rejected):
                             await vault.custodian.allowed(requester.keys, _NO_PID, requester.purpose)
             except (Unavailable, PeerFault, trio.TooSlowError):
-                silent.append(vault.name)
+                unreachable.append(vault.name)
 
         pids = {vault.name: pid for vault, pid in await self._charts(patient) if query.is_about(patient)}
         began = trio.current_time()
@@ -273,14 +278,14 @@ class VaultReading:
             for vault in self.vaults:
                 nursery.start_soon(at, vault, pids.get(vault.name))
         if pids:
-            self.pace.took(trio.current_time() - began)
+            self.timing.record(trio.current_time() - began)
         else:
-            await self.pace.wait()
+            await self.timing.wait()
         readable = [one for vault in self.vaults for one in found.get(vault.name, ())]
-        if silent and not readable:
-            text = f"These custodians did not answer: {', '.join(sorted(silent))}."
+        if unreachable and not readable:
+            text = f"These custodians did not answer: {', '.join(sorted(unreachable))}."
             raise RequestError(replace(NO_LEDGER, text=text))
-        return readable, silent
+        return readable, unreachable
 
     async def _charts(self, patient: str) -> list[tuple[VaultCustodian, bytes]]:
         """Return the patient's chart at each custodian that knows them, with their pid there."""
@@ -328,8 +333,8 @@ class VaultReading:
         )
 
 
-async def _retried(read: Callable[[], Awaitable[T]]) -> T:
-    """Read once more, with a new list, if a record was superseded meanwhile or its vault has stopped answering."""
+async def _with_retry(read: Callable[[], Awaitable[T]]) -> T:
+    """Run a read, and retry it once if a record was superseded meanwhile or its vault stopped answering."""
     try:
         return await read()
     except VaultUnreachable:
@@ -341,19 +346,19 @@ async def _retried(read: Callable[[], Awaitable[T]]) -> T:
 
 
 def version_id(ref: RecordRef) -> str:
-    """What FHIR calls this version of a record. It says nothing of others, not even of how many there are."""
+    """Return a record's FHIR versionId, which reveals nothing about other versions, not even their number."""
     return record_handle(ref.batch_id, ref.index).hex()
 
 
 def _item(opened: OpenedRecord) -> ExtractedResource | None:
-    """A resource, which says its version; None for a document of another kind."""
+    """Parse a decrypted record and set its `meta.versionId`. Return None if it is not a FHIR resource."""
     if opened.media_type != FHIR_JSON:
         return None
     text = with_meta(opened.data, versionId=version_id(opened.ref)).decode()
     return next((one for one in read([text]) if isinstance(one, ExtractedResource)), None)
 
 
-def _is_named(one: Readable, parameters: Parameters) -> bool:
+def _matches_id(one: Readable, parameters: Parameters) -> bool:
     return all(one.record.resource_id in value.split(",") for name, value in parameters if name == "_id")
 
 

@@ -33,7 +33,7 @@ class _Queue:
 
 
 class ReleaseBatches:
-    """The releases that are under way or waiting at one gateway."""
+    """Tracks a gateway's running and waiting key releases, with one queue for each access."""
 
     def __init__(self) -> None:
         self._queues: WeakValueDictionary[bytes, _Queue] = WeakValueDictionary()

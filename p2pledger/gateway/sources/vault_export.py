@@ -9,7 +9,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NEEDS_PATIENT
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.sources.export_source import NO_PATIENT, Cohort, ExportLine, ExportTask
-from p2pledger.gateway.sources.vault import VaultReading
+from p2pledger.gateway.sources.vault import VaultReader
 from p2pledger.http.errors import RequestError
 
 
@@ -17,7 +17,7 @@ from p2pledger.http.errors import RequestError
 class VaultExport:
     """The source of exports in vault mode."""
 
-    records: VaultReading
+    records: VaultReader
 
     async def cohort(self, task: ExportTask) -> Cohort:
         """Refuse, because a vault can only be asked about one patient."""
@@ -29,7 +29,7 @@ class VaultExport:
 
     async def write_chart(self, task: ExportTask, patient: str) -> Sequence[str]:
         """Write one patient's records from all custodians."""
-        async for page in self.records.committed(task.query(), task.types, patient, partial(_matches, task)):
+        async for page in self.records.pages_with_proofs(task.query(), task.types, patient, partial(_matches, task)):
             await task.add(patient, page)
         return ()
 

@@ -72,7 +72,7 @@ class CachedSource:
 
 @dataclass(frozen=True, slots=True)
 class Readable:
-    """A record that an access covers."""
+    """A record that the reader may open, with the ticket of the access that covers it."""
 
     record: AllowedRecord
     ticket: Ticket
@@ -91,7 +91,7 @@ class _Session:
     records: tuple[Readable, ...] = ()
     until_ms: int = 0
     stamp: bytes = b""
-    """The custodian's stamp on the list of records."""
+    """The custodian's hash of everything that the list of records depends on. It changes when the list may have."""
     denied_until_ms: int = 0
     lock: trio.Lock = field(default_factory=trio.Lock)
     checks_begun: int = 0
@@ -100,10 +100,10 @@ class _Session:
 
 
 class VaultSessions:
-    """The accesses in use at one gateway."""
+    """Keeps each reader's current accesses to vault charts, and opens records under them."""
 
     def __init__(self, chain: ChainId, ledgers: Ledgers, decisions: Decisions, denial_every_ms: int = 0) -> None:
-        """A reader who may see nothing of a chart gets at most one log entry for it in `denial_every_ms`."""
+        """Log a reader's denial for one chart at most once every `denial_every_ms`."""
         self._chain, self._ledgers, self._decisions, self._denial_every_ms = chain, ledgers, decisions, denial_every_ms
         self._sessions = LRUCache[_Key, _Session](_SESSIONS_MAX)
         self._cache = LRUCache[RecordRef, SealedRecord](_SEALED_BYTES_MAX, lambda record: len(record.object))
@@ -128,20 +128,20 @@ class VaultSessions:
             return session.records
 
     async def _check(self, requester: Requester, session: _Session, pid: bytes, now_ms: int) -> None:
-        """Keep the session's accesses if they hold and cover exactly what is allowed now, or else ask the chain."""
-        holds = now_ms < session.until_ms and await self._still_allowed(requester, session.records)
-        custodian, known = session.custodian, session.stamp if holds else b""
+        """Keep the session's accesses if they are valid and cover exactly what is allowed, or else request new ones."""
+        is_valid = now_ms < session.until_ms and await self._still_allowed(requester, session.records)
+        custodian, known = session.custodian, session.stamp if is_valid else b""
         listed, stamp = await custodian.changed(requester.keys, pid, requester.purpose, known)
         if listed is None:
             return
         parts = [*filter(None, (served_part(requester, one) for one in listed))]
         is_same = {one.ref for part in parts for one in part.records} == {one.record.ref for one in session.records}
         # Without a stamp, an empty list may only mean that this access has used up a consent or a policy's quota.
-        if not holds or not (is_same or not (listed or session.stamp)):
+        if not is_valid or not (is_same or not (listed or session.stamp)):
             is_logged = not listed and now_ms < session.denied_until_ms
             session.records, session.until_ms = (), 0
             if not is_logged:
-                session.records = await self._asked(requester, pid, custodian, parts)
+                session.records = await self._request_access(requester, pid, custodian, parts)
                 session.denied_until_ms = 0 if listed else now_ms + self._denial_every_ms
             session.until_ms = requester.not_after_ms if session.records else 0
         session.stamp = stamp
@@ -156,19 +156,19 @@ class VaultSessions:
         return True
 
     async def versions(self, requester: Requester, one: Readable) -> tuple[Readable, ...]:
-        """All that somebody may read of a record, the newest first; the chain decides anew about earlier ones."""
+        """Return the versions of a record that the reader may read, newest first. Earlier ones need a new access."""
         if requester.purpose not in OLD_VERSION_PURPOSES:
             return (one,)
         pid = one.ticket.pid
         parts, newest_first = await one.custodian.versions(requester.keys, pid, requester.purpose, one.record.ref)
         served = [*filter(None, (served_part(requester, part) for part in parts))]
-        found = {found.record.ref: found for found in await self._asked(requester, pid, one.custodian, served)}
+        found = {found.record.ref: found for found in await self._request_access(requester, pid, one.custodian, served)}
         return tuple(found[ref] for ref in newest_first if ref in found)
 
     def patients_with(self, requester: Requester, resource_type: str, identifier: str) -> list[str]:
         """Return the patients in whose charts a reader may find a record. This only says where to look.
 
-        These are the charts that have listed it, or else those that were opened last, since it may be new.
+        These are the charts that listed the record. If none did, it may be new, so the most recent charts are returned.
         """
         mine = [
             (session.until_ms, session)
@@ -189,9 +189,10 @@ class VaultSessions:
         """Return all sessions, without counting them as used."""
         return [(key, Cache.__getitem__(self._sessions, key)) for key in self._sessions]
 
-    async def _asked(
+    async def _request_access(
         self, requester: Requester, pid: bytes, custodian: CustodianClient, parts: Sequence[RequestableRecords]
     ) -> tuple[Readable, ...]:
+        """Ask the chain for access to these records, and return the allowed ones. If there are none, log a denial."""
         requests, records = list[Request](), list[list[Readable]]()
         for part in parts:
             operation, ticket = ask_for(
@@ -205,8 +206,8 @@ class VaultSessions:
                 declared=part.declared,
                 by_name=part.by_name,
             )
-            slip = slip_of(ticket, requester.reason)
-            requests.append(Request(operation, frozenset({len(requests)}), should_allow=True, slip=slip))
+            statement = slip_of(ticket, requester.reason)
+            requests.append(Request(operation, frozenset({len(requests)}), should_allow=True, slip=statement))
             is_limited = _may_limit_classes(requester, part)
             records.append([Readable(record, ticket, custodian, is_limited) for record in part.records])
         if not requests:
@@ -215,13 +216,13 @@ class VaultSessions:
                 requester.keys, self._chain, index, requester.purpose, requester.not_after_ms, reason=requester.reason
             )
             requests.append(Request(operation, frozenset(), False, slip_of(ticket, requester.reason)))
-        decided = await self._decisions.on(requester, requests, may_wait=False)
+        decided = await self._decisions.decide(requester, requests, may_wait=False)
         return tuple(record for place in sorted(decided.places) for record in records[place])
 
     async def open(self, requester: Requester, wanted: Sequence[Readable]) -> list[OpenedRecord]:
-        """These records in the clear and as committed, in their order. Raises Rejected, Unavailable.
+        """Decrypt records, verify them against their commitments, and return them in order.
 
-        Who is refused asks the chain anew next time.
+        Raise Rejected or Unavailable. A rejection ends the session, so the reader's next request asks the chain again.
         """
         found = dict[RecordRef, OpenedRecord]()
         tickets = {one.ticket.access_id: one for one in wanted}
@@ -230,7 +231,7 @@ class VaultSessions:
             try:
                 opened = await self._batches.read(access_id, refs, partial(self._read, requester, first))
             except Rejected:
-                self._end(access_id)
+                self._end_sessions(access_id)
                 raise
             found.update((one.ref, one) for one in opened)
         return [found[one.record.ref] for one in wanted]
@@ -242,7 +243,7 @@ class VaultSessions:
             await read_records(self._ledgers.of(signing), source, access.ticket, refs, choice=self._holders)
         ).records
 
-    def _end(self, access_id: bytes) -> None:
+    def _end_sessions(self, access_id: bytes) -> None:
         for _, session in self._items():
             if any(one.ticket.access_id == access_id for one in session.records):
                 session.until_ms, session.records = 0, ()

@@ -33,7 +33,7 @@ from p2pledger.gateway.requests import NOBODY, name_in, parse, require, unsuppor
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.paging import WHOLE
 from p2pledger.gateway.search.references import addresses_in, binaries_in, name_of
-from p2pledger.gateway.sources.overlay import OverlayReading
+from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.upstream.charts import ChartRecord
 from p2pledger.gateway.upstream.client import Upstream, upstream_fault
 from p2pledger.gateway.writes.overlay_patients import PatientWriting, without_id
@@ -69,7 +69,7 @@ class OverlayWriting:
 
     upstream: Upstream
     directory: MemberDirectory
-    records: OverlayReading
+    records: OverlayReader
     base: str
     """The gateway's public base URL."""
     _creating: WeakValueDictionary[str, trio.Lock] = field(default_factory=WeakValueDictionary)

@@ -26,7 +26,7 @@ from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.r4 import VAULT, Interface
 from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.locator import Location
-from p2pledger.gateway.sources.vault import VaultReading, version_id
+from p2pledger.gateway.sources.vault import VaultReader, version_id
 from p2pledger.gateway.writes.sent_bundles import NO_CONDITIONS
 from p2pledger.gateway.writes.stored import CHANGED, MALFORMED, REFERS, Stored, parsed, version_read
 from p2pledger.health.records.versions import RecordSupersede
@@ -99,7 +99,7 @@ class VaultWriting:
     """All calls raise RequestError, Unavailable and PeerFault."""
 
     directory: MemberDirectory
-    records: VaultReading
+    records: VaultReader
     rules: ChainRules
 
     async def offered(self, interface: Interface) -> Interface:
@@ -119,7 +119,7 @@ class VaultWriting:
         if item.resource.get("id") != identifier:
             raise RequestError(MALFORMED)
         patient = self._owner(query, "u", item)
-        held = await self.records.held(query, patient, [name])
+        held = await self.records.find_records(query, patient, [name])
         if not held:
             raise RequestError(NOT_FOUND)
         own = [
@@ -213,7 +213,7 @@ class VaultWriting:
             return
         if len(wanted) > _REFERENCES_MAX or any("|" in name for _, name in wanted):  # identifiers are sealed
             raise RequestError(REFERS)
-        held = [one.record for one, _ in await self.records.held(query, patient, wanted)]
+        held = [one.record for one, _ in await self.records.find_records(query, patient, wanted)]
         seen = {(kind, one.resource_id) for one in held for kind in (None, one.resource_type)}
         if not wanted <= seen:
             raise RequestError(REFERS)

@@ -207,7 +207,7 @@ class StaffDevices:
         if device.state == "shift":  # The chain ends the shift even if this server is down by then.
             ends_ms = device.asked_ms + SHIFT_MS
             employee = dataclasses.replace(employee, until_ms=min(ends_ms, employee.until_ms or ends_ms))
-        await credentials.see_to(device.did, employee, self._employer.ledger().time.now_ms(), device.subject)
+        await credentials.issue_or_renew(device.did, employee, self._employer.ledger().time.now_ms(), device.subject)
 
     async def _change(self, device: StaffDevice) -> None:
         own = await self.of(device.subject)

@@ -3,7 +3,7 @@
 import trio
 import trio.testing
 
-from p2pledger.gateway.disclosure.coalescing import Asked, SharedAccesses
+from p2pledger.gateway.disclosure.coalescing import SharedAccesses, WantedRecords
 from p2pledger.gateway.disclosure.decisions import AccessOutcome
 from p2pledger.gateway.disclosure.prediction import PatientChart
 from p2pledger.gateway.disclosure.query import RecordQuery
@@ -23,12 +23,12 @@ async def test_requests_that_come_together_share_an_access(place: Place, frozen_
     accesses, found = SharedAccesses(place.running.decisions), dict[str, AccessOutcome]()
 
     async def ask(kind: str, ready: trio.Event) -> None:
-        with accesses.coming(asker, ann.did):
+        with accesses.preparing(asker, ann.did):
             chart = await PatientChart.of(directory, ann.did, kind)
-            asked = Asked(chart.ordinary, chart.rules.plan(asker, chart.ordinary))
+            asked = WantedRecords(chart.ordinary, chart.rules.plan(asker, chart.ordinary))
             ready.set()
             await others.wait()
-        found[kind] = await accesses.on(asker, chart.rules, asked)
+        found[kind] = await accesses.decide(asker, chart.rules, asked)
 
     others = trio.Event()
     async with trio.open_nursery() as nursery:
@@ -52,10 +52,10 @@ async def test_who_was_to_share_an_access_asks_alone_if_the_other_one_is_cancell
     caller = await place.running.fhir.provider.caller(place.token()["Authorization"])
     asker = RecordQuery(caller, None, place.chain.now_ms).as_requester(await directory.member(caller), 60_000)
     accesses, chart = SharedAccesses(place.running.decisions), await PatientChart.of(directory, ann.did, "Goal")
-    asked, found = Asked(chart.ordinary, chart.rules.plan(asker, chart.ordinary)), list[AccessOutcome]()
+    asked, found = WantedRecords(chart.ordinary, chart.rules.plan(asker, chart.ordinary)), list[AccessOutcome]()
 
     async def ask() -> None:
-        found.append(await accesses.on(asker, chart.rules, asked))
+        found.append(await accesses.decide(asker, chart.rules, asked))
 
     async def cancelled(scope: trio.CancelScope) -> None:
         with scope:
@@ -63,7 +63,7 @@ async def test_who_was_to_share_an_access_asks_alone_if_the_other_one_is_cancell
 
     async with trio.open_nursery() as nursery:
         first = trio.CancelScope()
-        with accesses.coming(asker, ann.did):  # so the first one waits for another
+        with accesses.preparing(asker, ann.did):  # so the first one waits for another
             nursery.start_soon(cancelled, first)
             await trio.testing.wait_all_tasks_blocked()
             nursery.start_soon(ask)

@@ -110,7 +110,7 @@ async def test_a_reader_whom_the_chain_never_knew_is_registered_or_else_reported
     place.consent("ann")
     place.node.is_stuck = True
     with monkeypatch.context() as patch:
-        patch.setattr(staff, "ENTER_S", 0)
+        patch.setattr(staff, "REGISTER_WAIT_S", 0)
         assert ids(await place.get(SEARCH)) == ["pulse"]
     place.staff(*([] if has_left else ["dr-weber,physician,"]))
     place.chain.now_ms += 30 * HOUR_MS
@@ -119,7 +119,7 @@ async def test_a_reader_whom_the_chain_never_knew_is_registered_or_else_reported
     await send_journal(place)
     office = place.running.ledger.as_account(place.organisation.account)
     service = staff.Staff(lambda: office, lambda: place.organisation, place.tables, place.folder / "staff.csv")
-    await service.remember_waiting()
+    await service.load_deferred()
     await service.submit_deferred()
     await send_journal(place)
     (line,) = place.log("ann")

@@ -194,7 +194,7 @@ async def test_who_first_signs_in_without_a_quorum_goes_on_as_well(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The house enters the person on the chain as soon as that moves, and only then are the accesses sent."""
-    monkeypatch.setattr(staff, "ENTER_S", 0.1)
+    monkeypatch.setattr(staff, "REGISTER_WAIT_S", 0.1)
     place.patient("ann", observation("pulse"))
     place.consent("ann")
     place.node.is_stuck = True
@@ -206,7 +206,7 @@ async def test_who_first_signs_in_without_a_quorum_goes_on_as_well(
     assert (len(journal), place.log("ann")) == (1, [])
     office = ledger.as_account(house.account)
     directory = staff.Staff(lambda: office, lambda: house, place.tables, place.folder / "staff.csv")
-    await directory.remember_waiting()
+    await directory.load_deferred()
     await directory.submit_deferred()
     await send_once(place.running.directory.custodian, ledger, journal)
     assert ([line.decision for line in place.log("ann")], len(journal), journal.contradicted) == ([0], 0, 0)

@@ -17,7 +17,7 @@ from p2pledger.gateway.operations.export_files import ExportFolder
 from p2pledger.gateway.operations.export_jobs import Exports, Order
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.people.staff_keys import StaffKeys
-from p2pledger.gateway.sources.vault import VaultCustodian, VaultReading
+from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.records.commitments import commit
@@ -57,7 +57,7 @@ async def test_each_record_of_a_vault_comes_with_its_proof(tmp_path: Path) -> No
         ledgers = Ledgers(ledger)
         decisions = Decisions(ledgers, Journal(tmp_path / "journal"), ledger.nodes[0])
         sessions = VaultSessions(chain.chain, ledgers, decisions)
-        reading = VaultReading([VaultCustodian(office, "Berg", SYSTEM)], directory, sessions)
+        reading = VaultReader([VaultCustodian(office, "Berg", SYSTEM)], directory, sessions)
         exports = Exports(files, reading, nursery, lambda: chain.now_ms / 1000)
         order = Order(RecordQuery(DOCTOR, None, chain.now_ms), ("Immunization", "Condition"), ("ann",), "")
         job = await exports.start(order)

@@ -35,7 +35,7 @@ from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.gateway.r4 import VAULT
-from p2pledger.gateway.sources.vault import VaultCustodian, VaultReading
+from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.vault import ChainRules, VaultWriting
@@ -115,7 +115,7 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
         marking, ledgers = CompartmentHandles(office.organisation, office.handles), Ledgers(ledger)
         directory = MemberDirectory(office, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
         decisions = Decisions(ledgers, Journal(folder / "journal"), ledger.nodes[0])
-        reading = VaultReading(
+        reading = VaultReader(
             [VaultCustodian(office, "Berg", SYSTEM)], directory, VaultSessions(chain.chain, ledgers, decisions)
         )
         changes = VaultWriting(directory, reading, ChainRules(ledger))

@@ -37,7 +37,7 @@ def signed_ms(transaction: Transaction) -> int:
 
 @dataclass(frozen=True, slots=True)
 class LateReports:
-    """Signs for the staff of one gateway. All methods may raise RequestError, and what the custodian service does."""
+    """Signs late reports for a gateway's staff. All methods may raise RequestError or a custodian service's error."""
 
     directory: MemberDirectory
     staff_keys: StaffKeys
@@ -82,7 +82,7 @@ class LateReports:
         )
 
     async def _registered_reader(self, account: AccountKey) -> JournalledReader | None:
-        """Ask the vault service who has a key. The journals of release 0.2.0 do not say."""
+        """Ask the custodian service who owns a key, because the journals of release 0.2.0 do not record it."""
         subject = await self.directory.custodian.staff_subject(account)
         if subject is None or self.staff_keys.of(self.issuer, subject).account != account:
             return None

@@ -22,11 +22,11 @@ from p2pledger.primitives.ids import AccountKey
 from p2pledger.wallet.consents import decision_of
 
 SEND_AGAIN_S = 1.0
-_AT_ONCE = 256
+_BATCH_SIZE = 256
 _RETRY_MS = 600_000
-"""How long after its signing a failed access is signed again. Each failure counts against the reader's quota."""
+"""How long after it was signed a failed access is signed again. Each failure counts against the reader's quota."""
 _NONCE_RETRY_MS = 20_000
-"""The same if another gateway has taken its nonce, which counts against no quota."""
+"""The shorter delay for an access whose nonce another gateway has used, which counts against no quota."""
 _log = structlog.get_logger()
 
 
@@ -57,26 +57,28 @@ async def send_once(
     decisions: Decisions | None = None,
     reports: LateReports | None = None,
 ) -> bool:
-    """Send all waiting accesses, and return whether the chain answered. Raises what the custodian service does.
+    """Send all waiting accesses, and return whether the chain answered. Errors of the custodian service propagate.
 
-    `known` collects the readers whom the chain is known to have. `decisions` signs denials again whose nonces are
-    gone, and `reports` the accesses that the log would otherwise lack.
+    `known` collects the readers who are known to be registered. `decisions` signs denials again whose nonces have been
+    used, and `reports` does the same for accesses that the log would otherwise lack.
     """
     everything, now_ms = await trio.to_thread.run_sync(journal.waiting), ledger.time.now_ms()
-    everything = await _of_enrolled(custodian, everything, set() if decisions is None else decisions.sendable)
+    everything = await _with_enrolled_patients(
+        custodian, everything, set() if decisions is None else decisions.sendable
+    )
     old = [one for one in everything if one.body.expires_ms < now_ms]
     is_done = await _send(old, _Settlement(custodian, ledger, journal, reports), decisions)
     if not all(map(journal.has, old)):  # Their replacements go first, or later nonces could be too far ahead.
         return is_done
     fresh = [one for one in everything if one.body.expires_ms >= now_ms]
-    fresh = await _entered(custodian, fresh, set() if known is None else known)
+    fresh = await _with_registered_readers(custodian, fresh, set() if known is None else known)
     return await _send(fresh, _Settlement(custodian, ledger, journal, reports), decisions) and is_done
 
 
 async def _send(waiting: Sequence[Transaction], settlement: "_Settlement", decisions: Decisions | None) -> bool:
     ledger, journal, is_done = settlement.ledger, settlement.journal, True
-    for start in range(0, len(waiting), _AT_ONCE):
-        part = waiting[start : start + _AT_ONCE]
+    for start in range(0, len(waiting), _BATCH_SIZE):
+        part = waiting[start : start + _BATCH_SIZE]
         outcomes = await ledger.send_all([transaction.data for transaction in part])
         settlement.forget_logs()
         for transaction, outcome in zip(part, outcomes, strict=True):
@@ -93,7 +95,7 @@ async def _send(waiting: Sequence[Transaction], settlement: "_Settlement", decis
     return is_done
 
 
-async def _of_enrolled(
+async def _with_enrolled_patients(
     custodian: CustodianClient, waiting: Sequence[Transaction], sendable: set[bytes]
 ) -> list[Transaction]:
     """Leave out the accesses to patients whose enrolment has yet to reach the chain, which would refuse them.
@@ -107,20 +109,20 @@ async def _of_enrolled(
     return [one for one in waiting if pids.get(one.id) not in early]
 
 
-async def _entered(
+async def _with_registered_readers(
     custodian: CustodianClient, waiting: Sequence[Transaction], known: set[AccountKey]
 ) -> list[Transaction]:
     """Leave out the accesses of readers who signed in during the outage, until they are registered."""
-    strangers = set[AccountKey]()
+    unregistered = set[AccountKey]()
     for sender in {one.body.sender for one in waiting} - known:
         try:
             await custodian.reader(sender)
         except Rejected as error:
             if error.code is Code.E_UNKNOWN_ACTOR:
-                strangers.add(sender)
+                unregistered.add(sender)
                 continue
         known.add(sender)
-    return [one for one in waiting if one.body.sender not in strangers]
+    return [one for one in waiting if one.body.sender not in unregistered]
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,8 +1,9 @@
-"""The access journal: signed accesses that the chain has not decided, each made durable before its answer left.
+"""Store the access journal: signed accesses that the chain has not decided, each written before its answer is sent.
 
-Each is a file named after its transaction, and is removed once the patient's log has the access. If records were shown
-and the chain then denies the access, the file moves to `contradicted` for the privacy officer. `readers` says who is
-behind each key, so that an access can be signed again when its transaction has expired (see `late_reports`).
+Each access is a file named after its transaction, and is removed once the patient's log has the access. If records were
+shown and the chain then denies the access, the file moves to `contradicted` for the privacy officer. The folder
+`readers` records who owns each key, so that an access can be signed again when its transaction has expired (see
+`late_reports`).
 """
 
 from collections.abc import Iterator
@@ -38,17 +39,23 @@ class Journal:
         self._readers = folder / "readers"
         for path in (self._waiting, self._contradicted, self._readers):
             make_folder(path)
-        self._numbers: dict[bytes, int] | None = None
-        """The first free nonce of each sender that has waited here; None until somebody asks."""
+        self._next_nonces: dict[bytes, int] | None = None
+        """The first free nonce of each sender that has had transactions in the journal.
+
+        None until it is first needed.
+        """
         self._lock = Lock()
 
     def keep(self, data: bytes, *, is_shown: bool) -> None:
-        """Durable when this returns. `is_shown`: records leave before the chain decides. Raises InvalidInput."""
+        """Durably store a signed access. Raise InvalidInput if it cannot be written.
+
+        `is_shown` says whether its records are sent before the chain decides.
+        """
         transaction = parse(data)
         write_new(self._waiting / f"{transaction.id.hex()}{_SHOWN if is_shown else _REFUSED}", data, 0o600)
         with self._lock:
-            if self._numbers is not None:
-                _count(self._numbers, transaction)
+            if self._next_nonces is not None:
+                _note_nonce(self._next_nonces, transaction)
 
     def keep_reader(self, account: bytes, reader: JournalledReader) -> None:
         """Durably note who signs with this key. Raises InvalidInput."""
@@ -59,11 +66,11 @@ class Journal:
 
     def reader(self, account: bytes) -> JournalledReader | None:
         """Return who signs with this key, or None if an earlier release wrote their accesses."""
-        path, most = self._readers / account.hex(), limits.TRANSACTION_BYTES_MAX
-        return decode(JournalledReader, read_bounded(path, most), most) if path.exists() else None
+        path, bytes_max = self._readers / account.hex(), limits.TRANSACTION_BYTES_MAX
+        return decode(JournalledReader, read_bounded(path, bytes_max), bytes_max) if path.exists() else None
 
     def is_shown(self, transaction: Transaction) -> bool:
-        """Return whether records left under this waiting access."""
+        """Return whether records were sent under this waiting access."""
         return (self._waiting / f"{transaction.id.hex()}{_SHOWN}").exists()
 
     def has(self, transaction: Transaction) -> bool:
@@ -75,27 +82,27 @@ class Journal:
         self.settle(transaction, is_allowed=True)
 
     def waiting(self) -> list[Transaction]:
-        """Those that the chain has not decided, in the order of their senders' nonces."""
+        """Return the transactions that the chain has not decided, sorted by sender and nonce."""
         found = list[Transaction]()
         for path in self._files(self._waiting):
-            with suppress(FileNotFoundError):  # the chain has decided it meanwhile
+            with suppress(FileNotFoundError):  # The chain has decided it meanwhile.
                 found.append(parse(read_bounded(path, limits.TRANSACTION_BYTES_MAX)))
         return sorted(found, key=lambda one: (one.body.sender, one.body.nonce))
 
     def nonce_after(self, sender: bytes) -> int:
-        """A nonce of a sender from which on no waiting transaction has used any; 0 where none waits.
+        """Return a nonce above all those of a sender's waiting transactions, or 0 if the sender has had none.
 
-        All files are read once in the life of a gateway: after a long outage there are many of them.
+        The files are read only once per run, because a long outage leaves many of them.
         """
         with self._lock:
-            if self._numbers is None:
-                self._numbers = {}
+            if self._next_nonces is None:
+                self._next_nonces = {}
                 for one in self.waiting():
-                    _count(self._numbers, one)
-            return self._numbers.get(sender, 0)
+                    _note_nonce(self._next_nonces, one)
+            return self._next_nonces.get(sender, 0)
 
     def settle(self, transaction: Transaction, *, is_allowed: bool) -> bool:
-        """The chain has decided it; whether that agrees with what was shown."""
+        """Remove an access that the chain has decided. Return False if it was denied after its records were shown."""
         shown, refused = (self._waiting / f"{transaction.id.hex()}{end}" for end in (_SHOWN, _REFUSED))
         refused.unlink(missing_ok=True)
         if is_allowed or not shown.exists():
@@ -112,7 +119,7 @@ class Journal:
             write_new(path, f"access: {access_id.hex()}\n{times}".encode(), 0o600)
 
     def check(self) -> None:
-        """Raises OSError where nothing can be written."""
+        """Raise OSError if the journal's folder is not writable."""
         with TemporaryFile(dir=self._waiting) as file:
             file.write(b"written")
 
@@ -121,7 +128,7 @@ class Journal:
 
     @property
     def shown(self) -> int:
-        """How many of those that wait have shown records. A count of the others would tell of hidden ones."""
+        """The number of waiting accesses that showed records. Counting the denials too would reveal hidden records."""
         return sum(1 for _ in self._waiting.glob(f"*{_SHOWN}"))
 
     @property
@@ -134,6 +141,6 @@ class Journal:
         return (path for end in (_SHOWN, _REFUSED) for path in folder.glob(f"*{end}"))
 
 
-def _count(numbers: dict[bytes, int], transaction: Transaction) -> None:
+def _note_nonce(next_nonces: dict[bytes, int], transaction: Transaction) -> None:
     body = transaction.body
-    numbers[body.sender] = max(numbers.get(body.sender, 0), body.nonce + 1)
+    next_nonces[body.sender] = max(next_nonces.get(body.sender, 0), body.nonce + 1)

@@ -1,7 +1,7 @@
-"""The tables in which a gateway keeps the hash chain of each lease until it is closed.
+"""Store the hash chain of each lease's answers until the lease is closed.
 
-They are in the database of `detail_queue`, so one sync makes an answer's detail and its chains durable together. They
-hold no patient's id and no record's name.
+The tables are in the database of `detail_queue`, so one sync makes an answer's detail and its chains durable together.
+They hold no patient's id and no record's name.
 """
 
 import sqlite3
@@ -23,7 +23,7 @@ _ROWS_AT_ONCE = 50
 
 @dataclass(frozen=True, slots=True)
 class EndedLease:
-    """A lease whose chain takes no more answers."""
+    """A lease whose hash chain is sealed, and accepts no more answers."""
 
     close: LeaseClose
     ends_ms: int
@@ -31,17 +31,17 @@ class EndedLease:
 
 @dataclass(frozen=True, slots=True)
 class LeaseChains:
-    """The chains as seen in one transaction. Every call blocks."""
+    """The leases' hash chains, inside one database transaction. Every call blocks."""
 
     store: sqlite3.Connection
     key: bytes
 
     def begin(self, lease_id: bytes, ends_ms: int) -> None:
-        """Start an empty chain."""
+        """Start an empty hash chain for a new lease."""
         self.store.execute("INSERT INTO leases VALUES (?, ?, ?, 0, 0, 0)", (lease_id, ends_ms, first_hash(lease_id)))
 
-    def takes(self, answer: AccessDetail) -> bool:
-        """Return whether none of an answer's leases is sealed."""
+    def accepts(self, answer: AccessDetail) -> bool:
+        """Return whether an answer can be appended, which requires that none of its leases is sealed."""
         return all(self._head(one) is not None for one in leases_in(answer))
 
     def append(self, answer: AccessDetail) -> None:

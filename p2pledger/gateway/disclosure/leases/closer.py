@@ -1,7 +1,8 @@
-"""Close the leases that have ended, so that the patient's log fixes which records were shown under each.
+"""Close the leases that have ended, so that the patient's log commits to which records were shown under each.
 
-A chain is sealed on disk before its close is sent, and forgotten only after the close has executed. Every step can be
-repeated after a crash. Under protocol versions 1 and 2 there is no close, and an ended lease is only forgotten.
+A lease's hash chain is sealed on disk before its close is sent, and forgotten only after the close has executed. Every
+step can be repeated after a crash. Under protocol versions 1 and 2 there is no close, and an ended lease is only
+forgotten.
 """
 
 from collections.abc import Sequence
@@ -64,7 +65,7 @@ class LeaseCloser:
             await self.close_ended()
 
     async def close_ended(self) -> None:
-        """Close the leases that have ended. Raises StoreError, or what asking a node raises."""
+        """Close the leases that have ended. Raise StoreError, or the error of a failed request to the node."""
         is_informed = await self.keeper.refresh()
         ended = await self._seal(self.leases.directory.ledger.time.now_ms() - GRACE_MS)
         used = {one.close.access_id for one in ended if one.close.answers}

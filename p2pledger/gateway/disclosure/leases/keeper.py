@@ -1,7 +1,7 @@
 """Keep a gateway's leases confirmed, by holding a request open at the organisation's node until something changes.
 
 Safety does not depend on this. If the node is silent, or runs a release that cannot be watched, the confirmations grow
-old, and each lease is then judged again before it is used.
+old, and each lease is then checked again before it is used.
 """
 
 from collections.abc import Sequence
@@ -16,8 +16,8 @@ from p2pledger.network.lease_api import WATCHED_MAX, LeasesChanged, WatchLeases
 
 RETRY_S = 5.0
 _WAIT_SHARE = 0.7
-"""The part of a confirmation's life after which the node sends the next one."""
-_NEWCOMERS_MAX = 8
+"""The fraction of a confirmation's validity after which the node sends the next confirmation."""
+_NEW_LEASE_WATCHES_MAX = 8
 _FIRST_VERSION = 3
 """Nodes whose software has this protocol version can be watched. Older ones end the session at an unknown request."""
 
@@ -29,11 +29,14 @@ class LeaseKeeper:
         self._leases, self._nursery, self._ledger = leases, nursery, leases.directory.ledger
         self._is_watching = False
         self._can_watch = False
-        self._newcomers = 0
+        self._new_lease_watches = 0
         leases.on_opened = self._on_opened
 
     async def refresh(self) -> bool:
-        """Learn the chain's version and limit, and allow leases if our key is registered. Return whether it is."""
+        """Fetch the chain's version and lease limit, and enable leases if our key is registered.
+
+        Return whether it is.
+        """
         if self._leases.own is None:
             return False
         try:
@@ -59,9 +62,9 @@ class LeaseKeeper:
         if not self._is_watching:
             self._is_watching = True
             self._nursery.start_soon(self._watch_all)
-        elif self._can_watch and self._newcomers < _NEWCOMERS_MAX:
-            self._newcomers += 1
-            self._nursery.start_soon(self._watch_newcomer, lease)
+        elif self._can_watch and self._new_lease_watches < _NEW_LEASE_WATCHES_MAX:
+            self._new_lease_watches += 1
+            self._nursery.start_soon(self._watch_new_lease, lease)
 
     async def _watch_all(self) -> None:
         while leases := self._leases.all():
@@ -69,10 +72,10 @@ class LeaseKeeper:
                 await trio.sleep(RETRY_S)
         self._is_watching = False
 
-    async def _watch_newcomer(self, lease: Lease) -> None:
+    async def _watch_new_lease(self, lease: Lease) -> None:
         """Watch a lease until the next request for all leases includes it."""
         await self._watch([lease])
-        self._newcomers -= 1
+        self._new_lease_watches -= 1
 
     async def _watch(self, leases: Sequence[Lease]) -> bool:
         """Wait for the node's next report on these leases, and return whether it came."""

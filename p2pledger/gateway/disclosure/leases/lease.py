@@ -1,4 +1,4 @@
-"""One open lease in a gateway's memory: what it covers, and how recently the organisation's node has confirmed it."""
+"""Track one open lease: what it covers, and how recently the organisation's node has confirmed it."""
 
 from dataclasses import dataclass, field
 from math import inf
@@ -15,16 +15,21 @@ from p2pledger.health.policies.forecast import Case
 from p2pledger.primitives.errors import Code
 from p2pledger.records.chart_index import IndexEntry
 
-JUDGE_EVERY_S = 60.0
-"""The node reports only what blocks change. A credential can also run out, and the patient index is off the chain."""
+RECHECK_EVERY_S = 60.0
+"""How often a lease is checked again even though the node has reported no change.
+
+The node reports only changes made by blocks. But a credential can also expire, and the patient index is off the chain.
+"""
 NO_VERDICT = (Code.E_STALE, Code.E_NOT_FOUND, Code.E_INTERNAL)
-"""The codes with which a node says that it cannot judge an access."""
+"""The codes with which a node says that it cannot evaluate an access."""
 
 
 @dataclass(slots=True, eq=False)
 class Lookups:
-    """What was looked up about a lease's patient. The whole object is replaced when the chain may have changed, so a
-    reply that was already on its way is never used again.
+    """The cached lookups about a lease's patient.
+
+    The whole object is replaced when the chain may have changed, so a reply that was already on its way is never
+    reused.
     """
 
     chart: Chart | None = None
@@ -40,23 +45,23 @@ class Lease:
 
     request: AccessRequest
     ledger: LedgerClient
-    """In the reader's name."""
+    """A ledger client that acts as the reader."""
     node: Node
     trust_s: float
-    """How long a confirmation counts."""
+    """How long a confirmation from the node stays valid."""
     confirmed_s: float
     last_chart: Chart
-    """The patient's consents when they were last seen. It only chooses how to look things up, and allows nothing."""
+    """The patient's consents as last seen. They only select how to look things up, and never allow an access."""
     case: Case
-    """What policies saw when they admitted the lease."""
+    """The facts that the policies evaluated when they allowed the lease."""
     lookups: Lookups = field(default_factory=Lookups)
     version: int | None = 0
-    """See `WatchLeases`."""
+    """The lease's version as the node last reported it (see `WatchLeases`)."""
     is_over: bool = False
     is_denied: bool = False
-    """Whether it is over because the node no longer allows it."""
-    _judged_s: float = field(default_factory=trio.current_time)
-    _judging: trio.Lock = field(default_factory=trio.Lock)
+    """Whether the lease has ended because the node no longer allows it."""
+    _checked_s: float = field(default_factory=trio.current_time)
+    _checking: trio.Lock = field(default_factory=trio.Lock)
 
     def covers(self, entry: IndexEntry) -> bool:
         """Return whether a record lies within what the chain has allowed."""
@@ -68,7 +73,7 @@ class Lease:
         )
 
     def on_changed(self, version: int | None) -> None:
-        """Note that the node has reported a change, so that the lease is judged again before its next use."""
+        """Note that the node has reported a change, so that the lease is checked again before its next use."""
         if version != self.version:
             self.version, self.confirmed_s, self.lookups = version, -inf, Lookups()
             self.is_over |= version is None
@@ -81,18 +86,18 @@ class Lease:
     async def confirm(self) -> bool:
         """Return whether the lease can be used, asking the node unless it has confirmed the lease recently."""
         now_s = trio.current_time()
-        if self._needs_judging(now_s):
-            async with self._judging:
-                if self._needs_judging(now_s):
-                    await self._judge()
+        if self._needs_check(now_s):
+            async with self._checking:
+                if self._needs_check(now_s):
+                    await self._check()
         return not self.is_over
 
-    def _needs_judging(self, now_s: float) -> bool:
+    def _needs_check(self, now_s: float) -> bool:
         # A policy can depend on the time and on its rows, neither of which the node reports.
-        every_s = JUDGE_EVERY_S if self.last_chart.policies is None else self.trust_s
-        return not self.is_over and now_s >= min(self.confirmed_s + self.trust_s, self._judged_s + every_s)
+        every_s = RECHECK_EVERY_S if self.last_chart.policies is None else self.trust_s
+        return not self.is_over and now_s >= min(self.confirmed_s + self.trust_s, self._checked_s + every_s)
 
-    async def _judge(self) -> None:
+    async def _check(self) -> None:
         version, asked_s, self.lookups = self.version, trio.current_time(), Lookups()
         try:
             code = await self.ledger.recheck_access(self.request.access_id, self.node)
@@ -102,4 +107,4 @@ class Lease:
             has_run_out = code is Code.E_EXPIRED and self.ledger.time.now_ms() >= self.request.not_after_ms
             self.is_over, self.is_denied = True, code not in NO_VERDICT and not has_run_out
         elif version == self.version:
-            self.confirmed_s = self._judged_s = asked_s
+            self.confirmed_s = self._checked_s = asked_s

@@ -1,4 +1,4 @@
-"""Reuse a patient's consents and merges under a lease, so that a click asks neither node nor custodian service.
+"""Cache a patient's consents and merges during a lease, to save requests to the node and the custodian service.
 
 The node reports changes on the chain. What it cannot know is looked up again after a time: `Patient.link` on the
 upstream server, and the consent cards and patient index of the custodian service.
@@ -24,7 +24,7 @@ _OPENING_S, _OPENINGS_MAX = 5, 1_024
 
 @dataclass(frozen=True, slots=True)
 class LeaseLookups:
-    """Looks up what decides about a visit. Every call may raise what the directory does."""
+    """Looks up a patient's consents and merges, using a lease's cache. Errors of the directory propagate."""
 
     leases: Leases
     _flights: SingleFlight = field(default_factory=SingleFlight)
@@ -61,7 +61,7 @@ class LeaseLookups:
         return found.merged
 
     def _take_over(self, visit: Visit, lease: Lease) -> None:
-        """Give a new lease the first request's finding that the patient has no merges.
+        """Copy into a new lease the first request's finding that the patient has no merges.
 
         The consents are fetched again all the same, because the node reports only changes since the lease's own block.
         """

@@ -1,8 +1,8 @@
 """Answer many requests under one decision of the chain for each reader, patient and purpose (docs/leases.md).
 
 Every record is still checked against the patient's consents. A lease only replaces the transaction that would follow.
-Whenever no lease can be had, the caller asks the chain about the single answer instead. `lease_keeper` follows the
-open leases at the node, and `lease_closer` closes them.
+If no lease is available, the caller asks the chain about the single answer instead. `keeper.py` watches the open
+leases at the node, and `closer.py` closes them.
 """
 
 from collections import OrderedDict
@@ -36,7 +36,7 @@ _Key = tuple[bytes, str, str]
 
 @dataclass(frozen=True, slots=True)
 class Visit:
-    """One request's look into one patient's chart."""
+    """A reader and the patient whose chart they are reading. Together with the purpose, these identify a lease."""
 
     requester: Requester
     patient: str
@@ -66,7 +66,7 @@ class Leases:
     details: DetailQueue
     own: Node | None
     """The organisation's node. Without it there are no leases, because only it is trusted to confirm them."""
-    pace: DecisionTiming = field(default_factory=DecisionTiming)
+    timing: DecisionTiming = field(default_factory=DecisionTiming)
     is_ready: bool = False
     """Whether the gateway knows the consortium's limit, and has the registered key that it needs to close leases."""
     on_opened: Callable[[Lease], None] = lambda _: None
@@ -75,20 +75,20 @@ class Leases:
 
     @property
     def length_ms(self) -> int:
-        """How long a lease lasts, within the limits of the organisation and of the consortium. 0: there are none."""
+        """How long a lease lasts, within the organisation's and the consortium's limits. 0 if leases are disabled."""
         parameters = self.directory.ledger.epochs.charters.newest.parameters
         return min(int(self.settings.length_s * 1000), parameters.extended.lease_ms) if self.is_ready else 0
 
     def all(self) -> list[Lease]:
         """Forget the leases that have ended, and return the others, newest last."""
         now_ms = self.directory.ledger.time.now_ms()
-        self._open = OrderedDict((key, left) for key, some in self._open.items() if (left := _lasting(some, now_ms)))
+        self._open = OrderedDict((key, left) for key, some in self._open.items() if (left := _unexpired(some, now_ms)))
         return [lease for some in self._open.values() for lease in some]
 
     def of(self, visit: Visit) -> list[Lease]:
         """Return the leases that a visit could use, before they are confirmed."""
         found = self._open.get(visit.key, ()) if self._is_connected else ()
-        return _lasting(found, self.directory.ledger.time.now_ms())
+        return _unexpired(found, self.directory.ledger.time.now_ms())
 
     @property
     def _is_connected(self) -> bool:
@@ -103,7 +103,7 @@ class Leases:
         return not lease.is_over
 
     async def admitted(self, visit: Visit, pid: bytes, chart: Chart) -> Chart:
-        """Return the chart with what policies have admitted for a visit's leases, so that it is not counted twice."""
+        """Return the chart with the cases that policies allowed for the visit's leases, so that none counts twice."""
         if chart.policies is None:
             return chart
         leases = [one for one in self.of(visit) if one.request.pid == pid]
@@ -115,7 +115,7 @@ class Leases:
     async def cover(self, visit: Visit, chart: Chart, index: ChartIndex) -> AccessOutcome | None:
         """Cover records that the consents allow with leases, opening some if necessary. Return None if that fails.
 
-        Raises what `Decisions.on` does, or NOT_RECORDED.
+        Raise NOT_RECORDED, or what `Decisions.decide` raises.
         """
         while True:
             before = self._open.get(visit.key)
@@ -152,8 +152,8 @@ class Leases:
             return None
         opening = self._opening[visit.key] = _Opening()
         try:
-            requests = await self._requests(visit.requester, chart, index)
-            opened = await self._decided(visit.requester, chart, requests) if requests else None
+            requests = await self._plan_requests(visit.requester, chart, index)
+            opened = await self._submit(visit.requester, chart, requests) if requests else None
             if opened:
                 opening.is_allowed = True
                 self._add(visit, opened)
@@ -162,7 +162,7 @@ class Leases:
             del self._opening[visit.key]
             opening.decided.set()
 
-    async def _requests(self, requester: Requester, chart: Chart, index: ChartIndex) -> list[Request]:
+    async def _plan_requests(self, requester: Requester, chart: Chart, index: ChartIndex) -> list[Request]:
         ledger = self.directory.ledger
         ends_ms = ledger.time.now_ms() + self.length_ms
         if requester.caller is not None:
@@ -175,7 +175,7 @@ class Leases:
         checks = await chart.check(requester, [one.operation for one in requests])
         return [] if any(one.code for one in checks) else requests
 
-    async def _decided(self, requester: Requester, chart: Chart, requests: Sequence[Request]) -> list[Lease] | None:
+    async def _submit(self, requester: Requester, chart: Chart, requests: Sequence[Request]) -> list[Lease] | None:
         assert self.own is not None
         try:  # On disk first: after a crash, every lease that the chain has must still be closed.
             await self.details.with_chains(partial(_begin, requests))
@@ -183,12 +183,12 @@ class Leases:
             raise RequestError(NOT_RECORDED, str(error)) from error
         asked_s = trio.current_time()
         try:
-            outcome = await self.decisions.on(requester, requests, may_wait=False)
+            outcome = await self.decisions.decide(requester, requests, may_wait=False)
         except RequestError as failure:
             if failure.fault is NO_LEDGER:
                 return None
             raise
-        self.pace.took(trio.current_time() - asked_s)
+        self.timing.record(trio.current_time() - asked_s)
         ledger = self.ledgers.of(requester.keys.signing)
         allowed = [one.operation for one in requests if one.operation.access_id in outcome.access_ids]
         return [
@@ -210,5 +210,5 @@ def _begin(requests: Sequence[Request], chains: LeaseChains) -> None:
         chains.begin(one.operation.access_id, one.operation.not_after_ms)
 
 
-def _lasting(leases: Sequence[Lease], now_ms: int) -> list[Lease]:
+def _unexpired(leases: Sequence[Lease], now_ms: int) -> list[Lease]:
     return [one for one in leases if not one.is_over and now_ms < one.request.not_after_ms]
