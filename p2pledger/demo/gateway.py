@@ -30,7 +30,7 @@ from p2pledger.gateway.config import LimitsSection, VaultsSection, load_config
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.serve import run
 from p2pledger.gateway.sources.remote import RemoteGateway
-from p2pledger.gateway.wiring import GatewaySetup, hand_over, open_custodian_client
+from p2pledger.gateway.wiring import GatewaySetup, open_custodian_client, store_consent_cards
 from p2pledger.http.server import serve_at
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
@@ -121,7 +121,7 @@ async def hospital(cluster: Cluster, folder: Path, *, vault: bool) -> AsyncItera
                 cluster, folder / "second", issuer, behind, consenting, patients[consenting]
             ) as second:
                 setup = dataclasses.replace(_setup(cluster, A, own, port, await service.address()), remotes=[second])
-                await hand_over(setup, [card])
+                await store_consent_cards(setup, [card])
                 if vault:
                     setup = await _with_records_in_vault(setup, upstream, patients)
                 await nursery.start(run, setup)
@@ -152,7 +152,7 @@ async def _second_hospital(
         with vault_service(cluster, B, f"fhir={account.hex()}") as service:
             welcome = frozenset({cluster.wallet(A).organisation})
             setup = dataclasses.replace(_setup(cluster, B, folder, port, await service.address()), welcome=welcome)
-            await hand_over(setup, [card])
+            await store_consent_cards(setup, [card])
             await nursery.start(run, setup)
             yield RemoteGateway("second", setup.card.organisation, base, "", B, is_merged=True, identifiers=(_SSN,))
             nursery.cancel_scope.cancel()

@@ -28,7 +28,7 @@ _BATCH = 2_000
 """Pages are joined until they have this many records, because a commit of the custodian's database is expensive."""
 _BATCH_BYTES = 16 * 1024 * 1024
 _BATCHES_AT_ONCE = 3
-"""Batches that wait for the chain together, so that the run is not paced by the time of a block."""
+"""How many batches wait for the chain at the same time, so that the block time does not limit the run's speed."""
 _IGNORED_LINK = "a link is not followed, because it is not a reference to a Patient of this server"
 _WAIT_S = 8.0
 _CONFIRM_TRIES = 30
@@ -45,9 +45,9 @@ class Position(msgspec.Struct, kw_only=True):
     """The number of results so far."""
     new: int = 0
     failed: int = 0
-    """The results that could not be enrolled, and the batches that the server says are incomplete."""
+    """The number of results that could not be enrolled, and of batches that the server says are incomplete."""
     noted: int = 0
-    """The patients who are enrolled, but have a problem that somebody should look into."""
+    """The number of patients who are enrolled, but have a problem that somebody should look into."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +55,7 @@ class Finding:
     """A record that could not be enrolled, or that needs attention."""
 
     record: str
-    """Its type and id, or its position among the results if it has no usable id."""
+    """The record's type and id, or its position among the results if it has no usable id."""
     is_enrolled: bool
     problem: str
 
@@ -70,7 +70,7 @@ class _BatchResult:
 
 @dataclass(frozen=True, slots=True)
 class BulkEnrolment:
-    """One run. It holds only a few batches at a time, however many patients there are."""
+    """One run of `gateway enrol`. It holds only a few batches in memory, however many patients there are."""
 
     patients: UpstreamPatients
     folder: Path
@@ -86,8 +86,8 @@ class BulkEnrolment:
             position, page = await self._resumed()
             await self._enrol_from(page, position, await self._total())
         except RequestError as failure:
-            said = failure.reason or failure.fault.text
-            raise Unavailable(f"cannot list the upstream server's patients: {said}") from failure
+            reason = failure.reason or failure.fault.text
+            raise Unavailable(f"cannot list the upstream server's patients: {reason}") from failure
         (self.folder / POSITION).unlink(missing_ok=True)
         return position
 

@@ -30,7 +30,7 @@ Seconds = Annotated[float, Meta(gt=0, le=3600)]
 
 
 class _Section(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """A table of the file."""
+    """The base of every table in the file, which rejects unknown settings."""
 
 
 class LedgerSection(_Section, frozen=True):
@@ -239,7 +239,7 @@ class GatewayConfig(_Section, frozen=True):
 
     @property
     def path(self) -> str:
-        """Where the FHIR interface begins: `/r4`."""
+        """The path prefix of the FHIR interface, such as `/r4`."""
         return urlsplit(self.base).path.rstrip("/")
 
 
@@ -258,7 +258,7 @@ def load_config(folder: Path, overrides: Mapping[str, str] | None = None) -> Gat
     settings = read_toml(data, str(path))
     for name, text in (overrides or {}).items():
         put_setting(settings, name.split("."), parse_value(text))
-    return checked(settings, f"{path} with --set" if overrides else str(path))
+    return validate_config(settings, f"{path} with --set" if overrides else str(path))
 
 
 def parse_value(text: str) -> Any:
@@ -269,8 +269,8 @@ def parse_value(text: str) -> Any:
         return text
 
 
-def checked(settings: dict[str, Any], source: str) -> GatewayConfig:
-    """Settings as they were read; raises ConfigError."""
+def validate_config(settings: dict[str, Any], source: str) -> GatewayConfig:
+    """Convert parsed settings into a GatewayConfig, and validate it. Raise ConfigError."""
     try:
         config = msgspec.convert(settings, GatewayConfig)
     except msgspec.ValidationError as error:
@@ -296,9 +296,12 @@ def checked(settings: dict[str, Any], source: str) -> GatewayConfig:
                 f"cors_origins has {origin!r}; write an origin as browsers send it, such as https://app.example.org: "
                 "in lower case, without a path, a trailing slash or the default port"
             )
-    for place in config.subscriptions:
-        _check_url("subscriptions", place, ("https",))
-    for name, role_limits in (*_named("services", config.services), *_named("roles", config.roles)):
+    for origin_url in config.subscriptions:
+        _check_url("subscriptions", origin_url, ("https",))
+    for name, role_limits in (
+        *_with_setting_names("services", config.services),
+        *_with_setting_names("roles", config.roles),
+    ):
         _check_types(name, role_limits.types)
     listen = Address.parse(config.listen)
     if not listen.is_loopback and not config.certificate:
@@ -309,7 +312,7 @@ def checked(settings: dict[str, Any], source: str) -> GatewayConfig:
 
 
 def _check_merged_vaults(config: GatewayConfig) -> None:
-    """The name of each source becomes part of its records' ids."""
+    """Require a unique, short name for each source, because the name becomes part of its records' ids."""
     names = [*config.vault.custodians, *([OWN_VAULT] if config.vault.people else []), *config.houses]
     for name in names:
         if not re.fullmatch(_SOURCE_NAME, name) or names.count(name) > 1:
@@ -330,7 +333,9 @@ def _check_credentials(overlay: OverlaySection) -> None:
     _check_url("overlay.oauth.token_url", overlay.oauth.token_url.partition("?")[0], ("https",))
 
 
-def _named(table: str, sections: Mapping[Any, RoleLimitsSection]) -> Iterator[tuple[str, RoleLimitsSection]]:
+def _with_setting_names(
+    table: str, sections: Mapping[Any, RoleLimitsSection]
+) -> Iterator[tuple[str, RoleLimitsSection]]:
     return ((f"{table}.{name}", section) for name, section in sections.items())
 
 
@@ -346,8 +351,8 @@ def _check_url(name: str, url: str, schemes: Sequence[str]) -> None:
         parts = urlsplit(url)
     except ValueError as error:
         raise ConfigError(f"{name} = {url!r}: {error}") from error
-    is_near = parts.hostname in ("localhost", "127.0.0.1", "::1")
-    if parts.scheme not in schemes and not (is_near and parts.scheme == "http"):
+    is_loopback = parts.hostname in ("localhost", "127.0.0.1", "::1")
+    if parts.scheme not in schemes and not (is_loopback and parts.scheme == "http"):
         raise ConfigError(f"{name} = {url!r} is not an {' or '.join(schemes)} address")
     if not parts.hostname or parts.query or parts.fragment or parts.username or parts.password:
         raise ConfigError(f"{name} = {url!r} needs a host, and has no query, fragment or password")

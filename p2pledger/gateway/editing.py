@@ -17,7 +17,7 @@ def editable(item: ExtractedResource) -> dict[str, Any]:
 
 
 def edited(resource: dict[str, Any]) -> ExtractedResource:
-    """Return the result of changing what `editable` returned."""
+    """Turn a copy from `editable` back into a resource, after it has been changed."""
     data = msgspec.json.encode(resource)
     return ExtractedResource(0, data, json.loads(data, parse_float=str))
 

@@ -1,4 +1,7 @@
-"""The gateway's own errors. Whatever a caller must not learn about looks as if it did not exist."""
+"""Define the gateway's own errors.
+
+A resource that a caller must not learn about gets the same error as a missing one.
+"""
 
 from p2pledger.http.errors import BUSY, Fault, RequestError
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, ProofError, Refused, Rejected, Unavailable
@@ -19,12 +22,14 @@ NO_METHOD = Fault(405, "not-supported", "This is not supported; the CapabilitySt
 TOO_SLOW = Fault(503, "timeout", "The request timed out. Try again, or ask for less.", retry_s=5)
 NO_LEDGER = Fault(503, "transient", "The ledger is unavailable. Try again shortly.", retry_s=10)
 NO_UPSTREAM = Fault(502, "transient", "The upstream FHIR server did not return a valid answer.", retry_s=10)
-STRANGERS = Fault(502, "exception", "The upstream FHIR server returned another patient's records, so none are shown.")
-OURS = Fault(500, "exception", "The gateway has failed; its log says why.")
+WRONG_PATIENT = Fault(
+    502, "exception", "The upstream FHIR server returned another patient's records, so none are shown."
+)
+INTERNAL_ERROR = Fault(500, "exception", "The gateway has failed; its log says why.")
 
 
 def fault_of(error: BaseException) -> Fault:
-    """The answer to an error of the library."""
+    """Map an exception to the error response that the caller gets."""
     match error:
         case RequestError():
             return error.fault
@@ -38,4 +43,4 @@ def fault_of(error: BaseException) -> Fault:
             return NO_LEDGER
         case InvalidInput():
             return Fault(400, "invalid", "The request breaks a rule of FHIR or of this gateway.")
-    return OURS
+    return INTERNAL_ERROR

@@ -1,4 +1,4 @@
-"""What a bulk export is asked for, and the kinds of line that it has."""
+"""Define the parameters of a bulk export, and the kinds of line that its files contain."""
 
 import msgspec
 

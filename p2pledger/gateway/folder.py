@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from p2pledger.gateway.config import FILE, checked, parse_value
+from p2pledger.gateway.config import FILE, parse_value, validate_config
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys, create_secret
 from p2pledger.node.config import read_toml
 from p2pledger.node.home.home import load_seed, write_new
@@ -36,7 +36,7 @@ class Addresses:
 
     base: str
     upstream: str | None
-    """None in vault mode."""
+    """The upstream server's base URL, or None in vault mode."""
     issuer: str
     node: str
     office: str
@@ -56,7 +56,7 @@ def create(
     text = _TEXT.format(overlay=overlay, **values)
     for name, value in (settings or {}).items():
         text = with_setting(text, name.split("."), parse_value(value), FILE)
-    checked(read_toml(text.encode(), "options"), "options")
+    validate_config(read_toml(text.encode(), "options"), "options")
     (folder / LABELS).mkdir(mode=0o700, parents=True, exist_ok=True)
     write_new(folder / FILE, text.encode())
     write_new(folder / GENESIS, genesis)

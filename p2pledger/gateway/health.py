@@ -18,10 +18,10 @@ from starlette.routing import Route
 
 from p2pledger.gateway.api.forwarding import Endpoint
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND
-from p2pledger.gateway.federation.exchange import NO_MEMBER
+from p2pledger.gateway.federation.exchange import NO_REMOTE_GATEWAY
 from p2pledger.gateway.people.staff_keys import GATEWAY
 from p2pledger.gateway.upstream.client import SEARCH_REFUSED, Upstream
-from p2pledger.gateway.wiring import GatewaySetup, Running, open_custodian_client, opened
+from p2pledger.gateway.wiring import GatewaySetup, RunningGateway, open_custodian_client, open_gateway
 from p2pledger.gateway.worker_metrics import CombinedMetrics
 from p2pledger.gateway.workers import Workers
 from p2pledger.http.client import client, get
@@ -38,25 +38,25 @@ _NOBODY = "p2pledger-check"
 Check = Callable[[], Awaitable[object]]
 
 
-def checks(running: Running) -> Mapping[str, Check]:
+def checks(running: RunningGateway) -> Mapping[str, Check]:
     """Return the readiness checks by name. Each raises an error that says what is wrong."""
     found: dict[str, Check] = {
-        "identity provider (tokens.issuer)": running.fhir.provider.described,
+        "identity provider (tokens.issuer)": running.fhir.provider.discovery_document,
         "a node (ledger.nodes)": running.ledger.status,
-        "office (ledger.office, and vault.gateways there)": partial(running.directory.pid, "nobody"),
+        "custodian service (ledger.office, and vault.gateways there)": partial(running.directory.pid, "nobody"),
         "journal": partial(trio.to_thread.run_sync, running.journal.check),
     }
     if running.upstream is not None:
-        found["server behind (overlay.upstream)"] = partial(_read_patient, running.upstream, running.test_patient)
+        found["upstream server (overlay.upstream)"] = partial(_read_patient, running.upstream, running.test_patient)
     return found
 
 
-async def findings(running: Running, beside: Mapping[str, Check] | None = None) -> dict[str, str]:
-    """Run the readiness checks and those `beside` them. Return `ok`, or what is wrong, for each."""
-    return {name: await _finding(check, _CHECK_S) for name, check in {**checks(running), **(beside or {})}.items()}
+async def run_checks(running: RunningGateway, extra: Mapping[str, Check] | None = None) -> dict[str, str]:
+    """Run the readiness checks and any `extra` ones. Return `ok`, or what is wrong, for each."""
+    return {name: await _run_check(check, _CHECK_S) for name, check in {**checks(running), **(extra or {})}.items()}
 
 
-async def _finding(check: Check, timeout_s: float) -> str:
+async def _run_check(check: Check, timeout_s: float) -> str:
     with trio.move_on_after(timeout_s):
         try:
             await check()
@@ -71,7 +71,7 @@ async def _finding(check: Check, timeout_s: float) -> str:
 
 
 async def _read_patient(upstream: Upstream, patient: str) -> None:
-    """Make the first requests of any application. `metadata` alone would not test the credentials: it is public."""
+    """Make the first requests that any application makes. `metadata` is public, so it does not test credentials."""
     try:
         await _read_metadata(upstream)
         found = await upstream.records_of(["Patient"], patient or _NOBODY)
@@ -108,54 +108,55 @@ async def check_gateway(setup: GatewaySetup) -> dict[str, str]:
 
     Raise ConfigError.
     """
-    async with opened(setup) as running, open_custodian_client(setup) as custodian, client(_CHECK_S) as http:
+    async with open_gateway(setup) as running, open_custodian_client(setup) as custodian, client(_CHECK_S) as http:
         others: dict[str, Check] = {
-            f"another house (houses.{one.name})": partial(_answers, http, one.base) for one in setup.remotes
+            f"another member's gateway (houses.{one.name})": partial(_check_remote_gateway, http, one.base)
+            for one in setup.remotes
         }
         others["staff list (vault.staff there)"] = custodian.check_staff_list
         links, nothing = custodian.links, ListAllowed(setup.card.organisation, bytes(16), "TREAT")
-        others |= _each_alone(setup, running)
+        others |= _redundancy_checks(setup, running)
         for one in setup.custodians:
             others[f"another vault (vault.custodians.{one.name})"] = partial(
                 links.ask, one.custodian_address, nothing, AllowedReply
             )
-        for whose, where in setup.stand_ins.items():
-            name = next((f"custodians.{one.name}." for one in setup.custodians if one.organisation == whose), "")
-            others[f"stand-in (vault.{name}stand_in)"] = partial(
-                links.ask, where, AskStandIn(whose, nothing), AllowedReply
+        for organisation, where in setup.failover_replicas.items():
+            name = next((f"custodians.{one.name}." for one in setup.custodians if one.organisation == organisation), "")
+            others[f"failover replica (vault.{name}stand_in)"] = partial(
+                links.ask, where, AskStandIn(organisation, nothing), AllowedReply
             )
-        found = await findings(running, others)
+        found = await run_checks(running, others)
         if running.upstream is not None and setup.config.mode == "overlay":
             read = partial(
                 _read_chart, running.upstream, running.fhir.reads.interface.chart_types, running.test_patient
             )
-            found["a whole chart (overlay.test_patient)"] = await _finding(read, _CHART_S)
+            found["a whole chart (overlay.test_patient)"] = await _run_check(read, _CHART_S)
         return found
 
 
-def _each_alone(setup: GatewaySetup, running: Running) -> dict[str, Check]:
-    """Return a check for each node and vault service that has an alternative, which would hide its failure."""
+def _redundancy_checks(setup: GatewaySetup, running: RunningGateway) -> dict[str, Check]:
+    """Return a separate check for each redundant node and vault service, since failover would hide its failure."""
     found: dict[str, Check] = {}
     for node in running.ledger.nodes if len(setup.nodes) > 1 else ():
         found[f"{node} (ledger.nodes)"] = partial(running.ledger.status, node)
     for first, others in setup.further_services.items():
         for address in (first, *others):
-            found[f"{address} (office, offices)"] = partial(_service_answers, setup, address)
+            found[f"vault service {address} (office, offices)"] = partial(_check_vault_service, setup, address)
     return found
 
 
-async def _service_answers(setup: GatewaySetup, address: VaultAddress) -> None:
+async def _check_vault_service(setup: GatewaySetup, address: VaultAddress) -> None:
     async with open_vault(address, setup.staff_keys().of("", GATEWAY).signing, setup.founding.chain) as connection:
         await connection.ask(ListAllowed(setup.card.organisation, bytes(16), "TREAT"), AllowedReply)
 
 
-async def _answers(http: httpx2.AsyncClient, base: str) -> None:
-    status, _ = await get(http, f"{base}/metadata", {"Accept": FHIR_JSON}, NO_MEMBER)
+async def _check_remote_gateway(http: httpx2.AsyncClient, base: str) -> None:
+    status, _ = await get(http, f"{base}/metadata", {"Accept": FHIR_JSON}, NO_REMOTE_GATEWAY)
     if status != 200:
-        raise RequestError(NO_MEMBER)
+        raise RequestError(NO_REMOTE_GATEWAY)
 
 
-def ops_app(running: Running, workers: Workers | None = None) -> Starlette:
+def ops_app(running: RunningGateway, workers: Workers | None = None) -> Starlette:
     """Build the application for the ops port. It has no authentication, so it is for this machine only."""
     registry = running.registry
     Gauge("p2pledger_gateway_degraded", "1 while the chain gives no decisions.", registry=registry).set_function(
@@ -179,7 +180,7 @@ def ops_app(running: Running, workers: Workers | None = None) -> Starlette:
         return PlainTextResponse("ok\n")
 
     async def readyz(request: Request) -> Response:
-        found = await findings(running)
+        found = await run_checks(running)
         lines = "".join(f"{name}: {said}\n" for name, said in found.items())
         is_ready = all(said == "ok" for said in found.values())
         return PlainTextResponse(
@@ -192,13 +193,13 @@ def ops_app(running: Running, workers: Workers | None = None) -> Starlette:
 
     endpoints = {"/livez": livez, "/readyz": readyz, "/metrics": metrics}
     return Starlette(
-        routes=[Route(at, one if workers is None else _of_all(workers, one)) for at, one in endpoints.items()]
+        routes=[Route(at, one if workers is None else _across_workers(workers, one)) for at, one in endpoints.items()]
     )
 
 
-def _of_all(workers: Workers, endpoint: Endpoint) -> Endpoint:
-    """Return an endpoint that asks every worker, and fails if one does. Partial metrics would look like a restart."""
-    known_as = workers.forwarding.register(endpoint)
+def _across_workers(workers: Workers, endpoint: Endpoint) -> Endpoint:
+    """Return an endpoint that asks every worker and fails if one fails. Partial metrics would look like a restart."""
+    endpoint_id = workers.forwarding.register(endpoint)
 
     async def answer(request: Request) -> Response:
         found: list[Response] = [
@@ -207,7 +208,7 @@ def _of_all(workers: Workers, endpoint: Endpoint) -> Endpoint:
 
         async def ask(worker: int) -> None:
             with trio.move_on_after(_WORKER_S), suppress(RequestError):
-                found[worker] = await workers.forwarding.forward(worker, known_as, request)
+                found[worker] = await workers.forwarding.forward(worker, endpoint_id, request)
 
         async with trio.open_nursery() as nursery:
             for worker in range(workers.count):

@@ -1,4 +1,4 @@
-"""A patient's own gateway: the same FHIR API on the patient's machine, using the wallet's keys.
+"""Run a patient's own gateway: the same FHIR API on the patient's machine, using the wallet's keys.
 
 Each custodian has its own base URL, so that references within its records resolve. The wallet's owner needs no consent,
 but the reads still appear in the access log. Local programs authenticate with a token from a file next to the wallet.
@@ -25,7 +25,7 @@ from p2pledger.client.links import Node
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.api.export import ExportHandler
 from p2pledger.gateway.api.middleware import Middleware
-from p2pledger.gateway.api.routes import Fhir
+from p2pledger.gateway.api.routes import FhirApi
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.journal.store import Journal
@@ -36,9 +36,9 @@ from p2pledger.gateway.operations.cursors import Cursors
 from p2pledger.gateway.operations.export_files import ExportFolder
 from p2pledger.gateway.operations.export_jobs import Exports
 from p2pledger.gateway.operations.reads import Reads
-from p2pledger.gateway.people.member_directory import Practitioner, deciding
+from p2pledger.gateway.people.member_directory import Practitioner, chart_from_reply
 from p2pledger.gateway.precheck.chart import Chart
-from p2pledger.gateway.precheck.requester import Colleague
+from p2pledger.gateway.precheck.requester import Cosigner
 from p2pledger.gateway.r4 import VAULT
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
@@ -57,43 +57,43 @@ _SCOPES = "patient/*.cruds"
 
 
 @dataclass(frozen=True, slots=True)
-class OwnCustodian:
-    """Somebody who keeps the wallet owner's records."""
+class PatientCustodian:
+    """A custodian that holds records of the wallet's owner."""
 
     name: str
     keys: Persona
-    """Who the owner is there."""
+    """The owner's id and keys at this custodian."""
     address: VaultAddress
 
     @property
     def path(self) -> str:
-        """Below the gateway's address: `/at/city-hospital`."""
+        """The path of this custodian's records below the gateway's address, such as `/at/city-hospital`."""
         return "/at/" + "-".join("".join(one if one.isalnum() else " " for one in self.name.lower()).split())
 
 
 @dataclass(frozen=True, slots=True)
-class OwnGateway:
-    """What it is made of."""
+class PatientGatewaySetup:
+    """The settings of a patient's own gateway."""
 
     token: str
-    custodians: Sequence[OwnCustodian]
+    custodians: Sequence[PatientCustodian]
     nodes: Sequence[Node]
     epochs: Epochs
     folder: Path
-    """For what it keeps while it runs."""
+    """The folder for the gateway's journal and exports."""
     now_s: Callable[[], float] = time
 
 
 @dataclass(frozen=True, slots=True)
-class OwnToken:
-    """Lets in who has it, as the wallet's owner."""
+class LocalToken:
+    """Authenticates whoever presents the local token as the wallet's owner."""
 
     token: str
     patient: str
     now_s: Callable[[], float]
 
     async def caller(self, authorization: str | None) -> Bearer:
-        """Raises BAD_TOKEN for all others."""
+        """Return the wallet's owner if the header has the local token. Otherwise raise BAD_TOKEN."""
         if not compare_digest((authorization or "").encode(), f"Bearer {self.token}".encode()):
             raise RequestError(BAD_TOKEN)
         return Bearer(
@@ -106,63 +106,65 @@ class OwnToken:
             ends_s=self.now_s() + _TOKEN_S,
         )
 
-    async def described(self) -> Mapping[str, Any]:
-        """No provider gives it. Raises NOT_FOUND."""
+    async def discovery_document(self) -> Mapping[str, Any]:
+        """Raise NOT_FOUND, because there is no identity provider and so no discovery document."""
         raise RequestError(NOT_FOUND)
 
 
 @dataclass(frozen=True, slots=True)
 class WalletDirectory:
-    """Knows one person at one custodian."""
+    """A `PeopleDirectory` that knows only the wallet's owner, at one custodian."""
 
     custodian: CustodianClient
     ledger: LedgerClient
     keys: Persona
     patient: str
-    """The id in the records."""
+    """The owner's FHIR id in this custodian's records."""
     people: str = ""
 
     async def member(self, caller: Bearer) -> Practitioner:
-        """The owner, who has no role."""
+        """Return the owner as a reader without roles."""
         reader = Reader(self.keys.did, self.keys.organisation, (), (), may_break_glass=False)
         return Practitioner(self.keys, reader)
 
     async def reader(self, caller: Bearer) -> Practitioner:
-        """The owner."""
+        """Return the owner, whose own keys decrypt the records."""
         return await self.member(caller)
 
-    def colleague(self, subject: str) -> Colleague:
-        """Nobody, for whoever needs no leave. Raises DENIED."""
+    def cosigner(self, subject: str) -> Cosigner:
+        """Raise DENIED. The owner needs no consent, and so never breaks the glass."""
         raise RequestError(DENIED)
 
     async def pid(self, patient: str) -> bytes | None:
-        """Of the owner alone."""
+        """Return the owner's pid, or None for any other patient."""
         return self.keys.did if patient == self.patient else None
 
     async def pid_at(self, holder: bytes, system: str, patient: str) -> bytes | None:
-        """Of the owner alone."""
+        """Return what `pid` returns, since this directory has only one custodian."""
         return await self.pid(patient)
 
     async def identifiers(self, token: str) -> tuple[tuple[str, str], ...]:
-        """Nobody has told any."""
+        """Return no identifiers, because a patient's own gateway has no identifier table."""
         return ()
 
     async def chart(self, pid: bytes) -> Chart:
-        """What decides about others' access to the owner's records."""
-        return deciding(await self.custodian.chart(pid), self.ledger, self.custodian)
+        """Return the state that decides other readers' access to the owner's records."""
+        return chart_from_reply(await self.custodian.chart(pid), self.ledger, self.custodian)
 
 
 @asynccontextmanager
-async def opened_own(own: OwnGateway, base: str) -> AsyncIterator[Starlette]:
-    """The application while the block lasts, at this address. Raises Unavailable where a custodian does not answer."""
+async def open_patient_gateway(own: PatientGatewaySetup, base: str) -> AsyncIterator[Starlette]:
+    """Yield the gateway's application, for the base URL `base`. Raise Unavailable if a custodian does not answer."""
     async with trio.open_nursery() as nursery:
-        parts = [await nursery.start(_at, own, holder, base + holder.path) for holder in own.custodians]
+        parts = [await nursery.start(_run_custodian, own, holder, base + holder.path) for holder in own.custodians]
         yield Starlette(routes=parts)
         nursery.cancel_scope.cancel()
 
 
-async def _at(own: OwnGateway, holder: OwnCustodian, base: str, task_status: trio.TaskStatus[Mount]) -> None:
-    """One custodian's part, until cancelled."""
+async def _run_custodian(
+    own: PatientGatewaySetup, holder: PatientCustodian, base: str, task_status: trio.TaskStatus[Mount]
+) -> None:
+    """Connect to one custodian, report its routes through `task_status`, and keep running until cancelled."""
     founding, keys = own.epochs.charters.founding, holder.keys
     async with (
         open_ledger(founding, own.nodes, keys.signing, now_s=own.now_s, epochs=own.epochs) as ledger,
@@ -171,7 +173,7 @@ async def _at(own: OwnGateway, holder: OwnCustodian, base: str, task_status: tri
         custodian = CustodianClient(
             VaultConnectionPool(nursery, founding.chain, keys.signing), holder.address, keys.organisation
         )
-        directory = WalletDirectory(custodian, ledger, keys, await _name_of(custodian, keys))
+        directory = WalletDirectory(custodian, ledger, keys, await _fhir_id_of(custodian, keys))
         ledgers, folder = Ledgers(ledger), own.folder / keys.organisation.hex()
         sessions = VaultSessions(founding.chain, ledgers, Decisions(ledgers, Journal(folder), None))
         records, urls = (
@@ -180,20 +182,20 @@ async def _at(own: OwnGateway, holder: OwnCustodian, base: str, task_status: tri
         )
         exports = Exports(ExportFolder(folder / "exports", own.now_s), records, nursery, own.now_s)
         interface, cursors = VAULT.for_patients(), Cursors(blake2b(own.token.encode(), digest_size=32).digest())
-        fhir = Fhir(
+        fhir = FhirApi(
             reads=Reads(interface, directory, records, urls, cursors, ReadOnly()),
-            provider=OwnToken(own.token, directory.patient, own.now_s),
+            provider=LocalToken(own.token, directory.patient, own.now_s),
             consents=ConsentHandler(directory),
             started=datetime.now(UTC).isoformat(timespec="seconds"),
             now_s=own.now_s,
-            beside=[ExportHandler(exports, interface, urls)],
+            extra_routes=[ExportHandler(exports, interface, urls)],
         )
         task_status.started(Mount(holder.path, fhir.app("", Middleware(LimitsSection(), CollectorRegistry()))))
         await trio.sleep_forever()
 
 
-async def _name_of(custodian: CustodianClient, keys: Persona) -> str:
-    """By which id the custodian's records call the owner; where they do not say it, the one on the ledger."""
+async def _fhir_id_of(custodian: CustodianClient, keys: Persona) -> str:
+    """Return the owner's FHIR id in the custodian's records, or the pid in hex if there is no Patient resource."""
     parts = await custodian.allowed(keys, keys.did, "PATRQT")
     names = (one.resource_id for part in parts for one in part.records if one.resource_type == "Patient")
     return next(filter(None, names), keys.did.hex())

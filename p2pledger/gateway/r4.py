@@ -1,4 +1,4 @@
-"""The gateway's FHIR interface in each mode: one table that drives routing, validation and the CapabilityStatement."""
+"""Define the FHIR interface of each mode, as one table that drives routing, validation and the CapabilityStatement."""
 
 import json
 from collections.abc import Iterable, Mapping
@@ -11,19 +11,19 @@ from p2pledger.gateway.search.matching import can_evaluate
 
 Interaction: TypeAlias = Literal["read", "vread", "history-instance", "search-type", "create", "update", "delete"]
 Source: TypeAlias = Literal["chart", "directory", "ledger", "attachment"]
-"""Where a type belongs: in a patient's chart, to no patient, in the ledger, or to the document that refers to it."""
-TOGETHER = ("batch", "transaction")
-ALL: tuple[Interaction, ...] = ("read", "vread", "history-instance", "search-type")
-READING: tuple[Interaction, ...] = ("read", "vread", "search-type")
+"""Where a type's records come from: a patient's chart, the directory, the ledger, or a document's attachment."""
+BUNDLE_TYPES = ("batch", "transaction")
+ALL_READS: tuple[Interaction, ...] = ("read", "vread", "history-instance", "search-type")
+DIRECTORY_READS: tuple[Interaction, ...] = ("read", "vread", "search-type")
 
 
 @dataclass(frozen=True, slots=True)
-class Type:
-    """What can be done with one resource type."""
+class ResourceSupport:
+    """The interactions and search parameters that one resource type supports."""
 
     interactions: tuple[Interaction, ...]
     parameters: Mapping[str, str]
-    """The search parameters, each with its FHIR type. They filter before consents do, and reveal no hidden record."""
+    """The search parameters, each with its FHIR type. Filters run before the consents, and reveal no hidden record."""
     source: Source = "chart"
 
 
@@ -58,7 +58,7 @@ _OPERATIONS: Mapping[str, Mapping[str, str]] = {
 class Interface:
     """Everything that the gateway serves in one mode."""
 
-    types: Mapping[str, Type] = field(repr=False)
+    types: Mapping[str, ResourceSupport] = field(repr=False)
     bundles: tuple[str, ...] = ("batch",)
     """The types of Bundle that clients can send."""
     operations: Mapping[str, Mapping[str, str]] = field(default_factory=lambda: _OPERATIONS)
@@ -68,11 +68,11 @@ class Interface:
     sort_keys: frozenset[str] | None = None
     """If given, `_sort` can only be one of these keys."""
     _narrowed: list[tuple[object, "Interface"]] = field(default_factory=list, init=False, repr=False, compare=False)
-    """The last argument and result of `in_front_of`, which every search needs."""
+    """The last argument and result of `in_front_of`, cached because every search calls it."""
 
     def with_subscriptions(self) -> "Interface":
         """Return the interface with the Subscription type added."""
-        subscription = Type(("read", "search-type", "create", "delete"), {}, source="ledger")
+        subscription = ResourceSupport(("read", "search-type", "create", "delete"), {}, source="ledger")
         return replace(self, types={**self.types, "Subscription": subscription})
 
     @property
@@ -95,7 +95,8 @@ class Interface:
     def for_patients(self) -> "Interface":
         """Return the interface of a patient's own gateway, which changes no records and has no patient index."""
         types = {
-            name: replace(one, interactions=ALL) if one.source == "chart" else one for name, one in self.types.items()
+            name: replace(one, interactions=ALL_READS) if one.source == "chart" else one
+            for name, one in self.types.items()
         }
         known = ("everything", "export", "accounting")
         of_patients = {name: where for name, where in self.operations["Patient"].items() if name in known}
@@ -111,17 +112,17 @@ class Interface:
         rest: Iterable[Mapping[str, Any]] = statement.get("rest", ())
         server = next((one for one in rest if one.get("mode") == "server"), {})
         codes = [one.get("code") for one in server.get("interaction", ())]
-        stated, types = {one["type"]: one for one in server.get("resource", ())}, dict[str, Type]()
+        listed_types, types = {one["type"]: one for one in server.get("resource", ())}, dict[str, ResourceSupport]()
         for name, one in self.types.items():
-            if one.source == "ledger" or not stated:
+            if one.source == "ledger" or not listed_types:
                 types[name] = one
-            elif name in stated:
-                types[name] = _common(one, stated[name], server.get("searchParam", ()))
-        return replace(self, types=types, bundles=TOGETHER if "transaction" in codes else ("batch",))
+            elif name in listed_types:
+                types[name] = _common(one, listed_types[name], server.get("searchParam", ()))
+        return replace(self, types=types, bundles=BUNDLE_TYPES if "transaction" in codes else ("batch",))
 
     def capability_statement(self, base: str, started: str, security: Mapping[str, Any]) -> bytes:
         """Return a CapabilityStatement that lists exactly what works. `security` describes how to get a token."""
-        resources = [self._described(name, one) for name, one in self.types.items()]
+        resources = [self._describe_type(name, one) for name, one in self.types.items()]
         operations = [{"name": name, "definition": at} for name, at in self.operations.get("", {}).items()]
         return json.dumps(
             {
@@ -146,7 +147,7 @@ class Interface:
             }
         ).encode()
 
-    def _described(self, name: str, one: Type) -> dict[str, Any]:
+    def _describe_type(self, name: str, one: ResourceSupport) -> dict[str, Any]:
         found: dict[str, Any] = {
             "type": name,
             "profile": f"http://hl7.org/fhir/StructureDefinition/{name}",
@@ -160,14 +161,16 @@ class Interface:
         return found
 
 
-def _upstream_type(name: str) -> Type:
+def _upstream_type(name: str) -> ResourceSupport:
     parameters = {key: one.kind for key, one in PARAMETERS[name].items()}
     if name in DIRECTORY:
-        return Type(READING, parameters, source="directory")
-    return Type(ALL if name in _READ_ONLY else (*ALL, "create", "update"), _with_patient(name, parameters))
+        return ResourceSupport(DIRECTORY_READS, parameters, source="directory")
+    return ResourceSupport(
+        ALL_READS if name in _READ_ONLY else (*ALL_READS, "create", "update"), _with_patient(name, parameters)
+    )
 
 
-def _evaluated(name: str) -> Mapping[str, str]:
+def _local_parameters(name: str) -> Mapping[str, str]:
     """Return the parameters that the gateway can evaluate itself. It does not know when a record was last updated."""
     usable = {key: one.kind for key, one in PARAMETERS[name].items() if can_evaluate(one) and key != "_lastUpdated"}
     return _with_patient(name, usable)
@@ -177,19 +180,21 @@ def _with_patient(name: str, parameters: Mapping[str, str]) -> Mapping[str, str]
     return parameters if name == "Patient" else {**parameters, "patient": "reference"}
 
 
-def _without_patient_index(types: Mapping[str, Type]) -> Mapping[str, Type]:
+def _without_patient_index(types: Mapping[str, ResourceSupport]) -> Mapping[str, ResourceSupport]:
     parameters = {name: kind for name, kind in types["Patient"].parameters.items() if name != "identifier"}
     return {**types, "Patient": replace(types["Patient"], parameters=parameters)}
 
 
-_LEDGERS = {
-    "AuditEvent": Type(("search-type",), _evaluated("AuditEvent"), source="ledger"),
-    "Consent": Type(("read", "search-type", "create", "update", "delete"), _evaluated("Consent"), source="ledger"),
+_LEDGER_TYPES = {
+    "AuditEvent": ResourceSupport(("search-type",), _local_parameters("AuditEvent"), source="ledger"),
+    "Consent": ResourceSupport(
+        ("read", "search-type", "create", "update", "delete"), _local_parameters("Consent"), source="ledger"
+    ),
 }
-_OVERLAY = {name: _upstream_type(name) for name in ("Patient", *PARAMETERS) if name not in _LEDGERS}
+_OVERLAY = {name: _upstream_type(name) for name in ("Patient", *PARAMETERS) if name not in _LEDGER_TYPES}
 
 OVERLAY = Interface(
-    {**_OVERLAY, "Binary": Type(("read",), {}, source="attachment"), **_LEDGERS},
+    {**_OVERLAY, "Binary": ResourceSupport(("read",), {}, source="attachment"), **_LEDGER_TYPES},
     operations={
         **_OPERATIONS,
         "Patient": {**_OPERATIONS["Patient"], "export": f"{_BULK}/OperationDefinition/patient-export"},
@@ -198,23 +203,26 @@ OVERLAY = Interface(
     },
     searches_across_charts=True,
 )
-"""In front of an upstream server: R4's Patient compartment, Device, Task, Binary and the directory."""
+"""The interface in overlay mode: R4's Patient compartment, Device, Task, Binary and the directory."""
 VAULT = Interface(
     {
-        name: Type(ALL if name == "Patient" else tuple(dict.fromkeys((*ALL, *served.interactions))), _evaluated(name))
+        name: ResourceSupport(
+            ALL_READS if name == "Patient" else tuple(dict.fromkeys((*ALL_READS, *served.interactions))),
+            _local_parameters(name),
+        )
         for name, served in _OVERLAY.items()
         if name != "Provenance"
     }
-    | _LEDGERS,
-    bundles=TOGETHER,
+    | _LEDGER_TYPES,
+    bundles=BUNDLE_TYPES,
 )
-"""Reading from vaults, where every record is part of a chart, organisations and practitioners included.
+"""The interface in vault mode, where every record is part of a chart, including organisations and practitioners.
 
 Stored Provenance and Binary records are not served, because nothing here checks the records that they belong to.
 """
 SHARED_TYPES = frozenset(OVERLAY.chart_types) - {"Provenance"}
 """The types that a gateway serves to other members. A Provenance could reveal a hidden record that it describes."""
-ELSEWHERE = Interface(
+REMOTE = Interface(
     _without_patient_index(
         {name: replace(_OVERLAY[name], interactions=("read", "search-type")) for name in _FEDERATED}
     ),
@@ -225,30 +233,36 @@ ELSEWHERE = Interface(
     },
     sort_keys=frozenset({"_lastUpdated", "date", "code", "status"}),
 )
-"""What another organisation's gateway can be asked for. Release 0.2.0 silently ignores any other sort order."""
+"""The interface to another member's records, below `/at/NAME`. Release 0.2.0 silently ignores other sort keys."""
 
 
-def _versioning(one: Type) -> str:
+def _versioning(one: ResourceSupport) -> str:
     if one.source in ("ledger", "attachment"):
         return "no-version"
     return "versioned-update" if "update" in one.interactions else "versioned"
 
 
-def finds(statement: Mapping[str, Any], resource_type: str, parameter: str) -> bool:
+def supports_search(statement: Mapping[str, Any], resource_type: str, parameter: str) -> bool:
     """Return whether a server's CapabilityStatement lists this search parameter, or does not list any."""
     types = [one for rest in statement.get("rest", ()) for one in rest.get("resource", ())]
     names = [one.get("searchParam") for one in types if one.get("type") == resource_type]
     return not types or any(one is None or parameter in [each.get("name") for each in one] for one in names)
 
 
-def _common(one: Type, stated: Mapping[str, Any], for_all_types: Iterable[Mapping[str, Any]]) -> Type:
+def _common(
+    one: ResourceSupport, listed_types: Mapping[str, Any], for_all_types: Iterable[Mapping[str, Any]]
+) -> ResourceSupport:
     """Return what both the gateway and the upstream server support. A list that the server omits restricts nothing."""
-    offered = {str(interaction.get("code")) for interaction in stated.get("interaction", ())} or {*one.interactions}
+    offered = {str(interaction.get("code")) for interaction in listed_types.get("interaction", ())} or {
+        *one.interactions
+    }
     interactions = tuple(interaction for interaction in one.interactions if interaction in offered)
-    if "searchParam" not in stated:
+    if "searchParam" not in listed_types:
         return replace(one, interactions=interactions)
-    listed = {str(each.get("name")): str(each.get("type")) for each in (*for_all_types, *stated["searchParam"])}
-    own = ("_id", "identifier") if stated["type"] == "Patient" else ("_id", "patient")  # The gateway resolves these.
+    listed = {str(each.get("name")): str(each.get("type")) for each in (*for_all_types, *listed_types["searchParam"])}
+    own = (
+        ("_id", "identifier") if listed_types["type"] == "Patient" else ("_id", "patient")
+    )  # The gateway resolves these.
     parameters = {name: kind for name, kind in one.parameters.items() if name in listed or name in own}
     added = {name: kind for name, kind in listed.items() if name in _US_CORE and kind in ("token", "date")}
     return replace(one, interactions=interactions, parameters=parameters | added)

@@ -1,4 +1,4 @@
-"""Parse a request against the interface in `r4`. Whatever the gateway cannot honour is refused, never dropped.
+"""Parse a request against the interface in `r4`. Anything unsupported is refused, never ignored.
 
 A filter is accepted only if it concerns the record itself. Chains, `_has` and the like look at other records, which
 the reader may not be allowed to see.
@@ -47,7 +47,7 @@ _BAD_INCLUDE = Fault(
 )
 
 NOBODY = "."
-"""An id that no patient has. A search for it gets the same answer, as slowly, as one that no consent allows."""
+"""An id that no patient has. A search for it gets the same refusal, after the same delay, as one without consent."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ class Search:
 
     resource_type: str
     patient: str | None
-    """None if the type belongs to no patient, if `identifier` names the patient, or if the filters have to."""
+    """The patient's id. None for a directory type, or if `identifier` or the filters select the patients."""
     parameters: tuple[tuple[str, str], ...]
     """The filters and `_sort`."""
     count: int
@@ -79,15 +79,15 @@ def require(interface: Interface, resource_type: str, interaction: Interaction) 
         raise RequestError(NO_METHOD)
 
 
-def name_in(given: str) -> str:
-    """Return an id or version from a URL. Raises NOT_FOUND for an invalid one, which could alter the upstream path."""
+def valid_id(given: str) -> str:
+    """Validate an id or version from a URL. Raise NOT_FOUND for an invalid one, which could alter the upstream path."""
     if not _NAME.fullmatch(given) or not given.strip("."):
         raise RequestError(NOT_FOUND)
     return given
 
 
 def unsupported(name: str) -> RequestError:
-    """Return the refusal of a parameter. Its name is quoted only if it looks like one."""
+    """Return the error for an unsupported parameter. The name is quoted only if it looks like a parameter name."""
     quoted = f"The parameter '{name}'" if re.fullmatch(r"[\w:-]{1,64}", name, re.ASCII) else "A parameter"
     return RequestError(
         Fault(400, "not-supported", f"{quoted} is not supported here. GET metadata lists those that are.")
@@ -131,7 +131,7 @@ def parse(
     if len(patients) > 1:
         raise RequestError(_ONE_PATIENT)
     if resource_type == "Provenance" and any(name == "target" for name, _ in filters):
-        filters += [("patient", one) for one in patients]  # See `overlay_records.patient_records`.
+        filters += [("patient", one) for one in patients]  # See `upstream.charts.patient_records`.
     named = next(iter(patients), None)
     if has_patient and named is None and identifier is None:
         named = _patient_in(filters) or patient

@@ -16,7 +16,7 @@ class _Flight:
 
 
 class SingleFlight:
-    """The lookups that are in progress, by key."""
+    """Runs at most one lookup for each key at a time, and shares its result with all callers."""
 
     def __init__(self) -> None:
         self._flights: dict[Hashable, _Flight] = {}

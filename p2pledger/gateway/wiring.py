@@ -1,4 +1,4 @@
-"""Builds a gateway's parts from its folder, and connects them."""
+"""Build a gateway's parts from its folder and settings, and connect them. `serve` runs them."""
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, closing
@@ -22,10 +22,10 @@ from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.gateway.api.export import ExportHandler
-from p2pledger.gateway.api.handlers import Routed
+from p2pledger.gateway.api.handlers import RouteGroup
 from p2pledger.gateway.api.members import MemberRoutes
 from p2pledger.gateway.api.patient_operations import PatientOperations
-from p2pledger.gateway.api.routes import Elsewhere, Fhir
+from p2pledger.gateway.api.routes import FhirApi, RemoteRoutes
 from p2pledger.gateway.api.subscription import SubscriptionHandler
 from p2pledger.gateway.config import OWN_VAULT, GatewayConfig
 from p2pledger.gateway.disclosure.authoriser import Authoriser
@@ -47,7 +47,7 @@ from p2pledger.gateway.labels.lookup import Labeller
 from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.cursors import Cursors
 from p2pledger.gateway.operations.emergency_summary import EmergencySummaries
-from p2pledger.gateway.operations.export_files import Bounds, ExportFolder
+from p2pledger.gateway.operations.export_files import ExportFolder, ExportLimits
 from p2pledger.gateway.operations.export_jobs import Exports
 from p2pledger.gateway.operations.member_requests import MemberRequests
 from p2pledger.gateway.operations.reads import Reads
@@ -59,7 +59,7 @@ from p2pledger.gateway.people.enrolment import UpstreamPatients
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.people.role_limits import RoleLimitTable
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
-from p2pledger.gateway.r4 import ELSEWHERE, OVERLAY, VAULT
+from p2pledger.gateway.r4 import OVERLAY, REMOTE, VAULT
 from p2pledger.gateway.sources.failover import Failover, FailoverLinks
 from p2pledger.gateway.sources.merged import MergedReader
 from p2pledger.gateway.sources.merged_source import ChartSource
@@ -72,8 +72,8 @@ from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.credentials import upstream_auth
 from p2pledger.gateway.upstream.record_cache import RecordCache
 from p2pledger.gateway.urls import BaseUrls
-from p2pledger.gateway.writes.overlay import OverlayWriting
-from p2pledger.gateway.writes.vault import ChainRules, VaultWriting
+from p2pledger.gateway.writes.overlay import OverlayWriter
+from p2pledger.gateway.writes.vault import VaultWriter, VersionSupport
 from p2pledger.http.auth.tokens import Provider
 from p2pledger.http.client import client, get
 from p2pledger.http.errors import NO_PROVIDER, RequestError
@@ -84,13 +84,13 @@ from p2pledger.vault.connection import VaultAddress
 from p2pledger.wallet.consents import ConsentCard
 
 _OTHERS_SHARE = 0.7
-"""The part of a request's time that another member may take, which leaves time to answer without it."""
+"""The fraction of a request's time limit that another member may use, which leaves time to answer without it."""
 _log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
-class Neighbour:
-    """Another organisation whose vault this gateway reads."""
+class RemoteCustodian:
+    """Another custodian whose vault this gateway reads."""
 
     name: str
     organisation: bytes
@@ -100,22 +100,22 @@ class Neighbour:
 
 @dataclass(frozen=True, slots=True)
 class GatewaySetup:
-    """One member's gateway: its folder, and whom it asks."""
+    """Everything needed to start one member's gateway: its folder, its settings, and the services that it uses."""
 
     folder: Path
     config: GatewayConfig
     founding: VerifiedGenesis
     card: KeyedMember
-    """The member's; from the directory where it joined later."""
+    """The member's card: from the genesis, or from the chain if the member joined later."""
     nodes: Sequence[Node]
     custodian_address: VaultAddress
-    custodians: Sequence[Neighbour] = ()
+    custodians: Sequence[RemoteCustodian] = ()
     remotes: Sequence[RemoteGateway] = ()
     welcome: frozenset[bytes] = frozenset()
-    """Organisations whose people may ask here."""
+    """The members whose staff may read here through their own gateways."""
     now_s: Callable[[], float] = time
-    stand_ins: Mapping[bytes, VaultAddress] = field(default_factory=dict)
-    """By the organisation for which each serves."""
+    failover_replicas: Mapping[bytes, VaultAddress] = field(default_factory=dict)
+    """The address of each custodian's failover replica, by the custodian's id."""
     further_services: Mapping[VaultAddress, Sequence[VaultAddress]] = field(default_factory=dict)
     """The other vault services of the custodian at each address, our own included."""
     worker: int = 0
@@ -164,23 +164,25 @@ class GatewaySetup:
         return overlay.people or overlay.upstream.rstrip("/")
 
     def patients(self, upstream: Upstream | None, custodian: CustodianClient) -> UpstreamPatients | None:
-        """Return what enrols the upstream server's patients at first sight, or None if that is not wanted."""
+        """Return the enroller of the upstream server's patients, or None if enrolment is switched off."""
         overlay, limits = self.config.overlay, self.config.limits
         if self.config.mode != "overlay" or overlay is None or upstream is None or not overlay.enrol:
             return None
         return UpstreamPatients(upstream, custodian, self.people, min(limits.decision_s, limits.request_s / 3))
 
     def staff_keys(self) -> StaffKeys:
-        """Raises ConfigError."""
+        """Load the secret from which the staff's keys are derived. Raise ConfigError."""
         return StaffKeys(load_seed(self.folder / STAFF), self.card.organisation)
 
-    def judges(self) -> LabellingPolicy:
-        """Raises InvalidInput for a table of labels that is none."""
+    def labelling_policy(self) -> LabellingPolicy:
+        """Load the labelling policy from the gateway's folder. Raise InvalidInput if a code table is malformed."""
         return LabellingPolicy.of_folder(self.folder / LABELS)
 
     def export_folder(self) -> ExportFolder:
         """Return the folder for bulk exports."""
-        return ExportFolder(self.folder / "exports", self.now_s, Bounds(size=self.config.limits.exports_mib * 2**20))
+        return ExportFolder(
+            self.folder / "exports", self.now_s, ExportLimits(size=self.config.limits.exports_mib * 2**20)
+        )
 
     @asynccontextmanager
     async def upstream(self, http: httpx2.AsyncClient) -> AsyncIterator[Upstream | None]:
@@ -196,13 +198,13 @@ class GatewaySetup:
 
 
 @dataclass(frozen=True, slots=True)
-class Running:
-    """What a running gateway consists of."""
+class RunningGateway:
+    """The parts of a running gateway that its background tasks and health checks need."""
 
-    fhir: Fhir
+    fhir: FhirApi
     directory: MemberDirectory
     ledger: LedgerClient
-    """In the gateway's own name."""
+    """A ledger client that signs with the gateway's own key."""
     journal: Journal
     decisions: Decisions
     upstream: Upstream | None
@@ -222,7 +224,7 @@ class Running:
 
 @dataclass(frozen=True, slots=True)
 class _Parts:
-    """What the sources of records are built from."""
+    """The shared parts from which the sources of records are built."""
 
     directory: MemberDirectory
     decisions: Decisions
@@ -235,10 +237,10 @@ class _Parts:
 
 
 @asynccontextmanager
-async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
+async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
     """Build all parts of a gateway and open their connections. Raises ConfigError."""
     config, limits = setup.config, setup.config.limits
-    staff_keys, judges, journal = setup.staff_keys(), setup.judges(), Journal(setup.journal_folder)
+    staff_keys, policy, journal = setup.staff_keys(), setup.labelling_policy(), Journal(setup.journal_folder)
     own = staff_keys.of("", GATEWAY)
     epochs = Epochs(setup.founding, setup.folder / "passages")
     nodes = sorted(setup.nodes, key=lambda node: node != setup.own_node)
@@ -254,22 +256,22 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
         enrolment = setup.patients(upstream, custodian)
         directory = MemberDirectory(custodian, setup.card.account, ledger, staff_keys, handles, setup.people, enrolment)
         tried, details = trio.Event(), DetailQueue(setup.journal_folder, staff_keys.details_key(), custodian)
-        decisions, sessions, leases = _deciders(setup, directory, journal, details)
+        decisions, sessions, leases = _access_parts(setup, directory, journal, details)
         closer = LeaseCloser(leases, LeaseKeeper(leases, nursery), journal)
-        nursery.start_soon(_enter, directory, staff_keys, closer.keeper, tried)
+        nursery.start_soon(_register_gateway_key, directory, staff_keys, closer.keeper, tried)
         parts = _Parts(directory, decisions, sessions, leases, details, links, http, upstream)
-        own_records, writes, beside = _overlay(setup, parts, judges) or _vault(setup, parts)
+        own_records, writes, extra_routes = _overlay(setup, parts, policy) or _vault(setup, parts)
         exports = Exports(setup.export_folder(), own_records, nursery, setup.now_s)
         sender = _subscription_sender(setup, directory, http)
         chart, remotes = _sources(setup, own_records, parts)
         interface = OVERLAY if config.mode == "overlay" else VAULT
-        beside.append(ExportHandler(exports, interface, setup.urls))
+        extra_routes.append(ExportHandler(exports, interface, setup.urls))
         if config.subscriptions:
             interface = interface.with_subscriptions()
-            beside.append(SubscriptionHandler(Subscriptions(sender, setup.urls)))
+            extra_routes.append(SubscriptionHandler(Subscriptions(sender, setup.urls)))
         reads = Reads(interface, directory, chart, setup.urls, Cursors(staff_keys.cursor_key()), writes)
-        beside.append(PatientOperations(reads, EmergencySummaries(directory, decisions), setup.card.name))
-        fhir = Fhir(
+        extra_routes.append(PatientOperations(reads, EmergencySummaries(directory, decisions), setup.card.name))
+        fhir = FhirApi(
             reads=reads,
             provider=_provider(setup, http, upstream),
             consents=ConsentHandler(directory, upstream if config.mode == "overlay" else None),
@@ -280,21 +282,21 @@ async def opened(setup: GatewaySetup) -> AsyncIterator[Running]:
             has_cors=bool(config.cors_origins),
             details=details,
         )
-        fhir = replace(fhir, beside=[*beside, *(_elsewhere(fhir, one.remote, one) for one in remotes)])
+        fhir = replace(fhir, extra_routes=[*extra_routes, *(_remote_routes(fhir, one.remote, one) for one in remotes)])
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
         running = fhir, directory, ledger, journal, decisions, upstream, registry, exports, sender
         with closing(details):
-            yield Running(*running, patient, tried, lease_closer=closer)
+            yield RunningGateway(*running, patient, tried, lease_closer=closer)
         nursery.cancel_scope.cancel()
 
 
 def _provider(setup: GatewaySetup, http: httpx2.AsyncClient, upstream: Upstream | None) -> Provider:
-    """Return the checker of tokens, which accepts a `fhirUser` only of the gateway or its upstream server."""
+    """Return the token verifier, which accepts a `fhirUser` only on the gateway or its upstream server."""
     config = setup.config
     servers = [config.base.rstrip("/")]
     if config.mode == "overlay" and upstream is not None:
         servers.append(upstream.base)
-    return Provider(config.tokens, partial(_fetched, http), setup.now_s, config.services, servers)
+    return Provider(config.tokens, partial(_fetch_from_provider, http), setup.now_s, config.services, servers)
 
 
 def _subscription_sender(
@@ -305,34 +307,37 @@ def _subscription_sender(
 
 
 def _overlay(
-    setup: GatewaySetup, parts: _Parts, judges: LabellingPolicy
-) -> tuple[OverlayReader, OverlayWriting, list[Routed]] | None:
-    """Return what reads and writes the upstream server's records, and any routes for other members, in overlay mode."""
+    setup: GatewaySetup, parts: _Parts, policy: LabellingPolicy
+) -> tuple[OverlayReader, OverlayWriter, list[RouteGroup]] | None:
+    """Return the reader, the writer and any routes for other members in overlay mode, or None in vault mode."""
     upstream, directory, limits, base = parts.upstream, parts.directory, setup.config.limits, setup.urls.base
     if setup.config.mode != "overlay" or upstream is None:
         return None
-    labeller = Labeller(upstream, judges, limits.request_s / 2, limits.listed_records)
+    labeller = Labeller(upstream, policy, limits.request_s / 2, limits.listed_records)
     accesses, leased = SharedAccesses(parts.decisions), LeaseLookups(parts.leases)
     authoriser = Authoriser(directory, parts.decisions, labeller, accesses, parts.leases.timing, leased)
-    records, routes = OverlayReader(upstream, authoriser), list[Routed]()
+    records, routes = OverlayReader(upstream, authoriser), list[RouteGroup]()
     if setup.welcome:
         requests = MemberRequests(upstream, directory, labeller, setup.staff_keys().offer_key(), parts.details, base)
         guests = Guests(directory, setup.welcome)
         routes.append(MemberRoutes(guests, requests, PatientFinder(upstream, directory), setup.urls))
-    return records, OverlayWriting(upstream, directory, records, base), routes
+    return records, OverlayWriter(upstream, directory, records, base), routes
 
 
-def _vault(setup: GatewaySetup, parts: _Parts) -> tuple[VaultReader, VaultWriting, list[Routed]]:
-    """Return what reads and writes the records in vaults, and no routes: other members ask the vault service."""
+def _vault(setup: GatewaySetup, parts: _Parts) -> tuple[VaultReader, VaultWriter, list[RouteGroup]]:
+    """Return the reader and the writer in vault mode.
+
+    There are no extra routes: other members ask the vault service.
+    """
     directory = parts.directory
     records = VaultReader(list(_custodians(setup, parts.links, directory.custodian)), directory, parts.sessions)
-    return records, VaultWriting(directory, records, ChainRules(directory.ledger)), []
+    return records, VaultWriter(directory, records, VersionSupport(directory.ledger)), []
 
 
-def _deciders(
+def _access_parts(
     setup: GatewaySetup, directory: MemberDirectory, journal: Journal, details: DetailQueue
 ) -> tuple[Decisions, VaultSessions, Leases]:
-    """Return what asks the chain about accesses, what keeps the accesses to vaults, and what keeps the leases."""
+    """Build the three parts that get the chain's permission: for single accesses, vault sessions and leases."""
     ledgers = Ledgers(directory.ledger)
     decisions = Decisions(ledgers, journal, setup.own_node)
     is_merged = setup.config.vault.merge or setup.custodians or any(one.is_merged for one in setup.remotes)
@@ -345,7 +350,7 @@ def _sources(
 ) -> tuple[RecordSource, list[RemoteGatewayReader]]:
     """Return the chart that readers see, merged from the configured sources, and a reader for each other gateway."""
     config, directory = setup.config, parts.directory
-    upstream, patience_s = (
+    upstream, timeout_s = (
         own.upstream if isinstance(own, OverlayReader) else None,
         _OTHERS_SHARE * config.limits.request_s,
     )
@@ -353,7 +358,7 @@ def _sources(
         RemoteGatewayReader(one, directory, parts.decisions, parts.http, upstream=upstream) for one in setup.remotes
     ]
     others = [
-        ChartSource(one.member or one.name, one.organisation, reader, one.base, Aliases(one.name, one.base), patience_s)
+        ChartSource(one.member or one.name, one.organisation, reader, one.base, Aliases(one.name, one.base), timeout_s)
         for one, reader in zip(setup.remotes, remotes, strict=True)
         if one.is_merged
     ]
@@ -362,44 +367,46 @@ def _sources(
     ):
         if vault.people:
             title, name = f"the vault of {vault.custodian.address.name}", vault.name if vault.is_foreign else OWN_VAULT
-            reading = VaultReader([vault], directory, parts.sessions)
+            vault_reader = VaultReader([vault], directory, parts.sessions)
             others.append(
-                ChartSource(title, vault.custodian.organisation, reading, None, Aliases(name, None), patience_s)
+                ChartSource(title, vault.custodian.organisation, vault_reader, None, Aliases(name, None), timeout_s)
             )
     ours = ChartSource(setup.card.name, setup.card.organisation, own, config.base.rstrip("/"))
     return MergedReader(ours, others) if others else own, remotes
 
 
 def _custodians(setup: GatewaySetup, links: FailoverLinks, own: CustodianClient) -> Iterator[VaultCustodian]:
-    """Yield the custodians, our own first. Register replica holders as fallbacks, with time left to ask them."""
+    """Yield the custodians, our own first, and register their failover replicas with time left to try them."""
     request_s = setup.config.limits.request_s
     found = [VaultCustodian(own, setup.card.name, setup.config.vault.people)]
     for other in setup.custodians:
         custodian = CustodianClient(links, other.custodian_address, other.organisation)
         found.append(
-            VaultCustodian(custodian, other.name, other.people, patience_s=_OTHERS_SHARE * request_s, is_foreign=True)
+            VaultCustodian(custodian, other.name, other.people, timeout_s=_OTHERS_SHARE * request_s, is_foreign=True)
         )
     for one in found:
-        whose, address = one.custodian.organisation, one.custodian.address
-        if whose in setup.stand_ins:
-            links.failovers[address] = Failover(whose, setup.stand_ins[whose], patience_s=0.3 * request_s)
+        organisation, address = one.custodian.organisation, one.custodian.address
+        if organisation in setup.failover_replicas:
+            links.failovers[address] = Failover(
+                organisation, setup.failover_replicas[organisation], timeout_s=0.3 * request_s
+            )
         yield replace(one, failover=links.failovers.get(address))
 
 
-async def _fetched(http: httpx2.AsyncClient, url: str) -> bytes:
-    """What the identity provider has there. Raises NO_PROVIDER."""
+async def _fetch_from_provider(http: httpx2.AsyncClient, url: str) -> bytes:
+    """Fetch a document from the identity provider. Raise NO_PROVIDER."""
     status, body = await get(http, url, {"Accept": "application/json"}, NO_PROVIDER)
     if status != 200:
         raise RequestError(NO_PROVIDER, f"the provider answered {url} with status {status}")
     return body
 
 
-def _elsewhere(fhir: Fhir, other: RemoteGateway, records: RemoteGatewayReader) -> Elsewhere:
+def _remote_routes(fhir: FhirApi, other: RemoteGateway, records: RemoteGatewayReader) -> RemoteRoutes:
     """Return the routes through which the same callers read from another organisation."""
     urls = BaseUrls(f"{fhir.reads.urls.base}/at/{other.name}", other.base)
-    reads = replace(fhir.reads, interface=ELSEWHERE, records=records, urls=urls, writes=None)
-    there = replace(fhir, reads=reads, consents=None)
-    return Elsewhere(other.name, there)
+    reads = replace(fhir.reads, interface=REMOTE, records=records, urls=urls, writes=None)
+    remote_api = replace(fhir, reads=reads, consents=None)
+    return RemoteRoutes(other.name, remote_api)
 
 
 @asynccontextmanager
@@ -418,7 +425,7 @@ async def open_custodian_client(setup: GatewaySetup) -> AsyncIterator[CustodianC
 
 @asynccontextmanager
 async def upstream_patients(setup: GatewaySetup) -> AsyncIterator[UpstreamPatients | None]:
-    """Connect to the upstream server and the custodian service for a command. Yield None if nobody is enrolled."""
+    """Connect to the upstream server and the custodian service for a command. Yield None if enrolment is off."""
     async with (
         client(setup.config.limits.upstream_s) as http,
         setup.upstream(http) as upstream,
@@ -427,14 +434,16 @@ async def upstream_patients(setup: GatewaySetup) -> AsyncIterator[UpstreamPatien
         yield setup.patients(upstream, custodian)
 
 
-async def hand_over(setup: GatewaySetup, cards: Sequence[ConsentCard]) -> None:
+async def store_consent_cards(setup: GatewaySetup, cards: Sequence[ConsentCard]) -> None:
     """Send consent cards to the vault service. Raise Rejected for a card that matches no consent, or Unavailable."""
     async with open_custodian_client(setup) as custodian:
         for card in cards:
             await custodian.keep_card(card)
 
 
-async def _enter(directory: MemberDirectory, staff_keys: StaffKeys, keeper: LeaseKeeper, tried: trio.Event) -> None:
+async def _register_gateway_key(
+    directory: MemberDirectory, staff_keys: StaffKeys, keeper: LeaseKeeper, tried: trio.Event
+) -> None:
     """Register the gateway's own key on the chain, because it closes leases, and unknown keys have a low rate limit."""
     try:
         await directory.enrol(staff_keys.of("", GATEWAY), GATEWAY, staff_keys.attestation("", GATEWAY))

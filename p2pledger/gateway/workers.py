@@ -2,7 +2,7 @@
 
 The process that was started is the first worker, and forks the others. Each is a whole gateway with its own journal
 folder; `affinity` decides which one answers. If any worker dies, the gateway stops, so that its service manager
-restarts it and every journal is taken up again.
+restarts it and every journal is processed again.
 """
 
 import os
@@ -31,50 +31,50 @@ _log = structlog.get_logger()
 
 
 class Workers:
-    """One worker's view of all of them."""
+    """Coordinates this worker process with the others."""
 
     def __init__(self, number: int, shared: "_Shared", lifelines: Sequence[socket.socket]) -> None:
-        self.number, self.count = number, len(shared.entrances)
+        self.number, self.count = number, len(shared.mailboxes)
         self.listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(one)) for one in shared.ports]
-        self.forwarding = Forwarding(shared.entrances[number][0], [outer for _, outer in shared.entrances])
+        self.forwarding = Forwarding(shared.mailboxes[number][0], [outer for _, outer in shared.mailboxes])
         self.has_failed = self._is_finishing = False
         self._lifelines = [trio.socket.from_stdlib_socket(one) for one in lifelines]
-        """The first worker has a connection to each of the others. Its end tells that a process has died."""
+        """The first worker has a connection to each of the others. When one closes, the other process has died."""
         self._steps = [trio.open_memory_channel[None](4) for _ in lifelines]
 
     def watch(self, nursery: trio.Nursery, stopping: trio.Event) -> None:
         """Set `stopping` when the first worker says so, or when another one dies."""
-        for place in range(len(self._lifelines)):
-            nursery.start_soon(self._listen, place, stopping)
+        for peer in range(len(self._lifelines)):
+            nursery.start_soon(self._listen, peer, stopping)
 
-    async def meet(self) -> None:
-        """Wait until every living worker has come to this step."""
+    async def barrier(self) -> None:
+        """Wait until every living worker has reached this point."""
         if self.number:
-            await self._tell(_STEP)
-            await self._heard(0)
+            await self._broadcast(_STEP)
+            await self._wait_for_step(0)
             return
-        for place in range(len(self._lifelines)):
-            await self._heard(place)
-        await self._tell(_STEP)
+        for peer in range(len(self._lifelines)):
+            await self._wait_for_step(peer)
+        await self._broadcast(_STEP)
 
     async def stop_all(self) -> None:
         if not self.number:
-            await self._tell(_STOP)
+            await self._broadcast(_STOP)
 
-    async def in_turn(self, work: Callable[[], Awaitable[None]]) -> None:
-        """Have the workers do their last work one after another, because they sign with the same key."""
+    async def run_one_at_a_time(self, work: Callable[[], Awaitable[None]]) -> None:
+        """Run the workers' shutdown work one worker at a time, because they all sign with the same key."""
         self._is_finishing = True
         if self.number:
-            await self._heard(0)
+            await self._wait_for_step(0)
         await work()
-        for place, lifeline in enumerate(() if self.number else self._lifelines):
+        for peer, lifeline in enumerate(() if self.number else self._lifelines):
             with suppress(OSError):
                 await lifeline.send(_STEP)
-            await self._heard(place)  # It answers by exiting.
+            await self._wait_for_step(peer)  # It answers by exiting.
 
-    async def _listen(self, place: int, stopping: trio.Event) -> None:
-        with self._steps[place][0] as steps, suppress(OSError):
-            while message := await self._lifelines[place].recv(1):
+    async def _listen(self, peer: int, stopping: trio.Event) -> None:
+        with self._steps[peer][0] as steps, suppress(OSError):
+            while message := await self._lifelines[peer].recv(1):
                 if message == _STOP:
                     stopping.set()
                 else:
@@ -84,11 +84,11 @@ class Workers:
         self.has_failed |= not self._is_finishing
         stopping.set()
 
-    async def _heard(self, place: int) -> None:
+    async def _wait_for_step(self, peer: int) -> None:
         with trio.move_on_after(float("inf") if self.number else _STEP_S), suppress(trio.EndOfChannel):
-            await self._steps[place][1].receive()
+            await self._steps[peer][1].receive()
 
-    async def _tell(self, message: bytes) -> None:
+    async def _broadcast(self, message: bytes) -> None:
         for lifeline in self._lifelines:
             with suppress(OSError):
                 await lifeline.send(message)
@@ -102,7 +102,7 @@ class _Shared:
     """The sockets that all workers inherit."""
 
     ports: Sequence[socket.socket]
-    entrances: Sequence[tuple[socket.socket, socket.socket]]
+    mailboxes: Sequence[tuple[socket.socket, socket.socket]]
 
 
 def run_workers(setup: GatewaySetup, serve: Serve) -> None:
@@ -147,7 +147,7 @@ def _run_child(serve: Serve, setup: GatewaySetup, workers: Workers) -> NoReturn:
 
 
 def _has_backlog(setup: GatewaySetup) -> bool:
-    """Return whether a worker that is no longer configured must still run, to deliver or report what it has left."""
+    """Return whether a worker that is no longer configured must still run, because its journal is not empty."""
     if not setup.journal_folder.exists():
         return False
     journal = Journal(setup.journal_folder)

@@ -1,4 +1,4 @@
-"""What the gateway, the portal and the medicines server share: an HTTP server and client, tokens and sign-in.
+"""The HTTP server and client, and the token checks, that the gateway, the portal and the medicines server share.
 
 Nothing here knows about charts or consents.
 """

@@ -1,4 +1,4 @@
-"""The gateway's HTTP client. It limits the size and duration of answers, and ignores proxy environment variables."""
+"""Provide an HTTP client that limits the size and duration of responses, and ignores proxy environment variables."""
 
 import re
 import ssl
@@ -9,15 +9,19 @@ from typing import Protocol, runtime_checkable
 import httpx2
 
 from p2pledger.http.errors import Fault, RequestError
-from p2pledger.http.memory import hold
+from p2pledger.http.memory import reserve
 from p2pledger.http.transport import PooledTransport, Reply
 
-ANSWER_BYTES_MAX = 64 * 1024 * 1024
-_USUAL = {"Accept": "*/*", "Accept-Encoding": "gzip, deflate", "User-Agent": f"python-httpx2/{httpx2.__version__}"}
+RESPONSE_BYTES_MAX = 64 * 1024 * 1024
+_DEFAULT_HEADERS = {
+    "Accept": "*/*",
+    "Accept-Encoding": "gzip, deflate",
+    "User-Agent": f"python-httpx2/{httpx2.__version__}",
+}
 _PLAIN_URL = re.compile(r"(https?://[\w.:-]+)((?:/[\w$~-][\w$~.-]*)+(?:\?[\w%&+=.~-]+)?)", re.ASCII)
 """A server and a target that httpx would send unchanged."""
 _PLAIN_URL_MAX = 8_192
-_Answer = tuple[int, Mapping[str, str], bytes]
+_Response = tuple[int, Mapping[str, str], bytes]
 
 
 @runtime_checkable
@@ -37,17 +41,17 @@ class _Client(httpx2.AsyncClient):
         self._header_auth: HeaderAuth | None = auth if isinstance(auth, HeaderAuth) else None
         self._needs_httpx = auth is not None and self._header_auth is None
 
-    async def get_directly(self, url: str, headers: dict[str, str], failure: Fault) -> _Answer | None:
+    async def get_directly(self, url: str, headers: dict[str, str], failure: Fault) -> _Response | None:
         """Return the response. Send nothing and return None if httpx must encode the URL, or add cookies."""
         plain = _PLAIN_URL.fullmatch(url) if len(url) <= _PLAIN_URL_MAX else None
         if plain is None or self._needs_httpx or self.cookies:
             return None
         reply = await self._authenticated(plain[1], plain[2], headers)
-        told = {name.decode("latin-1").lower(): text.decode("latin-1") for name, text in reply.headers}
-        if "content-encoding" in told or "set-cookie" in told:
+        received = {name.decode("latin-1").lower(): text.decode("latin-1") for name, text in reply.headers}
+        if "content-encoding" in received or "set-cookie" in received:
             response = httpx2.Response(reply.status, headers=reply.headers, stream=reply)
             answer = await _read(response, failure)
-            if "set-cookie" in told:
+            if "set-cookie" in received:
                 response.request = httpx2.Request("GET", url)
                 self.cookies.extract_cookies(response)
             return answer
@@ -57,7 +61,7 @@ class _Client(httpx2.AsyncClient):
                 _append(body, chunk, failure)
         finally:
             await reply.aclose()
-        return reply.status, told, bytes(body)
+        return reply.status, received, bytes(body)
 
     async def _authenticated(self, server: str, target: str, headers: dict[str, str]) -> Reply:
         auth = self._header_auth
@@ -76,19 +80,22 @@ class _Client(httpx2.AsyncClient):
 
 
 @cache
-def _trusted() -> ssl.SSLContext:
+def _tls_context() -> ssl.SSLContext:
     """Return the certificate authorities that this machine trusts, which include the organisation's own."""
     return ssl.create_default_context()
 
 
 def client(timeout_s: float, auth: httpx2.Auth | None = None) -> httpx2.AsyncClient:
     """Create a client with its own pool of connections."""
-    return _Client(PooledTransport(_trusted(), timeout_s), auth)
+    return _Client(PooledTransport(_tls_context(), timeout_s), auth)
 
 
 async def get(http: httpx2.AsyncClient, url: str, headers: dict[str, str], failure: Fault) -> tuple[int, bytes]:
-    """Status and body; raises `failure` where nobody answers in time, or with too much, and what `hold` raises."""
-    status, _, body = await _asked(http, "GET", url, headers, failure)
+    """Send a GET request, and return the status and body.
+
+    Raise `failure` if the server does not answer in time or its response is too large, or what `reserve` raises.
+    """
+    status, _, body = await _request(http, "GET", url, headers, failure)
     return status, body
 
 
@@ -96,21 +103,21 @@ async def get_with_headers(
     http: httpx2.AsyncClient, url: str, headers: dict[str, str], failure: Fault
 ) -> tuple[int, Mapping[str, str], bytes]:
     """Send a request as `get` does, and return the response's status, headers (by lower-case name) and body."""
-    return await _asked(http, "GET", url, headers, failure)
+    return await _request(http, "GET", url, headers, failure)
 
 
 async def post(
     http: httpx2.AsyncClient, url: str, headers: dict[str, str], content: bytes, failure: Fault
 ) -> tuple[int, bytes]:
-    """As `get`, with something to say."""
-    status, _, body = await _asked(http, "POST", url, headers, failure, content)
+    """Send a POST request, and return the status and body. Raise as `get` does."""
+    status, _, body = await _request(http, "POST", url, headers, failure, content)
     return status, body
 
 
-async def _asked(
+async def _request(
     http: httpx2.AsyncClient, method: str, url: str, headers: dict[str, str], failure: Fault, content: bytes = b""
-) -> _Answer:
-    headers = _USUAL | headers
+) -> _Response:
+    headers = _DEFAULT_HEADERS | headers
     try:
         if method == "GET" and isinstance(http, _Client) and (answer := await http.get_directly(url, headers, failure)):
             return answer
@@ -121,7 +128,7 @@ async def _asked(
         raise RequestError(failure) from error
 
 
-async def _read(response: httpx2.Response, failure: Fault) -> _Answer:
+async def _read(response: httpx2.Response, failure: Fault) -> _Response:
     body = bytearray()
     try:
         async for chunk in response.aiter_bytes():
@@ -132,7 +139,7 @@ async def _read(response: httpx2.Response, failure: Fault) -> _Answer:
 
 
 def _append(body: bytearray, chunk: bytes, failure: Fault) -> None:
-    hold(len(chunk))
+    reserve(len(chunk))
     body += chunk
-    if len(body) > ANSWER_BYTES_MAX:
+    if len(body) > RESPONSE_BYTES_MAX:
         raise RequestError(failure)

@@ -23,7 +23,7 @@ from p2pledger.http.turns import Turn
 from p2pledger.network.streams import FastTlsStream, TcpStream
 
 STALL_S, PIECE_BYTES = 20.0, 64 * 1024
-"""A client must take this much of its response in this time, or it loses the connection."""
+"""A client must accept this many bytes of its response within this time, or it is disconnected."""
 _BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError)
 _log = structlog.get_logger()
 

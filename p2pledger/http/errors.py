@@ -1,7 +1,7 @@
-"""The gateway's errors, each an HTTP status and an OperationOutcome with a fixed text.
+"""Define errors as an HTTP status and an OperationOutcome with a fixed text.
 
-The texts are fixed because the library's messages name hashes, nodes and codes, which go to the log instead. Whatever a
-caller must not learn about looks as if it did not exist.
+The texts are fixed because the library's messages name hashes, nodes and codes, which go to the log instead. A resource
+that a caller must not learn about gets the same error as a missing one.
 """
 
 import json
@@ -19,22 +19,22 @@ IssueType: TypeAlias = Literal[
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """Why a request has no other answer."""
+    """An error response: its HTTP status, and the contents of its OperationOutcome."""
 
     status: int
     issue: IssueType
     text: str
     retry_s: int | None = None
     challenge: str | None = None
-    """Of the header WWW-Authenticate."""
+    """The value of the WWW-Authenticate header."""
     element: str | None = None
-    """Of the resource that was sent: what is wrong."""
+    """The path of the invalid element in the resource that the client sent."""
     purpose: str | None = None
-    """For which the answer could be another one."""
+    """A purpose of use under which the request might succeed, such as emergency treatment."""
 
     @property
     def body(self) -> bytes:
-        """The OperationOutcome."""
+        """The OperationOutcome, as JSON."""
         details: dict[str, object] = {"text": self.text}
         if self.purpose is not None:
             details["coding"] = [{"system": _ACT_REASON, "code": self.purpose}]
@@ -45,7 +45,7 @@ class Fault:
 
     @property
     def headers(self) -> Mapping[str, str]:
-        """Beside those that each answer has."""
+        """The headers that this error adds to those of every response."""
         found = {}
         if self.retry_s is not None:
             found["Retry-After"] = str(self.retry_s)
@@ -55,7 +55,7 @@ class Fault:
 
 
 class RequestError(Exception):
-    """Ends a request with this answer. `reason` is for the operator's log and is never sent to the caller."""
+    """Ends a request with a fault. `reason` is for the operator's log and is never sent to the caller."""
 
     def __init__(self, fault: Fault, reason: str = "") -> None:
         super().__init__(f"{fault.status} {fault.issue}")

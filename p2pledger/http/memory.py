@@ -1,4 +1,4 @@
-"""Limits the memory that all requests together may use, and drains unwanted request bodies.
+"""Limit the memory that all requests together may use, and drain unwanted request bodies.
 
 The rest of an oversized body is read and discarded before the error is sent, because clients do not read a response
 while they are still sending.
@@ -15,62 +15,65 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from p2pledger.http.errors import BUSY, TOO_MANY, RequestError
 
-UNWANTED_BYTES_MAX, UNWANTED_S = 128 * 1024 * 1024, 30.0
-_share: ContextVar["_Share | None"] = ContextVar("share", default=None)
+DRAIN_BYTES_MAX, DRAIN_S = 128 * 1024 * 1024, 30.0
+_account: ContextVar["_Account | None"] = ContextVar("account", default=None)
 
 
-class Room:
-    """Bytes of FHIR, as they are sent. Read by Python, they take several times as much."""
+class MemoryBudget:
+    """The memory that all requests share, counted in bytes as sent. Parsed FHIR takes several times as much."""
 
     def __init__(self, size: int) -> None:
         self.size, self.held = size, 0
 
     @contextmanager
-    def share(self) -> Iterator[None]:
-        """What `hold` counts inside the block is free after it."""
-        share = _Share(self)
-        token = _share.set(share)
+    def account(self) -> Iterator[None]:
+        """Open an account for one request. Whatever `reserve` charges to it is released when the block ends."""
+        account = _Account(self)
+        token = _account.set(account)
         try:
             yield
         finally:
-            _share.reset(token)
-            self.held -= share.held
+            _account.reset(token)
+            self.held -= account.held
 
 
 @contextmanager
-def apart() -> Iterator[None]:
-    """For what goes on after the request that has begun it."""
-    share = _share.get()
-    with nullcontext() if share is None else share.room.share():
+def separate_account() -> Iterator[None]:
+    """Give the block an account of its own, for work that outlasts its request or releases memory step by step."""
+    account = _account.get()
+    with nullcontext() if account is None else account.budget.account():
         yield
 
 
 @dataclass
-class _Share:
-    room: Room
+class _Account:
+    budget: MemoryBudget
     held: int = 0
 
 
-def hold(size: int) -> None:
-    """Whoever is being answered needs so much more. Raises TOO_MANY, and BUSY where others have the room."""
-    share = _share.get()
-    if share is None:
+def reserve(size: int) -> None:
+    """Charge this many bytes to the current request.
+
+    Raise TOO_MANY if the request would hold more than half of the budget, or BUSY if other requests have used it up.
+    """
+    account = _account.get()
+    if account is None:
         return
-    room = share.room
-    if share.held + size > room.size // 2:
+    budget = account.budget
+    if account.held + size > budget.size // 2:
         raise RequestError(TOO_MANY)
-    if room.held + size > room.size:
+    if budget.held + size > budget.size:
         raise RequestError(BUSY)
-    share.held += size
-    room.held += size
+    account.held += size
+    budget.held += size
 
 
 @dataclass(frozen=True, slots=True)
-class Bounded:
-    """An application within a room."""
+class MemoryLimit:
+    """ASGI middleware that gives each request an account in the budget, and drains its body before responding."""
 
     app: ASGIApp
-    room: Room
+    budget: MemoryBudget
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
@@ -80,15 +83,15 @@ class Bounded:
 
         async def answer(message: Message) -> None:
             if message["type"] == "http.response.start":
-                await body.throw_away()
+                await body.drain()
             await send(message)
 
-        with self.room.share():
+        with self.budget.account():
             await self.app(scope, body.receive, answer)
 
 
 class _Body:
-    """Of one request."""
+    """Tracks whether a request's body has been read to its end."""
 
     def __init__(self, receive: Receive, has_more: bool) -> None:
         self._receive, self._has_more = receive, has_more
@@ -98,11 +101,11 @@ class _Body:
         self._has_more = message["type"] == "http.request" and message.get("more_body", False)
         return message
 
-    async def throw_away(self) -> None:
-        """Within bounds: then the connection breaks off."""
+    async def drain(self) -> None:
+        """Read and discard the rest of the body. Past the size or time limit, give up and let the connection break."""
         if not self._has_more:
             return
-        left = UNWANTED_BYTES_MAX
-        with trio.move_on_after(UNWANTED_S):
+        left = DRAIN_BYTES_MAX
+        with trio.move_on_after(DRAIN_S):
             while self._has_more and left > 0:
                 left -= len((await self.receive()).get("body", b""))

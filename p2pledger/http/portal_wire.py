@@ -1,4 +1,4 @@
-"""The signed requests with which the portal reads an upstream server's records through the gateway."""
+"""Define the signed requests with which the portal reads an upstream server's records through the gateway."""
 
 from typing import Annotated
 
@@ -19,7 +19,7 @@ PEOPLE_TARGET = "$people"
 READER_TARGET = "$reader"
 """The target whose reply is an employee's key at the gateway, or 204 if the gateway limits what they see."""
 VERIFIED_CALLER = "p2pledger.caller"
-"""The key in the ASGI scope of a caller who has shown a signature instead of a token."""
+"""The key under which the ASGI scope holds a caller who authenticated with a signature instead of a token."""
 Target = Annotated[
     str,
     Meta(
@@ -46,7 +46,7 @@ class PortalRead(Record, frozen=True):
     target: Target
     expires_ms: U64
     staff: PortalStaff | None
-    """None if a patient asks for their own records."""
+    """The employee who is reading, or None if a patient asks for their own records."""
 
     def to_sign(self, chain: ChainId) -> bytes:
         """Return the bytes that the signature covers."""

@@ -1,4 +1,4 @@
-"""Serves HTTP with anycorn, over connections that an idle client cannot hold open for long.
+"""Serve HTTP with anycorn, over connections that an idle client cannot hold open for long.
 
 anycorn's own listener would exit when it runs out of file descriptors, and would keep an unread response in memory for
 ever.
@@ -18,7 +18,7 @@ from p2pledger.node.config import Address
 
 _log = structlog.get_logger()
 CONNECTIONS_MAX = 1_000
-"""Served at once; others wait until one of them ends. Idle ones end after seconds."""
+"""The most connections that are served at once. Others wait for a free slot; idle ones end within seconds."""
 
 
 async def serve_at(
@@ -46,28 +46,28 @@ async def serve_on(
 
     After `until` it takes no more connections, and ends when all requests are answered, or `graceful_timeout` is over.
     """
-    context, tls, room = WorkerContext(None), config.create_ssl_context(), trio.Semaphore(CONNECTIONS_MAX)
+    context, tls, slots = WorkerContext(None), config.create_ssl_context(), trio.Semaphore(CONNECTIONS_MAX)
     served = set[Connection]()
 
     async def one(tcp: trio.SocketStream) -> None:
         try:
-            async with room, trio.open_nursery() as requests:
+            async with slots, trio.open_nursery() as requests:
                 connection = Connection(
-                    await _opened(tcp, tls, config.ssl_handshake_timeout), config, context, requests
+                    await _open_stream(tcp, tls, config.ssl_handshake_timeout), config, context, requests
                 )
                 served.add(connection)
                 try:
                     await connection.serve(app, tcp.socket.getpeername()[:2], tcp.socket.getsockname()[:2])
                 finally:
                     served.remove(connection)
-        except Exception as error:  # no client ends the others' connections
+        except Exception as error:  # One client's failure must not end the other connections.
             _log.debug("connection_failed", reason=type(error).__name__)
 
     async with trio.open_nursery() as connections:
         async with trio.open_nursery() as listening:
             serve = partial(trio.serve_listeners, one, list(listeners), handler_nursery=connections)
             await listening.start(serve)
-            task_status.started([_url(listener.socket, is_safe=tls is not None) for listener in listeners])
+            task_status.started([_url(listener.socket, is_tls=tls is not None) for listener in listeners])
             await (trio.Event() if until is None else until).wait()
             listening.cancel_scope.cancel()
         await context.terminated.set()
@@ -76,7 +76,7 @@ async def serve_on(
         connections.cancel_scope.deadline = trio.current_time() + config.graceful_timeout
 
 
-async def _opened(tcp: trio.SocketStream, tls: Any, handshake_s: float) -> trio.abc.Stream:
+async def _open_stream(tcp: trio.SocketStream, tls: Any, handshake_s: float) -> trio.abc.Stream:
     """Return the connection's stream, after the TLS handshake if there is one."""
     if tls is None:
         return TcpStream(tcp)
@@ -86,6 +86,6 @@ async def _opened(tcp: trio.SocketStream, tls: Any, handshake_s: float) -> trio.
     return secured
 
 
-def _url(listener: Any, *, is_safe: bool) -> str:
+def _url(listener: Any, *, is_tls: bool) -> str:
     host, port = listener.getsockname()[:2]
-    return f"{'https' if is_safe else 'http'}://{Address(host, port)}"
+    return f"{'https' if is_tls else 'http'}://{Address(host, port)}"

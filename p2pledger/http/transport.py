@@ -1,7 +1,7 @@
-"""An httpx transport that reads responses with llhttp, the parser of Node.js, over a pool of HTTP/1.1 connections.
+"""Provide an httpx transport that reads responses with llhttp, Node.js's parser, over pooled HTTP/1.1 connections.
 
 One search through the gateway makes several upstream requests, and httpx's own transport was the largest part of their
-cost. `get` also spares an ordinary GET httpx's request and response objects. llhttp does all framing.
+cost. For an ordinary GET, `get` also skips httpx's request and response objects. llhttp does all framing.
 """
 
 import re
@@ -20,9 +20,9 @@ from p2pledger.network.tracing import HEADER, call_span, current_traceparent, re
 
 CONNECTIONS_MAX, _IDLE_MAX = 100, 32
 _IDLE_S = 4.0
-"""Many servers close an idle connection after five seconds."""
+"""How long an idle connection is reused. Many servers close one after five seconds."""
 _OVERHEAD_BYTES_MAX = 128 * 1024
-"""How much a server may send, such as headers, without any of it being body."""
+"""The most bytes that a server may send in a row that are not part of the body, such as headers."""
 _TOKEN, _VALUE = re.compile(rb"[-!#$%&'*+.^_`|~0-9A-Za-z]+"), re.compile(rb"[^\x00\r\n]*")
 _PORTS = {"http": 80, "https": 443}
 Origin = tuple[str, str, int]
@@ -35,7 +35,7 @@ class PooledTransport(httpx2.AsyncBaseTransport):
     def __init__(self, tls: ssl.SSLContext, timeout_s: float) -> None:
         self._tls, self._timeout_s = tls, timeout_s
         self._idle: list[_Link] = []
-        self._turns = trio.Semaphore(CONNECTIONS_MAX)
+        self._slots = trio.Semaphore(CONNECTIONS_MAX)
 
     async def handle_async_request(self, request: httpx2.Request) -> httpx2.Response:
         """Return the response once its head has arrived. Raise httpx2.TransportError."""
@@ -59,11 +59,11 @@ class PooledTransport(httpx2.AsyncBaseTransport):
 
     async def _send(self, origin: Origin, method: str, data: bytes) -> "Reply":
         await trio.lowlevel.checkpoint_if_cancelled()
-        if self._turns.value:
-            self._turns.acquire_nowait()
+        if self._slots.value:
+            self._slots.acquire_nowait()
         else:
             with _within(self._timeout_s):
-                await self._turns.acquire()
+                await self._slots.acquire()
         try:
             if (link := self._reusable(origin)) is not None:
                 try:
@@ -73,7 +73,7 @@ class PooledTransport(httpx2.AsyncBaseTransport):
                         raise
             return await self._exchange(await self._connect(origin), method, data)
         except BaseException:
-            self._turns.release()
+            self._slots.release()
             raise
 
     async def aclose(self) -> None:
@@ -113,7 +113,7 @@ class PooledTransport(httpx2.AsyncBaseTransport):
         return None
 
     def _release(self, link: "_Link", is_reusable: bool) -> None:
-        self._turns.release()
+        self._slots.release()
         if not is_reusable:
             link.socket.close()
             return

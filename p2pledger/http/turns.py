@@ -1,10 +1,10 @@
-"""Take a lock or a semaphore without a turn of the event loop when it is free, as it is for most requests."""
+"""Acquire a lock or a semaphore without yielding to the event loop if it is free, as it is for most requests."""
 
 import trio
 
 
 class Turn:
-    """Like `async with lock`, but not a checkpoint unless it has to wait."""
+    """Holds a lock like `async with lock`, but is a checkpoint only if it has to wait."""
 
     __slots__ = ("_lock",)
 

@@ -1,4 +1,4 @@
-"""A WebSocket proxy between browsers and nodes, which forwards each client frame unchanged as one message.
+"""Relay between browsers and nodes over WebSockets, forwarding each client frame unchanged as one message.
 
 The browser knows each node's key from the genesis, and signs the challenge for that key only. TLS ends here, so a
 compromised gateway could read the traffic and send requests in an open session. It cannot sign anything, and the
@@ -26,9 +26,9 @@ from p2pledger.primitives.errors import InvalidInput, PeerFault
 
 CONNECT_S_MAX = 10.0
 VISITORS_MAX = 10_000
-"""Remembered, so that nobody gets a new budget by coming back."""
-ENDED, NO_FRAME, UNKNOWN_NODE, TOO_LONG, NODE_AWAY, BUSY = 1000, 1003, 1008, 1009, 1011, 1013
-"""Why a connection is closed (RFC 6455)."""
+"""How many visitors are remembered, so that reconnecting does not reset a visitor's rate limit."""
+ENDED, NO_FRAME, UNKNOWN_NODE, TOO_LONG, NODE_UNREACHABLE, BUSY = 1000, 1003, 1008, 1009, 1011, 1013
+"""The WebSocket close codes that the relay uses (RFC 6455)."""
 
 
 VISITOR_RATES = Rates(bytes_per_s=256 * 1024, frames_per_s=50, burst_s=10)
@@ -36,14 +36,14 @@ VISITOR_RATES = Rates(bytes_per_s=256 * 1024, frames_per_s=50, burst_s=10)
 
 @dataclass(frozen=True, slots=True)
 class RelayLimits:
-    """What one gateway carries."""
+    """The limits on one relay's connections and traffic."""
 
     connections: int = 128
-    """A node has 256 seats by default, half of them for keys that it does not know."""
-    of_visitor: int = 8
-    """A page has a connection to each of a few nodes."""
+    """The most connections in total. A node accepts 256 sessions by default, half of them from unregistered keys."""
+    per_visitor: int = 8
+    """The most connections of one visitor. A page opens one to each of a few nodes."""
     rates: Rates = VISITOR_RATES
-    """Of one visitor, over all of its connections."""
+    """The rate limits of one visitor, across all of the visitor's connections."""
 
 
 @dataclass(slots=True)
@@ -53,7 +53,7 @@ class _Visitor:
 
 
 class BrowserRelay:
-    """Carries frames to the client ports of these nodes, and to nowhere else."""
+    """Relays frames between browsers and the client ports of the listed nodes, and to no other address."""
 
     def __init__(
         self,
@@ -62,7 +62,7 @@ class BrowserRelay:
         visitor: Callable[[WebSocket], str] | None = None,
         transport: Transport = TLS_OVER_TCP,
     ) -> None:
-        """`visitor` identifies a visitor. The default is the client's address, which behind a proxy is the proxy's."""
+        """Relay to `nodes`. `visitor` identifies a client; the default is its address, which may be a proxy's."""
         self.open = 0
         self._nodes = {node.key.hex(): node for node in nodes}
         self._settings = settings or RelayLimits()
@@ -71,28 +71,28 @@ class BrowserRelay:
         self._visitors: OrderedDict[str, _Visitor] = OrderedDict()
 
     def route(self, path: str = "/ledger") -> WebSocketRoute:
-        """Where browsers find a node, by its key in hexadecimal: `/ledger/NODE`."""
+        """Return the route at which browsers reach a node, `/ledger/NODE`, where NODE is its key in hexadecimal."""
         return WebSocketRoute(f"{path}/{{node}}", self.serve)
 
     async def serve(self, socket: WebSocket) -> None:
-        """Carry frames until one of the two sides ends."""
+        """Relay frames until either side closes the connection."""
         await socket.accept()
         code = ENDED
         node = self._nodes.get(socket.path_params["node"])
         visitor = self._visitor(self._visitor_of(socket))
         if node is None:
             code = UNKNOWN_NODE
-        elif self.open >= self._settings.connections or visitor.connections >= self._settings.of_visitor:
+        elif self.open >= self._settings.connections or visitor.connections >= self._settings.per_visitor:
             code = BUSY
         else:
             self.open += 1
             visitor.connections += 1
             try:
-                code = await self._carry(socket, node, visitor)
+                code = await self._relay(socket, node, visitor)
             finally:
                 self.open -= 1
                 visitor.connections -= 1
-        with suppress(RuntimeError, WebSocketDisconnect):  # the browser may have closed it
+        with suppress(RuntimeError, WebSocketDisconnect):  # The browser may already have closed it.
             await socket.close(code)
 
     def _visitor(self, name: str) -> _Visitor:
@@ -103,28 +103,28 @@ class BrowserRelay:
             del self._visitors[next(absent, name)]
         return visitor
 
-    async def _carry(self, socket: WebSocket, node: Node, visitor: _Visitor) -> int:
-        """Why it is over."""
+    async def _relay(self, socket: WebSocket, node: Node, visitor: _Visitor) -> int:
+        """Relay frames in both directions, and return the WebSocket close code."""
         codes: list[int] = []
 
-        async def until_done(carry: Callable[[], Awaitable[int]]) -> None:
+        async def until_done(relay: Callable[[], Awaitable[int]]) -> None:
             try:
-                codes.append(await carry())
+                codes.append(await relay())
             except (trio.BrokenResourceError, trio.ClosedResourceError, InvalidInput):
-                codes.append(NODE_AWAY)
+                codes.append(NODE_UNREACHABLE)
             nursery.cancel_scope.cancel()
 
         try:
-            async with self._connected(node) as stream, trio.open_nursery() as nursery:
+            async with self._connect(node) as stream, trio.open_nursery() as nursery:
                 nursery.start_soon(until_done, lambda: _to_node(socket, stream, visitor.budget))
                 nursery.start_soon(until_done, lambda: _to_browser(stream, socket))
         except (OSError, PeerFault, trio.BrokenResourceError, trio.TooSlowError):
-            return NODE_AWAY
+            return NODE_UNREACHABLE
         return codes[0]
 
     @asynccontextmanager
-    async def _connected(self, node: Node) -> AsyncIterator[trio.abc.Stream]:
-        """TLS to the node that has this key; raises OSError, PeerFault, TooSlowError."""
+    async def _connect(self, node: Node) -> AsyncIterator[trio.abc.Stream]:
+        """Open a TLS connection to a node, and verify its key. Raises OSError, PeerFault or TooSlowError."""
         with trio.fail_after(CONNECT_S_MAX):
             secured = self._transport.to_client_port(await self._transport.connect(node.host, node.port), node.key)
         try:
@@ -146,32 +146,32 @@ async def _to_node(socket: WebSocket, stream: trio.abc.SendStream, budget: Token
         if len(frame) > limits.CLIENT_FRAME_BYTES_MAX:
             return TOO_LONG
         await trio.sleep(budget.spend(len(frame), 1, trio.current_time()))
-        await _sent(stream, len(frame).to_bytes(HEAD_BYTES, "big") + frame)
+        await _send(stream, len(frame).to_bytes(HEAD_BYTES, "big") + frame)
 
 
 async def _to_browser(stream: trio.abc.ReceiveStream, socket: WebSocket) -> int:
     while True:
-        head = await _received(stream, HEAD_BYTES)
+        head = await _receive_exactly(stream, HEAD_BYTES)
         if head is None:
             return ENDED
         length = int.from_bytes(head, "big")
         check_length(length, limits.CLIENT_REPLY_BYTES_MAX)
-        frame = await _received(stream, length)
+        frame = await _receive_exactly(stream, length)
         if frame is None:
-            return NODE_AWAY
+            return NODE_UNREACHABLE
         try:
             await socket.send_bytes(frame)
         except (RuntimeError, WebSocketDisconnect):
             return ENDED
 
 
-async def _sent(stream: trio.abc.SendStream, data: bytes) -> None:
-    with suppress(trio.BrokenResourceError, trio.ClosedResourceError):  # what the node said last is still to be read
+async def _send(stream: trio.abc.SendStream, data: bytes) -> None:
+    with suppress(trio.BrokenResourceError, trio.ClosedResourceError):  # Its last reply must still be read.
         await stream.send_all(data)
 
 
-async def _received(stream: trio.abc.ReceiveStream, size: int) -> bytes | None:
-    """So many bytes; None where the node has closed the connection."""
+async def _receive_exactly(stream: trio.abc.ReceiveStream, size: int) -> bytes | None:
+    """Read exactly `size` bytes, or return None if the node has closed the connection."""
     data = bytearray()
     while len(data) < size:
         more = await stream.receive_some(min(size - len(data), 64 * 1024))
@@ -182,7 +182,7 @@ async def _received(stream: trio.abc.ReceiveStream, size: int) -> bytes | None:
 
 
 def visitor_of(socket: HTTPConnection) -> str:
-    """Its address; of IPv6 the network, for one visitor has as many addresses there as it likes."""
+    """Identify a client by its address, or for IPv6 by its /64 network, in which one client can use any address."""
     return _network_of("" if socket.client is None else socket.client.host)
 
 
@@ -199,6 +199,6 @@ def _network_of(host: str) -> str:
         return host
     if not isinstance(address, IPv6Address):
         return host
-    if address.ipv4_mapped is not None:  # as a socket for both kinds names who comes over IPv4
+    if address.ipv4_mapped is not None:  # A dual-stack socket reports IPv4 clients in this form.
         return str(address.ipv4_mapped)
     return str(IPv6Network((address, 64), strict=False))

@@ -91,7 +91,7 @@ def pages_app(
         "genesis": encode(founding.signed).hex(),
         "sender": sender or founding.genesis.name,
         "nodes": [node.key.hex() for node in nodes],
-        **reach.described(),
+        **reach.discovery_document(),
     }
     routes = [
         Route("/ledger.json", lambda _: JSONResponse(ledger, headers=FOR_ANY_PAGE)),

@@ -14,7 +14,9 @@ from p2pledger.network.transport import TLS_TO_VAULTS
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.primitives.errors import InvalidInput
 
-VAULT_LIMITS = RelayLimits(connections=16, of_visitor=2, rates=Rates(bytes_per_s=64 * 1024, frames_per_s=2, burst_s=10))
+VAULT_LIMITS = RelayLimits(
+    connections=16, per_visitor=2, rates=Rates(bytes_per_s=64 * 1024, frames_per_s=2, burst_s=10)
+)
 """A vault has 48 seats for readers, and answers each frame with megabytes."""
 _HOST = r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?"
 _ORIGIN = re.compile(rf"(https://{_HOST}|http://(localhost|127\.0\.0\.1))(:[0-9]{{1,5}})?")
@@ -30,7 +32,7 @@ class PagesReach:
     gateways: Mapping[bytes, PortalGateway] = field(default_factory=dict)
     """The FHIR gateways from which patients read their records, by the ids of their organisations."""
 
-    def described(self) -> dict[str, object]:
+    def discovery_document(self) -> dict[str, object]:
         """For `ledger.json`."""
         servers = {organisation.hex(): origin for organisation, origin in self.servers.items()}
         return {

@@ -16,12 +16,12 @@ from p2pledger.fhir.code_tables import read_table, read_value_set
 from p2pledger.fhir.meta import with_meta
 from p2pledger.fhir.pcf import read_consent, read_ended
 from p2pledger.fhir.spans import extract_bundle, extract_ndjson
-from p2pledger.gateway.config import GatewayConfig, checked
+from p2pledger.gateway.config import GatewayConfig, validate_config
 from p2pledger.gateway.operations.consents import WrittenConsent
 from p2pledger.gateway.operations.cursors import Cursors, PageCursor
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.requests import parse
-from p2pledger.gateway.writes.stored import parsed
+from p2pledger.gateway.writes.stored import parse_resource
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import ConfigError, InvalidInput
@@ -128,7 +128,9 @@ def _requests() -> Iterator[Decoder]:
     yield Decoder("scopes", _scopes, lambda: [b"openid patient/*.read user/Observation.rs?code=a|b"], "text", ())
     yield Decoder("page-links", _page, lambda: [_sealed_page()], "text", RequestError)
     yield Decoder("written-consents", _written_consent, _consents, "json", RequestError)
-    yield Decoder("written-resources", partial(parsed, resource_type="Observation"), _written, "json", RequestError)
+    yield Decoder(
+        "written-resources", partial(parse_resource, resource_type="Observation"), _written, "json", RequestError
+    )
     yield Decoder("gateway-settings", _settings, lambda: [_dumped(_SETTINGS)], "json", ConfigError)
 
 
@@ -173,4 +175,4 @@ def _settings(data: bytes) -> GatewayConfig:
         given = read_json(text_in(data), "settings")
     except InvalidInput as error:
         raise ConfigError(str(error)) from error
-    return checked(given, "config.toml")
+    return validate_config(given, "config.toml")

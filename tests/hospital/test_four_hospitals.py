@@ -129,7 +129,7 @@ async def test_a_chart_at_four_houses_outlives_one_of_them(tmp_path: Path) -> No
                 while "stand_in_briefed" not in (cluster.member(B).layout.root / "vault.log").read_text():
                     await trio.sleep(0.2)
             check = [sys.executable, "-m", "p2pledger", "gateway", "check", gateway.command[-1]]
-            assert b"stand-in" in (await trio.run_process(check, capture_stdout=True)).stdout
+            assert b"failover replica" in (await trio.run_process(check, capture_stdout=True)).stdout
             services[B].process.kill()
             cluster.kill(B)
             gateway.kill()  # so that it has no sealed records in memory

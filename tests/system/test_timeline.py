@@ -25,7 +25,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.search.paging import WHOLE
-from p2pledger.gateway.wiring import GatewaySetup, Neighbour, open_custodian_client, opened
+from p2pledger.gateway.wiring import GatewaySetup, RemoteCustodian, open_custodian_client, open_gateway
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
@@ -62,8 +62,8 @@ async def test_a_chart_at_two_hospitals_is_one_timeline(tmp_path: Path) -> None:
             table = PeopleTable(Tables(cluster.member(A).layout.office_tables, cluster.wallet(A).custodian))
             table.enter({(name, "ann"): Person(Bytes16(patient.organisation), Bytes16(patient.did))})
         other = setups[B]
-        neighbour = Neighbour(B, other.card.organisation, other.custodian_address, B)
-        async with opened(dataclasses.replace(setups[A], custodians=[neighbour])) as running:
+        neighbour = RemoteCustodian(B, other.card.organisation, other.custodian_address, B)
+        async with open_gateway(dataclasses.replace(setups[A], custodians=[neighbour])) as running:
             enquiry = RecordQuery(DOCTOR, None, time.time_ns() // 1_000_000)
             found = await running.fhir.records.search(enquiry, ["Observation"], "ann", [], WHOLE)
             for_ann, for_ben = (

@@ -150,9 +150,9 @@ def store_cards(session: CommandContext, folder: Path, cards: tuple[Path, ...]) 
     import trio
 
     from p2pledger.cli.consents.consent import read_card
-    from p2pledger.gateway.wiring import hand_over
+    from p2pledger.gateway.wiring import store_consent_cards
 
-    trio.run(hand_over, load_gateway_setup(session, folder), [read_card(path) for path in cards])
+    trio.run(store_consent_cards, load_gateway_setup(session, folder), [read_card(path) for path in cards])
     say(f"{counted(len(cards), 'consent card is', 'consent cards are')} stored")
 
 
@@ -211,8 +211,8 @@ def _start_own(connection: Connection, vaults: tuple[str, ...], port: int) -> No
     import trio
 
     from p2pledger.cli.records.vault import vault_address
-    from p2pledger.gateway.patient_gateway import OwnCustodian, OwnGateway
-    from p2pledger.gateway.serve import run_own
+    from p2pledger.gateway.patient_gateway import PatientCustodian, PatientGatewaySetup
+    from p2pledger.gateway.serve import run_patient_gateway
     from p2pledger.node.monitoring.logs import configure_logs
 
     if connection.wallet_file is None or not vaults:
@@ -220,24 +220,24 @@ def _start_own(connection: Connection, vaults: tuple[str, ...], port: int) -> No
             "specify the gateway's FOLDER. For a patient's personal gateway, use --wallet FILE and --vault "
             "HOST:PORT=NAME"
         )
-    wallet, custodians = connection.wallet(), list[OwnCustodian]()
+    wallet, custodians = connection.wallet(), list[PatientCustodian]()
     connection.locator().try_refresh()
     for text in vaults:
         where = vault_address(connection, text)
         member = _member_of(connection, where.node)
         if member is None:
             raise InvalidInput(f"--vault {text} does not name a member's node")
-        custodians.append(OwnCustodian(member.name, wallet.at(member.organisation), where))
+        custodians.append(PatientCustodian(member.name, wallet.at(member.organisation), where))
     token = connection.wallet_file.with_name(f"{connection.wallet_file.name}.token")
     configure_logs("warning", "console")
     with tempfile.TemporaryDirectory(prefix="p2pledger-own-") as folder:
-        own = OwnGateway(own_token(token), custodians, connection.nodes(), connection.epochs(), Path(folder))
+        own = PatientGatewaySetup(own_token(token), custodians, connection.nodes(), connection.epochs(), Path(folder))
 
         def started(urls: list[str]) -> None:
             for url in urls:
                 say(f"curl -H @{token} {url}/Patient")
 
-        trio.run(run_own, own, port, started)
+        trio.run(run_patient_gateway, own, port, started)
 
 
 @gateway.command("try")
@@ -283,13 +283,13 @@ def load_gateway_setup(session: CommandContext, folder: Path, overrides: tuple[s
     from p2pledger.gateway.config import load_config
     from p2pledger.gateway.folder import GENESIS
     from p2pledger.gateway.sources.remote import RemoteGateway
-    from p2pledger.gateway.wiring import GatewaySetup, Neighbour
+    from p2pledger.gateway.wiring import GatewaySetup, RemoteCustodian
 
     config = load_config(folder, parse_pairs(overrides))
     connection = Connection(session, folder / GENESIS, config.ledger.nodes, None, None, cache_folder=folder)
     connection.locator().try_refresh()
     founding, nodes = connection.founding(), connection.nodes()
-    office, others = vault_address(connection, config.ledger.office), list[Neighbour]()
+    office, others = vault_address(connection, config.ledger.office), list[RemoteCustodian]()
     card = _member_of(connection, office.node)
     if card is None:
         raise ConfigError(f"ledger.office = {config.ledger.office!r} does not name a member's node")
@@ -300,7 +300,7 @@ def load_gateway_setup(session: CommandContext, folder: Path, overrides: tuple[s
         if neighbour is None:
             raise ConfigError(f"vault.custodians.{name}.office = {one.office!r} does not name a member's node")
         further |= _further_services(connection, f"vault.custodians.{name}", where, one.offices)
-        others.append(Neighbour(name, neighbour.organisation, where, one.people))
+        others.append(RemoteCustodian(name, neighbour.organisation, where, one.people))
     houses = [
         RemoteGateway(
             name,
@@ -328,7 +328,7 @@ def load_gateway_setup(session: CommandContext, folder: Path, overrides: tuple[s
         others,
         houses,
         welcome,
-        stand_ins=stand_ins,
+        failover_replicas=stand_ins,
         further_services=further,
     )
 

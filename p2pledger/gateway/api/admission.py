@@ -14,13 +14,13 @@ import trio
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.http.errors import BUSY, RequestError
 
-WAITING_OF_ONE_MAX = 100
+WAITING_PER_CALLER_MAX = 100
 """A browser sends at most about this many requests at once over HTTP/2."""
 _has_turn: ContextVar[bool] = ContextVar("has_turn", default=False)
 
 
 class Admission:
-    """The requests in progress at one gateway, and those that wait."""
+    """Counts a gateway's running requests, and queues those that are over a caller's limit."""
 
     def __init__(self, limits: LimitsSection) -> None:
         self._limits = limits
@@ -50,7 +50,7 @@ class Admission:
         if turns.value:
             turns.acquire_nowait()
             return turns
-        if self._waiting >= self._limits.requests or turns.statistics().tasks_waiting >= WAITING_OF_ONE_MAX:
+        if self._waiting >= self._limits.requests or turns.statistics().tasks_waiting >= WAITING_PER_CALLER_MAX:
             raise RequestError(BUSY)
         self._waiting += 1
         try:

@@ -2,7 +2,8 @@
 
 Any worker accepts connections, but all requests of one caller are answered by the same one. Leases, nonces, the order
 of paged results, vault accesses and the limits for one caller therefore work as in a single process. The first worker
-has what belongs to the whole gateway: exports, subscriptions, and the requests of other members, which carry no token.
+handles what belongs to the whole gateway: exports, subscriptions, and the requests of other members, which carry no
+token.
 """
 
 from dataclasses import dataclass
@@ -17,7 +18,7 @@ from starlette.responses import Response
 from p2pledger.gateway.api.forwarding import NO_WORKER, Endpoint, Forwarding
 from p2pledger.http.auth.tokens import Bearer, TokenCheck
 from p2pledger.http.errors import RequestError
-from p2pledger.http.memory import hold
+from p2pledger.http.memory import reserve
 from p2pledger.http.portal_wire import VERIFIED_CALLER
 
 
@@ -35,9 +36,9 @@ class Affinity:
     forwarding: Forwarding
     provider: TokenCheck
 
-    def placed(self, endpoint: Endpoint, route: str, limit_s: float) -> Endpoint:
-        """Return an endpoint that has `endpoint` answer in the right worker. It may raise RequestError."""
-        known_as = self.forwarding.register(partial(_answer_forwarded, endpoint))
+    def wrap(self, endpoint: Endpoint, route: str, limit_s: float) -> Endpoint:
+        """Wrap an endpoint so that each request runs in the right worker. The result may raise RequestError."""
+        endpoint_id = self.forwarding.register(partial(_answer_forwarded, endpoint))
         is_shared = "$export" in route or route.startswith("/Subscription")
 
         async def answer(request: Request) -> Response:
@@ -45,9 +46,9 @@ class Affinity:
             if worker == self.number:
                 return await endpoint(request)
             with trio.move_on_after(2 * limit_s + 1):  # The request may first wait for its turn there.
-                response = await self.forwarding.forward(worker, known_as, request)
+                response = await self.forwarding.forward(worker, endpoint_id, request)
                 if request.method == "GET":  # A write has happened by now, so its response must not be refused.
-                    hold(len(response.body))
+                    reserve(len(response.body))
                 return response
             raise RequestError(NO_WORKER)
 

@@ -16,12 +16,12 @@ from p2pledger.gateway.errors import NO_METHOD, NOT_FOUND
 from p2pledger.gateway.writes.sent_bundles import SentEntry
 from p2pledger.http.errors import FHIR_JSON
 
-_AT_ONCE = 4
-_OF_THE_BUNDLE = (b"content-length", b"content-type", b"transfer-encoding", b"accept")
+_ENTRIES_AT_ONCE = 4
+_BUNDLE_HEADERS = (b"content-length", b"content-type", b"transfer-encoding", b"accept")
 
 
 @dataclass(slots=True)
-class Batches:
+class BatchDispatcher:
     """Dispatches batch entries to the routes of one FHIR interface."""
 
     path: str
@@ -32,18 +32,18 @@ class Batches:
 
     async def answer(self, request: Request, entries: Sequence[SentEntry]) -> HttpReply:
         """Return the batch-response. A failed entry does not affect the others."""
-        found, limit = dict[int, Response](), trio.Semaphore(_AT_ONCE)
+        found, limit = dict[int, Response](), trio.Semaphore(_ENTRIES_AT_ONCE)
 
         async def one(place: int, entry: SentEntry) -> None:
             async with limit:
-                found[place] = await self._asked(request, entry)
+                found[place] = await self._dispatch(request, entry)
 
         async with trio.open_nursery() as nursery:
             for place, entry in enumerate(entries):
                 nursery.start_soon(one, place, entry)
         return batch_reply([found[place] for place in range(len(entries))])
 
-    async def _asked(self, request: Request, entry: SentEntry) -> Response:
+    async def _dispatch(self, request: Request, entry: SentEntry) -> Response:
         scope, data = self._scope(request, entry), bytes(entry.resource)
 
         async def receive() -> Message:
@@ -52,7 +52,7 @@ class Batches:
         fault = NOT_FOUND
         for route in self.routes:
             match, more = route.matches(scope)
-            if match is Match.FULL and route.path.strip("/") != self.path.strip("/"):  # no batch in a batch
+            if match is Match.FULL and route.path.strip("/") != self.path.strip("/"):  # Batches cannot be nested.
                 response: Response = await route.endpoint(Request({**scope, **more}, receive))
                 return response
             fault = NO_METHOD if match is Match.PARTIAL else fault
@@ -63,7 +63,7 @@ class Batches:
         url = urlsplit(entry.request.url.removeprefix(f"{self.base}/"))
         path, headers = f"{self.path}/{unquote(url.path).lstrip('/')}", list(request.scope["headers"])
         headers = [
-            (name, value) for name, value in headers if name not in _OF_THE_BUNDLE and not name.startswith(b"if-")
+            (name, value) for name, value in headers if name not in _BUNDLE_HEADERS and not name.startswith(b"if-")
         ]
         conditions = {
             b"if-match": entry.request.if_match,

@@ -1,4 +1,4 @@
-"""The routes of FHIR Bulk Data: start an export, poll its status, download its files, and delete it."""
+"""Serve the routes of FHIR Bulk Data: start an export, poll its status, download its files, and delete it."""
 
 from dataclasses import dataclass
 from functools import partial
@@ -15,14 +15,14 @@ from p2pledger.gateway.api.export_request import (
     require_known,
     types_in,
 )
-from p2pledger.gateway.api.handlers import Authenticate, body_of, preference
+from p2pledger.gateway.api.handlers import Authenticate, preference, read_body
 from p2pledger.gateway.api.middleware import Handler, Middleware
 from p2pledger.gateway.api.responses.exports import file_reply, manifest_reply
 from p2pledger.gateway.api.responses.reply import HttpReply, empty
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.operations.export_jobs import Exports, Order, owner_of
+from p2pledger.gateway.operations.export_jobs import ExportOrder, Exports, owner_of
 from p2pledger.gateway.r4 import Interface
-from p2pledger.gateway.requests import name_in
+from p2pledger.gateway.requests import valid_id
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.http.errors import Fault, RequestError
 
@@ -32,7 +32,9 @@ _BODY_BYTES_MAX = 64 * 1024
 _RETRY_S = 2
 _DOWNLOAD_S = 120.0
 """A download checks the consents of many patients, so it may take longer than other requests."""
-_NO_GLASS = Fault(400, "not-supported", "Records cannot be exported by breaking the glass. Search for them instead.")
+_NO_BREAK_GLASS = Fault(
+    400, "not-supported", "Records cannot be exported by breaking the glass. Search for them instead."
+)
 _NO_COHORTS = Fault(
     400, "not-supported", "Vaults can be exported only for named patients. POST their ids to Patient/$export."
 )
@@ -55,7 +57,9 @@ class ExportHandler:
         """Return the routes below a path."""
 
         async def kick_off(level: _Level, request: Request) -> HttpReply:
-            job = await self.exports.start(await self._order(await authenticate(request, None, "s"), request, level))
+            job = await self.exports.start(
+                await self._parse_kick_off(await authenticate(request, None, "s"), request, level)
+            )
             return empty(202, {"Content-Location": self.urls.url(("$export", job))})
 
         async def status(request: Request) -> HttpReply:
@@ -86,15 +90,18 @@ class ExportHandler:
             Route(path + files, middleware.wrap(download, files, NDJSON, at_least_s=_DOWNLOAD_S), methods=["GET"]),
         ]
 
-    async def _order(self, query: RecordQuery, request: Request, level: _Level) -> Order:
-        """Return what a kick-off request asks for. Raises RequestError."""
+    async def _parse_kick_off(self, query: RecordQuery, request: Request, level: _Level) -> ExportOrder:
+        """Parse and check a kick-off request. Raises RequestError."""
         in_url, is_lenient = request.query_params.multi_items(), preference(request, "handling") == "lenient"
-        given = [*in_url, *parameters_in(await body_of(request, _BODY_BYTES_MAX) if request.method == "POST" else b"")]
+        given = [
+            *in_url,
+            *parameters_in(await read_body(request, _BODY_BYTES_MAX) if request.method == "POST" else b""),
+        ]
         if query.named_purpose == "BTG":
-            raise RequestError(_NO_GLASS)
+            raise RequestError(_NO_BREAK_GLASS)
         if not is_lenient:
             require_known(given)
-        named, patients = [*map(name_in, request.path_params.values())], patients_in(given)
+        named, patients = [*map(valid_id, request.path_params.values())], patients_in(given)
         if level == "Patient" and named:
             if patients:
                 raise RequestError(_NAMED_TWICE)
@@ -104,7 +111,7 @@ class ExportHandler:
         types = types_in(given, every, chart if level else every, query.caller.scopes, is_lenient=is_lenient)
         criteria = criteria_in(given, self.interface, named[0] if level == "Group" else None, types)
         url = self.urls.url((*filter(None, [level]), *named, "$export"), in_url)
-        order = Order(query, types, patients, url, criteria)
+        order = ExportOrder(query, types, patients, url, criteria)
         if order.is_for_cohort:
             self._require_cohorts(query, is_group=level == "Group")
         return order

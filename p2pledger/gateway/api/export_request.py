@@ -1,4 +1,4 @@
-"""Parse the parameters of a Bulk Data kick-off request. Whatever the gateway cannot honour is refused."""
+"""Parse the parameters of a Bulk Data kick-off request. Anything unsupported is refused."""
 
 import re
 from collections.abc import Sequence
@@ -8,7 +8,7 @@ from urllib.parse import parse_qsl
 from p2pledger.gateway.errors import NO_SCOPE
 from p2pledger.gateway.export_terms import ExportCriteria
 from p2pledger.gateway.r4 import Interface
-from p2pledger.gateway.requests import NOBODY, name_in, parse
+from p2pledger.gateway.requests import NOBODY, parse, valid_id
 from p2pledger.gateway.search.matching import search_range
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.errors import Fault, RequestError
@@ -16,7 +16,10 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
 
 PATIENTS_MAX = 50
-"""Of an export that names its patients. Each closed chart is a denial, and the chain shuts out who has too many."""
+"""The most patients that an export may name.
+
+Each closed chart counts as a denial, and the chain locks out a reader who has too many.
+"""
 NDJSON = ("application/fhir+ndjson", "application/ndjson", "application/x-ndjson", "ndjson")
 _KNOWN = ("_type", "_since", "_typeFilter", "_outputFormat", "patient", "_format")
 _NO_PARAMETERS = Fault(400, "invalid", "The body is not a Parameters resource.")
@@ -26,7 +29,9 @@ _UNKNOWN = Fault(
 )
 _UNKNOWN_TYPE = Fault(400, "not-supported", "_type names a type that cannot be exported. See GET metadata.")
 _BAD_SINCE = Fault(400, "invalid", "Give _since once, as an instant such as 2026-03-04T10:00:00Z.")
-_NO_TIMES = Fault(400, "not-supported", "_since is not supported, because these records do not say when they changed.")
+_NO_LAST_UPDATED = Fault(
+    400, "not-supported", "_since is not supported, because these records do not say when they changed."
+)
 _BAD_FILTER = Fault(
     400, "not-supported", "Write _typeFilter as Type?parameters, without a patient, _sort, _include or _elements."
 )
@@ -67,7 +72,7 @@ def _named_types(given: _Given) -> set[str]:
 
 def patients_in(given: _Given) -> tuple[str, ...]:
     """Return the ids of the patients that the request names."""
-    named = dict.fromkeys(name_in(value.removeprefix("Patient/")) for name, value in given if name == "patient")
+    named = dict.fromkeys(valid_id(value.removeprefix("Patient/")) for name, value in given if name == "patient")
     if len(named) > PATIENTS_MAX:
         raise RequestError(_TOO_MANY)
     return tuple(named)
@@ -94,7 +99,7 @@ def criteria_in(given: _Given, interface: Interface, group: str | None, types: S
     if len(since) > 1:
         raise RequestError(_BAD_SINCE)
     if since and "_lastUpdated" not in interface.types["Patient"].parameters:
-        raise RequestError(_NO_TIMES)
+        raise RequestError(_NO_LAST_UPDATED)
     for value in since:
         search_range(value)  # Refuses a malformed date.
     lists = (value for name, value in given if name == "_typeFilter" and value)

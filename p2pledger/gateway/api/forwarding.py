@@ -18,7 +18,7 @@ from starlette.responses import Response
 from starlette.types import Message
 
 from p2pledger.http.errors import Fault, RequestError
-from p2pledger.http.memory import Room
+from p2pledger.http.memory import MemoryBudget
 from p2pledger.http.portal_wire import VERIFIED_CALLER
 from p2pledger.network.streams import TcpStream
 
@@ -43,13 +43,13 @@ _log = structlog.get_logger()
 
 
 class Forwarding:
-    """One worker's links to the others. A new link is opened by sending one end of it to a worker's `entrance`."""
+    """One worker's connections to the others. It opens a new one by sending a socket to that worker's `mailbox`."""
 
-    def __init__(self, entrance: socket.socket, entrances: Sequence[socket.socket]) -> None:
-        self._entrance, self._entrances = _trio(entrance), [*map(_trio, entrances)]
+    def __init__(self, mailbox: socket.socket, mailboxes: Sequence[socket.socket]) -> None:
+        self._mailbox, self._mailboxes = _trio(mailbox), [*map(_trio, mailboxes)]
         self._endpoints: list[Endpoint] = []
-        self._idle: list[list[_Link]] = [[] for _ in entrances]
-        self._connecting = [trio.Lock() for _ in entrances]
+        self._idle: list[list[_Link]] = [[] for _ in mailboxes]
+        self._connecting = [trio.Lock() for _ in mailboxes]
 
     def register(self, endpoint: Endpoint) -> int:
         """Let other workers call an endpoint, and return its number."""
@@ -57,7 +57,7 @@ class Forwarding:
         return len(self._endpoints) - 1
 
     async def forward(self, worker: int, endpoint: int, request: Request) -> Response:
-        """Return that worker's response. It gets the body piece by piece, as far as it asks. Raise NO_WORKER."""
+        """Forward a request to a worker and return its response. The body is sent on demand. Raise NO_WORKER."""
         idle, link = self._idle[worker], None
         try:
             link = idle.pop() if idle else await self._connect(worker)
@@ -79,23 +79,23 @@ class Forwarding:
         with ours, theirs:
             async with self._connecting[worker]:
                 rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, array("i", [theirs.fileno()])
-                await self._entrances[worker].sendmsg([b"."], [rights])
+                await self._mailboxes[worker].sendmsg([b"."], [rights])
             return _Link(ours.detach())
 
-    async def serve(self, room: Room) -> None:
+    async def serve(self, budget: MemoryBudget) -> None:
         """Answer other workers' requests until cancelled."""
         async with trio.open_nursery() as nursery:
             while True:
-                _, passed, _, _ = await self._entrance.recvmsg(1, socket.CMSG_SPACE(4))
+                _, passed, _, _ = await self._mailbox.recvmsg(1, socket.CMSG_SPACE(4))
                 for descriptor in array("i", b"".join(data for _, _, data in passed)):
-                    nursery.start_soon(self._answer, _Link(descriptor), room)
+                    nursery.start_soon(self._answer, _Link(descriptor), budget)
 
-    async def _answer(self, link: "_Link", room: Room) -> None:
+    async def _answer(self, link: "_Link", budget: MemoryBudget) -> None:
         try:
             with suppress(*_BROKEN):
                 while True:
                     endpoint, scope = await link.receive()
-                    with room.share():
+                    with budget.account():
                         await link.respond(await self._endpoints[endpoint](Request(scope, link.pull)))
         except Exception as error:
             _log.error("request_failed", exc_info=error)
@@ -123,7 +123,7 @@ class _Link:
         return msgspec.msgpack.decode(message)
 
     async def pull(self) -> Message:
-        """Return the next piece of the request's body."""
+        """Return the next chunk of the request's body."""
         try:
             self._is_pulling = True
             await self.send(None)
@@ -134,7 +134,7 @@ class _Link:
         return message
 
     async def respond(self, response: Response) -> None:
-        if self._is_pulling:  # The request ran out of time. Its piece must not be taken for the next request.
+        if self._is_pulling:  # The request timed out. Its pending chunk must not be read as the next request.
             await self.receive()
             self._is_pulling = False
         await self.send((response.body, response.status_code, dict(response.headers)))

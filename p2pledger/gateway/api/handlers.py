@@ -1,4 +1,4 @@
-"""What all groups of routes share: how they are registered, and how they read a request."""
+"""Define what all groups of routes share: how they are registered, and how they read a request."""
 
 import re
 from collections.abc import Awaitable, Callable
@@ -11,15 +11,15 @@ from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.errors import Fault, RequestError
-from p2pledger.http.memory import hold
+from p2pledger.http.memory import reserve
 
 _TOO_LONG = Fault(413, "too-costly", "The request is too long.")
 Authenticate = Callable[[Request, str | None, Permission], Awaitable[RecordQuery]]
 """Authenticates a request and checks its scope. Without a type, the scope is checked later, for each record."""
 
 
-class Routed(Protocol):
-    """A part of the interface that has routes of its own."""
+class RouteGroup(Protocol):
+    """A group of routes that can be added to a FHIR interface."""
 
     def routes(self, path: str, middleware: Middleware, authenticate: Authenticate) -> list[Route]:
         """Return the routes below a path."""
@@ -31,12 +31,12 @@ def preference(request: Request, name: str) -> str | None:
     return None if found is None else found[1]
 
 
-async def body_of(request: Request, most: int) -> bytes:
-    """Read the request body. Raises RequestError if it is longer than `most` bytes, or if `hold` does."""
+async def read_body(request: Request, bytes_max: int) -> bytes:
+    """Read the request body. Raises RequestError if it exceeds `bytes_max` or the memory budget."""
     body = bytearray()
     async for chunk in request.stream():
-        hold(len(chunk))
+        reserve(len(chunk))
         body += chunk
-        if len(body) > most:
+        if len(body) > bytes_max:
             raise RequestError(_TOO_LONG)
     return bytes(body)

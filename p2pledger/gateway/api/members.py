@@ -1,11 +1,11 @@
-"""The routes for other members' gateways. They need no token, because the reader signs each request."""
+"""Serve the routes for other members' gateways. They need no token, because the reader signs each request."""
 
 from dataclasses import dataclass
 
 from starlette.requests import Request as HttpRequest
 from starlette.routing import Route
 
-from p2pledger.gateway.api.handlers import Authenticate, body_of
+from p2pledger.gateway.api.handlers import Authenticate, read_body
 from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.api.responses.members import chart_page_reply, message_reply, records_page_reply
 from p2pledger.gateway.api.responses.reply import HttpReply
@@ -15,7 +15,7 @@ from p2pledger.gateway.federation.wire import (
     CHART_PATH,
     FIND_PATH,
     PATH,
-    QUESTION_BYTES_MAX,
+    REQUEST_BYTES_MAX,
     AskChart,
     AskRecords,
     ChartOffer,
@@ -42,20 +42,20 @@ class MemberRoutes:
         return [Route(path + at, middleware.wrap(handler, at), methods=["POST"]) for at, handler in handlers.items()]
 
     async def _chart(self, request: HttpRequest) -> HttpReply:
-        ask = await self._signed(AskChart, request)
+        ask = await self._read_signed(AskChart, request)
         found = await self.records.answer(ask, await self.guests.requester(ask.search))
         return message_reply(found) if isinstance(found, ChartOffer) else chart_page_reply(self.urls, found)
 
     async def _chart_for_old_release(self, request: HttpRequest) -> HttpReply:
-        search = await self._signed(AskRecords, request)
+        search = await self._read_signed(AskRecords, request)
         found = await self.records.answer(AskChart(search), await self.guests.requester(search))
         return message_reply(found.offer) if isinstance(found, ChartOffer) else records_page_reply(self.urls, found)
 
     async def _find(self, request: HttpRequest) -> HttpReply:
-        question = await self._signed(FindPatient, request)
-        return message_reply(await self.patients.find(question, await self.guests.requester(question)))
+        message = await self._read_signed(FindPatient, request)
+        return message_reply(await self.patients.find(message, await self.guests.requester(message)))
 
-    async def _signed(self, kind: type[Q], request: HttpRequest) -> Q:
+    async def _read_signed(self, kind: type[Q], request: HttpRequest) -> Q:
         return read_signed(
-            kind, await body_of(request, QUESTION_BYTES_MAX), self.guests.directory.ledger.founding.chain
+            kind, await read_body(request, REQUEST_BYTES_MAX), self.guests.directory.ledger.founding.chain
         )

@@ -1,4 +1,4 @@
-"""The routes of two operations on patients: `$summary`, and IHE's PIXm query (ITI-83) for their other identifiers."""
+"""Serve two operations on patients: `$summary`, and IHE's PIXm query (ITI-83) for their other identifiers."""
 
 from dataclasses import dataclass
 from functools import partial
@@ -13,7 +13,7 @@ from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.api.responses.resources import document_reply, emergency_summary_reply
 from p2pledger.gateway.operations.emergency_summary import EmergencySummaries
 from p2pledger.gateway.operations.reads import Reads
-from p2pledger.gateway.requests import name_in, unsupported
+from p2pledger.gateway.requests import unsupported, valid_id
 from p2pledger.http.errors import Fault, RequestError
 
 _NO_SOURCE = Fault(400, "invalid", "Name one sourceIdentifier=SYSTEM|VALUE.")
@@ -21,7 +21,7 @@ _NO_SOURCE = Fault(400, "invalid", "Name one sourceIdentifier=SYSTEM|VALUE.")
 
 @dataclass(frozen=True, slots=True)
 class PatientOperations:
-    """The operations that only a member's own gateway has."""
+    """The routes of `$summary` and `$ihe-pix`, which exist only for a member's own records."""
 
     reads: Reads
     emergency: EmergencySummaries
@@ -38,7 +38,7 @@ class PatientOperations:
 
     async def _summary(self, authenticate: Authenticate, request: Request) -> HttpReply:
         """Return an International Patient Summary. Breaking the glass opens the patient's own summary, if any."""
-        query, patient = await authenticate(request, "Patient", "r"), name_in(request.path_params["id"])
+        query, patient = await authenticate(request, "Patient", "r"), valid_id(request.path_params["id"])
         if not _asks_for_ips(request) and query.named_purpose == "BTG" and not query.caller.is_patient:
             deposited = await self.emergency.open(query, patient)
             if deposited is not None:

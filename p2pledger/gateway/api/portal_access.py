@@ -85,7 +85,7 @@ class PortalAccess:
         return encode(await self._get(request.scope, signed.read, self._caller(signed.read, None)))
 
     async def _unlimited_reader(self, caller: Bearer) -> PortalAnswer:
-        """Name the caller's key if only the chain's decisions can hide records from them."""
+        """Return the caller's account key, or status 204 unless only the chain can hide records from the caller."""
         try:
             member = await self.directory.member(caller)
         except RequestError:  # The searches that follow report the reason.

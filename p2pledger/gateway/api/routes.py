@@ -1,4 +1,4 @@
-"""The routes of the FHIR interface: authenticate each request, and hand it to its operation."""
+"""Serve the routes of the FHIR interface: authenticate each request, and pass it to its operation."""
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -11,8 +11,8 @@ from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.routing import Route
 
-from p2pledger.gateway.api.batch import Batches
-from p2pledger.gateway.api.handlers import Authenticate, Routed, body_of, preference
+from p2pledger.gateway.api.batch import BatchDispatcher
+from p2pledger.gateway.api.handlers import Authenticate, RouteGroup, preference, read_body
 from p2pledger.gateway.api.middleware import Handler, Middleware
 from p2pledger.gateway.api.responses.bundles import page_reply
 from p2pledger.gateway.api.responses.metadata import (
@@ -21,7 +21,7 @@ from p2pledger.gateway.api.responses.metadata import (
 )
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.api.responses.resources import binary_reply, document_reply, resource_reply
-from p2pledger.gateway.api.write import Writing
+from p2pledger.gateway.api.write import WriteRoutes
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.grants import truncate
 from p2pledger.gateway.disclosure.query import RecordQuery
@@ -31,10 +31,10 @@ from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.cursors import CURSOR
 from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.people.role_limits import RoleLimitTable
-from p2pledger.gateway.requests import name_in, require
+from p2pledger.gateway.requests import require, valid_id
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.subsets import subset_in
-from p2pledger.gateway.writes.stored import MALFORMED, parsed
+from p2pledger.gateway.writes.stored import MALFORMED, parse_resource
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.auth.tokens import Bearer, TokenCheck
@@ -50,27 +50,28 @@ _APPLICATION_MAX = 256
 
 
 @dataclass(frozen=True, slots=True)
-class Fhir:
-    """One FHIR interface of the gateway."""
+class FhirApi:
+    """The routes of one FHIR interface: the gateway's own, or the one for another member's records."""
 
     reads: Reads
     provider: TokenCheck
     consents: ConsentHandler | None
-    """None for another organisation's records, which are read-only."""
+    """The handler of Consent writes. None for another member's records, which are read-only."""
     started: str
     now_s: Callable[[], float]
-    beside: Sequence[Routed] = ()
-    """Further groups of routes."""
+    extra_routes: Sequence[RouteGroup] = ()
+    """Further groups of routes, such as exports and subscriptions."""
     role_limits: RoleLimitTable = field(default_factory=RoleLimitTable)
     smart_capabilities: Sequence[str] = ()
     has_cors: bool = False
     details: DetailQueue | None = None
-    """Where requests are recorded. A patient's own gateway has none."""
+    """The queue for access details. None in a patient's own gateway, which records none."""
 
     def app(self, path: str, middleware: Middleware) -> Starlette:
         """Return an application that serves all routes below a path."""
         return Starlette(
-            routes=self.routes(path, middleware), exception_handlers={404: middleware.unknown, 405: middleware.unknown}
+            routes=self.routes(path, middleware),
+            exception_handlers={404: middleware.no_route, 405: middleware.no_route},
         )
 
     def routes(self, path: str, middleware: Middleware) -> list[Route]:
@@ -95,54 +96,54 @@ class Fhir:
         found.insert(
             0, Route(path + "/Binary/{id}", middleware.wrap(self.binary, "/Binary/{id}", ["*/*"]), methods=["GET"])
         )
-        batches = Batches(path, self.reads.urls.base)
+        batches = BatchDispatcher(path, self.reads.urls.base)
         if self.reads.writes is not None and self.consents is not None:
-            writing = Writing(self._authenticate, self.reads, self.reads.writes, self.consents, batches)
+            writing = WriteRoutes(self._authenticate, self.reads, self.reads.writes, self.consents, batches)
             found = [*writing.routes(path, middleware), *found]
         batches.routes += [
-            route for one in self.beside for route in one.routes(path, middleware, self._authenticate)
+            route for one in self.extra_routes for route in one.routes(path, middleware, self._authenticate)
         ] + found
         return batches.routes
 
     # Without a token
 
     async def metadata(self, request: Request) -> HttpReply:
-        described: Mapping[str, Any] = {}
+        discovery: Mapping[str, Any] = {}
         with suppress(RequestError), trio.move_on_after(_PROVIDER_S):
-            described = await self.provider.described()
+            discovery = await self.provider.discovery_document()
         interface, base = await self.reads.offered(), self.reads.urls.base
-        return capability_reply(interface, base, self.started, described, has_cors=self.has_cors)
+        return capability_reply(interface, base, self.started, discovery, has_cors=self.has_cors)
 
     async def smart_configuration(self, request: Request) -> HttpReply:
         """Tell clients where to get a token, based on the identity provider's discovery document."""
-        return smart_configuration_reply(await self.provider.described(), self.smart_capabilities)
+        return smart_configuration_reply(await self.provider.discovery_document(), self.smart_capabilities)
 
     # With a token
 
     async def read(self, request: Request) -> HttpReply:
-        kind, identifier = request.path_params["type"], name_in(request.path_params["id"])
+        kind, identifier = request.path_params["type"], valid_id(request.path_params["id"])
         require(self.reads.interface, kind, "read")
-        return await self._one(request, kind, identifier)
+        return await self._read_resource(request, kind, identifier)
 
     async def vread(self, request: Request) -> HttpReply:
-        kind, identifier = request.path_params["type"], name_in(request.path_params["id"])
-        version = name_in(request.path_params["version"])
+        kind, identifier = request.path_params["type"], valid_id(request.path_params["id"])
+        version = valid_id(request.path_params["version"])
         require(self.reads.interface, kind, "vread")
-        return await self._one(request, kind, identifier, "_history", version)
+        return await self._read_resource(request, kind, identifier, "_history", version)
 
     async def binary(self, request: Request) -> HttpReply:
         """Return a Binary as a resource if the client asks for FHIR, and otherwise its content."""
         require(self.reads.interface, "Binary", "read")
-        identifier = name_in(request.path_params["id"])
+        identifier = valid_id(request.path_params["id"])
         query = await self._authenticate(request, "Binary", "r")
         return binary_reply(request, self.reads.urls, await self.reads.read(query, "Binary", identifier))
 
-    async def _one(self, request: Request, *path: str) -> HttpReply:
-        query, asked = await self._authenticate(request, path[0], "r"), subset_in(request.query_params.multi_items())
-        return resource_reply(request, self.reads.urls, await self.reads.read(query, *path), asked)
+    async def _read_resource(self, request: Request, *path: str) -> HttpReply:
+        query, elements = await self._authenticate(request, path[0], "r"), subset_in(request.query_params.multi_items())
+        return resource_reply(request, self.reads.urls, await self.reads.read(query, *path), elements)
 
     async def history(self, request: Request) -> HttpReply:
-        kind, identifier = request.path_params["type"], name_in(request.path_params["id"])
+        kind, identifier = request.path_params["type"], valid_id(request.path_params["id"])
         require(self.reads.interface, kind, "history-instance")
         pages = await self.reads.pages(await self._authenticate(request, kind, "r"))
         if CURSOR in request.query_params:
@@ -172,9 +173,9 @@ class Fhir:
         )
 
     async def docref(self, request: Request) -> HttpReply:
-        """Return a patient's documents. A POST brings its arguments in a Parameters resource."""
+        """Return a patient's documents. A POST carries its arguments in a Parameters resource."""
         pages = await self.reads.pages(await self._authenticate(request, "DocumentReference", "s"))
-        posted = _arguments(await body_of(request, _FORM_BYTES_MAX)) if request.method == "POST" else []
+        posted = _arguments(await read_body(request, _FORM_BYTES_MAX)) if request.method == "POST" else []
         return page_reply(self.reads.urls, await pages.docref([*request.query_params.multi_items(), *posted]))
 
     async def accounting(self, request: Request) -> HttpReply:
@@ -202,7 +203,7 @@ class Fhir:
     def _trail(self, request: Request, caller: Bearer, reader: Reader | None) -> Trail:
         if self.details is None:
             return Trail()
-        who = Requestor(
+        requestor = Requestor(
             organisation=Bytes16(self.reads.directory.custodian.organisation),
             did=None if reader is None else Bytes16(reader.did),
             issuer=truncate(caller.issuer),
@@ -212,10 +213,13 @@ class Fhir:
         )
         parameters = request.scope["query_string"].decode(errors="replace")
         sent = f"{request.method} {request.scope['path']}{'?' if parameters else ''}{parameters}"
-        return Trail(Origin(self.details, self.now_s, self.reads.urls.base, who), sent)
+        return Trail(Origin(self.details, self.now_s, self.reads.urls.base, requestor), sent)
 
     async def _reader(self, caller: Bearer) -> Reader | None:
-        """Return who the caller is on the chain. Somebody who is not on the staff list is refused later."""
+        """Return the caller's identity and roles on the chain.
+
+        A caller who is not on the staff list is refused later.
+        """
         try:
             return (await self.reads.directory.member(caller)).reader
         except RequestError as failure:
@@ -239,11 +243,11 @@ def _require_scope(caller: Bearer, kind: str | None, permission: Permission) -> 
 
 
 @dataclass(frozen=True, slots=True)
-class Elsewhere:
+class RemoteRoutes:
     """Another organisation's records, served below `/at/NAME`."""
 
     name: str
-    fhir: Fhir
+    fhir: FhirApi
 
     def routes(self, path: str, middleware: Middleware, authenticate: Authenticate) -> list[Route]:
         """Return the routes for that organisation."""
@@ -252,13 +256,13 @@ class Elsewhere:
 
 async def _form(request: Request) -> list[tuple[str, str]]:
     """Return the parameters in the body of a search by POST."""
-    return parse_qsl((await body_of(request, _FORM_BYTES_MAX)).decode(errors="replace"))
+    return parse_qsl((await read_body(request, _FORM_BYTES_MAX)).decode(errors="replace"))
 
 
 def _arguments(data: bytes) -> list[tuple[str, str]]:
     """Return the arguments in a Parameters resource, written as they would be in a URL. Raises RequestError."""
     found = []
-    for one in values_at(parsed(data, "Parameters").resource, ["parameter"]):
+    for one in values_at(parse_resource(data, "Parameters").resource, ["parameter"]):
         values = [value for name, value in one.items() if name.startswith("value")] if isinstance(one, dict) else []
         if len(values) != 1:
             raise RequestError(MALFORMED)

@@ -1,11 +1,11 @@
-"""The routes for Subscriptions."""
+"""Serve the routes for Subscriptions. `operations/subscriptions.py` does the work."""
 
 from dataclasses import dataclass
 
 from starlette.requests import Request
 from starlette.routing import Route
 
-from p2pledger.gateway.api.handlers import Authenticate, body_of
+from p2pledger.gateway.api.handlers import Authenticate, read_body
 from p2pledger.gateway.api.middleware import Handler, Middleware
 from p2pledger.gateway.api.responses.bundles import page_reply
 from p2pledger.gateway.api.responses.reply import HttpReply, empty
@@ -28,7 +28,9 @@ class SubscriptionHandler:
 
         async def create(request: Request) -> HttpReply:
             query = await authenticate(request, "Subscription", "c")
-            return own_resource_reply(urls, await subscriptions.create(query, await body_of(request, _BYTES_MAX)), 201)
+            return own_resource_reply(
+                urls, await subscriptions.create(query, await read_body(request, _BYTES_MAX)), 201
+            )
 
         async def read(request: Request) -> HttpReply:
             query = await authenticate(request, "Subscription", "r")

@@ -1,4 +1,4 @@
-"""The routes that create, update and delete records and consents."""
+"""Serve the routes that create, update and delete records and consents."""
 
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -8,8 +8,8 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from p2pledger.fhir.pcf import BYTES_MAX
-from p2pledger.gateway.api.batch import Batches
-from p2pledger.gateway.api.handlers import Authenticate, body_of, preference
+from p2pledger.gateway.api.batch import BatchDispatcher
+from p2pledger.gateway.api.handlers import Authenticate, preference, read_body
 from p2pledger.gateway.api.middleware import Handler, Middleware
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.api.responses.resources import document_reply, own_resource_reply
@@ -17,9 +17,9 @@ from p2pledger.gateway.api.responses.writes import WriteReply, transaction_reply
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.reads import Reads
-from p2pledger.gateway.requests import name_in, require, unsupported
+from p2pledger.gateway.requests import require, unsupported, valid_id
 from p2pledger.gateway.writes.sent_bundles import SentBundle, kind_of
-from p2pledger.gateway.writes.stored import RESOURCE_BYTES_MAX, RecordWriting
+from p2pledger.gateway.writes.stored import RESOURCE_BYTES_MAX, RecordWriter
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import P2PLedgerError
 
@@ -27,14 +27,14 @@ _READ_BACK_S = 3.0
 
 
 @dataclass(frozen=True, slots=True)
-class Writing:
-    """Handles the requests that change something."""
+class WriteRoutes:
+    """Handles the requests that create, update or delete records and consents."""
 
     authenticate: Authenticate
     reads: Reads
-    records: RecordWriting
+    records: RecordWriter
     consents: ConsentHandler
-    batches: Batches
+    batches: BatchDispatcher
 
     def routes(self, path: str, middleware: Middleware) -> list[Route]:
         """Return the routes below a path."""
@@ -67,20 +67,22 @@ class Writing:
         require(self.reads.interface, kind, "create")
         _refuse_headers(request, "If-None-Match", "If-Unmodified-Since", *(["If-None-Exist"] * (kind == "Consent")))
         if kind == "Consent":
-            return await self._proposed(request, None)
+            return await self._propose_consent(request, None)
         query = await self.authenticate(request, kind, "c")
-        data, condition = await body_of(request, RESOURCE_BYTES_MAX), request.headers.get("if-none-exist")
+        data, condition = await read_body(request, RESOURCE_BYTES_MAX), request.headers.get("if-none-exist")
         if condition is None:
             stored = await self.records.create(query, kind, data)
         else:
             stored = await self.records.create_unless_exists(query, kind, data, condition)
-        return await self._preferred(request, query, data, WriteReply(self.reads.urls, kind, stored, is_create=True))
+        return await self._preferred_reply(
+            request, query, data, WriteReply(self.reads.urls, kind, stored, is_create=True)
+        )
 
-    async def _preferred(self, request: Request, query: RecordQuery, sent: bytes, reply: WriteReply) -> HttpReply:
+    async def _preferred_reply(self, request: Request, query: RecordQuery, sent: bytes, reply: WriteReply) -> HttpReply:
         """Return the response with the body that `Prefer: return=` asks for.
 
         A representation is an ordinary, logged read. Client libraries expect a resource without asking for one, and
-        get back what they sent: reading it would log a read, or a denial, beside every write.
+        get back what they sent, since reading it back would log a read or a denial with every write.
         """
         wanted, kind, stored = preference(request, "return"), reply.resource_type, reply.stored
         if wanted in ("minimal", "operationoutcome") or stored.identifier is None:
@@ -92,37 +94,37 @@ class Writing:
         return reply.echo(sent) if stored.is_new and wanted != "representation" else reply.minimal()
 
     async def transact(self, request: Request) -> HttpReply:
-        """Carry out a transaction as a whole, or a batch request by request."""
+        """Process a Bundle: a transaction atomically, or a batch one request at a time."""
         query = await self.authenticate(request, None, "c")
-        data = await body_of(request, RESOURCE_BYTES_MAX)
+        data = await read_body(request, RESOURCE_BYTES_MAX)
         if kind_of(data) == "batch":
             return await self.batches.answer(request, SentBundle.parse(data).entry)
         return transaction_reply(await self.records.transact(query, data))
 
     async def update(self, request: Request) -> HttpReply:
-        kind, identifier = request.path_params["type"], name_in(request.path_params["id"])
+        kind, identifier = request.path_params["type"], valid_id(request.path_params["id"])
         require(self.reads.interface, kind, "update")
         _refuse_headers(request, "If-None-Match", "If-Unmodified-Since", "If-None-Exist")
         if kind == "Consent":
-            return await self._proposed(request, identifier)
+            return await self._propose_consent(request, identifier)
         query, match = await self.authenticate(request, kind, "u"), request.headers.get("if-match")
-        data = await body_of(request, RESOURCE_BYTES_MAX)
+        data = await read_body(request, RESOURCE_BYTES_MAX)
         stored = await self.records.update(query, kind, identifier, data, match)
         reply = WriteReply(self.reads.urls, kind, replace(stored, identifier=identifier), is_create=False)
-        return await self._preferred(request, query, data, reply)
+        return await self._preferred_reply(request, query, data, reply)
 
     async def delete(self, request: Request) -> HttpReply:
         require(self.reads.interface, request.path_params["type"], "delete")
         await self.consents.end(await self.authenticate(request, "Consent", "d"), request.path_params["id"])
         return waiting_reply()
 
-    async def _proposed(self, request: Request, replaced: str | None) -> HttpReply:
+    async def _propose_consent(self, request: Request, replaced: str | None) -> HttpReply:
         """Propose a consent. A changed consent gets a new id, because what was signed must not change."""
         query = await self.authenticate(request, "Consent", "c" if replaced is None else "u")
-        made = await self.consents.propose(query, await body_of(request, BYTES_MAX), replaced)
-        if made is None:
+        proposal = await self.consents.propose(query, await read_body(request, BYTES_MAX), replaced)
+        if proposal is None:
             return waiting_reply()
-        return own_resource_reply(self.reads.urls, made, 201 if replaced is None else 202)
+        return own_resource_reply(self.reads.urls, proposal, 201 if replaced is None else 202)
 
 
 def _refuse_headers(request: Request, *names: str) -> None:

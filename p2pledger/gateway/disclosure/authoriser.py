@@ -136,12 +136,12 @@ class Authoriser:
         pid, rules = await self.directory.chart_of(patient)
         places = [] if pid is None else decidable(rules, requester, lookup.items)
         if pid is None or not places:
-            await self.directory.index_nothing(lookup.items[0].resource_type)
+            await self.directory.index_dummy_record(lookup.items[0].resource_type)
             await self._wait_and_refuse()
         own = lookup.own
         items, labels = [lookup.items[place] for place in places], [own[place] for place in places]
         index = await self.directory.index(pid, items, deciding_consents(rules, requester), labels)
-        rules = await rules.judged(requester, index)
+        rules = await rules.with_policies(requester, index)
         if not rules.predict(requester, index):
             await self._log_and_refuse(rules, requester, index)
         return pid
@@ -152,7 +152,7 @@ class Authoriser:
         """Raise NOT_FOUND, after as many requests to the custodian service as a hidden record would have caused."""
         if requester is not None:
             await self.directory.chart_of(NOBODY)
-            await self.directory.index_nothing(kind)
+            await self.directory.index_dummy_record(kind)
         await self._wait_and_refuse()
 
     async def refuse_hidden(self, prediction: Prediction) -> NoReturn:
@@ -160,7 +160,7 @@ class Authoriser:
         chart, requester = prediction.chart, prediction.requester
         items, labels = zip(*prediction.hidden, strict=True)
         index = await self.directory.index(chart.pid, items, deciding_consents(chart.rules, requester), labels)
-        await self._log_and_refuse(await chart.rules.judged(requester, index), requester, index)
+        await self._log_and_refuse(await chart.rules.with_policies(requester, index), requester, index)
 
     async def _log_and_refuse(self, rules: Chart, requester: Requester, index: ChartIndex) -> NoReturn:
         await self.decisions.log_denials_later(

@@ -11,7 +11,7 @@ from p2pledger.gateway.errors import DENIED
 from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.people.member_directory import Practitioner
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.http.auth.tokens import FRESH_S
+from p2pledger.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S
 from p2pledger.http.errors import Fault, RequestError
 
 _REASON_MAX = 1_000
@@ -26,7 +26,7 @@ _NO_FACTOR = Fault(
     401,
     "login",
     "Sign in again with a second factor, and repeat the request.",
-    challenge=f'Bearer error="insufficient_user_authentication", max_age="{FRESH_S}"',
+    challenge=f'Bearer error="insufficient_user_authentication", max_age="{SECOND_FACTOR_MAX_AGE_S}"',
 )
 
 
@@ -51,7 +51,7 @@ def requester_for(query: RecordQuery, member: Practitioner, directory: PeopleDir
     if not query.reason or len(query.reason) > _REASON_MAX:
         raise RequestError(_NO_REASON)
     second_factor_s = query.caller.second_factor_s
-    if second_factor_s is None or query.now_ms / 1000 - second_factor_s > FRESH_S:
+    if second_factor_s is None or query.now_ms / 1000 - second_factor_s > SECOND_FACTOR_MAX_AGE_S:
         raise RequestError(_NO_FACTOR)
     return Requester(
         member.keys,
@@ -59,7 +59,7 @@ def requester_for(query: RecordQuery, member: Practitioner, directory: PeopleDir
         "BTG",
         query.ends_ms(for_ms),
         query.reason.encode(),
-        directory.colleague(query.caller.subject),
+        directory.cosigner(query.caller.subject),
         is_waiting=member.is_waiting,
         caller=query.caller,
     )

@@ -217,8 +217,8 @@ def with_access_id(request: Request, access_id: bytes, requester: Requester, cha
     """Return the same request under another id, with this reader's proof of possession."""
     old = request.operation
     pop = sign_pop(requester.keys.signing, chain, old.reader_eph_x25519, access_id, old.scope_commit)
-    slip = None if request.slip is None else replace(request.slip, access_id=access_id)
-    return replace(request, operation=structs.replace(old, access_id=access_id, pop=pop), slip=slip)
+    statement = None if request.statement is None else replace(request.statement, access_id=access_id)
+    return replace(request, operation=structs.replace(old, access_id=access_id, pop=pop), statement=statement)
 
 
 async def _check_without_quorum(request: Request, requester: Requester) -> Request:
@@ -239,18 +239,18 @@ def _mark_shown_in_outage(request: Request, requester: Requester, ledger: Ledger
 
 async def _sign(ledger: LedgerClient, requester: Requester, request: Request) -> bytes:
     """Sign a request with the reader's next nonce."""
-    if requester.colleague is None:
+    if requester.cosigner is None:
         return await ledger.sign(request.operation)
     return await _sign_with(await ledger.next_nonce(), ledger, requester, request)
 
 
 async def _sign_with(nonce: Nonce, ledger: LedgerClient, requester: Requester, request: Request) -> bytes:
     """Sign a request with this nonce, and add the cosignature that breaking the glass needs."""
-    cosigners = [] if requester.colleague is None else [await requester.colleague.account()]
+    cosigners = [] if requester.cosigner is None else [await requester.cosigner.account()]
     draft = Draft.new(ledger.founding.chain, ledger.account, nonce, ledger.expiry(), [request.operation], cosigners)
     draft = draft.signed(requester.keys.signing)
     return (
-        (draft if requester.colleague is None else await requester.colleague.sign(draft, request.slip))
+        (draft if requester.cosigner is None else await requester.cosigner.sign(draft, request.statement))
         .transaction()
         .data
     )

@@ -87,7 +87,7 @@ class PatientChart:
         places = await self._candidates(requester, lookup)
         items, labels = [lookup.items[place] for place in places], await lookup.complete(places)
         index = await self._index(items, deciding_consents(self.rules, requester), labels)
-        rules = await self.rules.judged(requester, index)
+        rules = await self.rules.with_policies(requester, index)
         allowed = rules.predict(requester, index)
         unresolved = [places[at] for at, own in enumerate(labels) if UNRESOLVED in own and at not in allowed]
         # A warning about a record that is hidden whatever it inherits, for example by its class, would reveal it.
@@ -97,7 +97,7 @@ class PatientChart:
             known = dict(enumerate(lookup.own)) | dict(zip(places, labels, strict=True))
             hidden = [(lookup.items[place], known[place]) for place in known.keys() - {places[at] for at in allowed}]
         if not allowed:
-            chart = replace(self, rules=await rules.judged(requester, self.ordinary))
+            chart = replace(self, rules=await rules.with_policies(requester, self.ordinary))
             return Prediction(chart, requester, self.ordinary, hidden=hidden, warnings=warnings)
         kept = sorted(allowed)
         items, labels = [items[at] for at in kept], [labels[at] for at in kept]

@@ -53,7 +53,7 @@ class RecordQuery:
         role_limits, is_clinical = self.caller.scopes.role_limits, not CLINICAL_ROLES.isdisjoint(member.reader.roles)
         default_purpose = role_limits.purposes[0] if role_limits.purposes else "TREAT" if is_clinical else ""
         purpose = _PURPOSES.get(self.named_purpose or default_purpose)
-        if purpose is None or purpose == "BTG" or not role_limits.serves(purpose):
+        if purpose is None or purpose == "BTG" or not role_limits.allows_purpose(purpose):
             raise RequestError(_NO_PURPOSE)
         ends_ms, is_waiting = self.ends_ms(for_ms), member.is_waiting
         return Requester(

@@ -26,13 +26,13 @@ _Parameters = Sequence[tuple[str, str]]
 
 
 class Aliases:
-    """The ids under which we serve the records of one other source."""
+    """Translates between another source's ids and the ids under which we serve its records."""
 
     def __init__(self, name: str, base: str | None) -> None:
-        """`base` is the URL that absolute references in the source's records begin with."""
+        """Prefix ids with `at-NAME.`. `base` is the URL that begins absolute references in the source's records."""
         self.prefix, self.base = f"at-{name}.", base
         self._long = LRUCache[str, str](_LONG_IDS_MAX)
-        """The ids that are too long to take a prefix, by their hashes."""
+        """The ids that are too long to be prefixed, by their hashes."""
 
     def alias(self, identifier: str) -> str:
         """Return our id for one of the source's."""

@@ -20,8 +20,8 @@ from p2pledger.gateway.federation.wire import (
 )
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.gateway.r4 import finds
-from p2pledger.gateway.requests import NOBODY, name_in
+from p2pledger.gateway.r4 import supports_search
+from p2pledger.gateway.requests import NOBODY, valid_id
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.http.errors import RequestError
@@ -34,7 +34,7 @@ _Identifier = tuple[str, str]
 
 @dataclass(frozen=True, slots=True)
 class Demographics:
-    """Looks up what we tell another member about one of our patients."""
+    """Looks up the identifiers and birth date that we send to another member in order to find a patient there."""
 
     directory: MemberDirectory
     upstream: Upstream | None
@@ -58,9 +58,9 @@ class PatientFinder:
     upstream: Upstream
     directory: MemberDirectory
 
-    async def find(self, question: FindPatient, requester: Requester) -> PatientFound:
+    async def find(self, request: FindPatient, requester: Requester) -> PatientFound:
         """Return the pid of the patient with these identifiers, if that chart is open to the reader."""
-        matches = sorted(await self._matches(question.identifiers), key=_is_replaced)
+        matches = sorted(await self._matches(request.identifiers), key=_is_replaced)
         ids = [str(one.resource.get("id")) for one in matches]
         # Without a match, make the same requests as for a closed chart, so that the answer takes as long.
         pids = [await self._open_pid(patient, requester) for patient in ids or [NOBODY]]
@@ -68,7 +68,7 @@ class PatientFinder:
         if pid is None or not matches:
             return PatientFound(None)
         is_one_person = len(ids) == 1 or set(ids) <= {ids[0], *await self.directory.merged(ids[0])}
-        if not is_one_person or not any(_may_be_same(question.birth_date, _birth_date(one)) for one in matches):
+        if not is_one_person or not any(_may_be_same(request.birth_date, _birth_date(one)) for one in matches):
             return PatientFound(None, is_doubtful=True)
         return PatientFound(Bytes16(pid))
 
@@ -77,7 +77,7 @@ class PatientFinder:
         usable = [(system, value) for system, value in identifiers if system and value]
         if not usable:
             return []
-        if finds(await self.upstream.stated(), "Patient", "identifier"):
+        if supports_search(await self.upstream.capabilities(), "Patient", "identifier"):
             tokens = ",".join("|".join(re.sub(r"([\\,|$])", r"\\\1", part) for part in one) for one in usable)
             found = await self.upstream.search(("Patient",), [("identifier", tokens)])
         else:
@@ -108,7 +108,7 @@ class PatientFinder:
 
 async def _patient(upstream: Upstream, patient: str) -> ExtractedResource | None:
     try:
-        item = await upstream.read("Patient", name_in(patient))
+        item = await upstream.read("Patient", valid_id(patient))
     except RequestError as failure:
         if failure.fault is not NOT_FOUND:
             raise

@@ -1,6 +1,6 @@
 """Carry out one reader's exchange with another member's gateway: its offer, the chain's decision, and its records.
 
-`wire.py` describes the steps. What to ask for, and what to do with the records, is left to `client.py`.
+`wire.py` describes the steps. What to ask for, and what to do with the records, is left to `sources/remote.py`.
 """
 
 from collections.abc import Callable
@@ -30,7 +30,7 @@ from p2pledger.gateway.federation.wire import (
     PatientFound,
     RecordsPage,
     SealedPage,
-    signed_question,
+    sign_request,
 )
 from p2pledger.gateway.precheck.chart import Request
 from p2pledger.gateway.precheck.requester import Requester
@@ -45,18 +45,23 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import ChainId, Millis
 
 T = TypeVar("T")
-NO_MEMBER = Fault(503, "transient", "The other organisation's gateway does not answer as it should.", retry_s=10)
+NO_REMOTE_GATEWAY = Fault(
+    503, "transient", "The other organisation's gateway does not answer as it should.", retry_s=10
+)
 NOT_SUPPORTED = Fault(
     400, "not-supported", "The other organisation does not support this search. Use fewer or simpler parameters."
 )
-TURNED_AWAY = Fault(403, "forbidden", "The other organisation's gateway refuses this request.")
-"""We are not in its `overlay.welcome`, our clocks differ, or its server forbids the type. No consent is involved."""
+REMOTE_REFUSED = Fault(403, "forbidden", "The other organisation's gateway refuses this request.")
+"""The other gateway refused us, for a reason that has nothing to do with consent.
+
+We are not in its `overlay.welcome`, our clocks differ, or its upstream server forbids the type.
+"""
 _OFFERS_MAX = 3
-"""If records change while the chain decides, the custodian makes a new offer."""
+"""How many offers are tried. If records change while the chain decides, the custodian makes a new offer."""
 
 
 class OldRelease(Exception):
-    """The other gateway does not have this route, so it runs release 0.2.0."""
+    """Raised if the other gateway lacks a route, which means that it runs release 0.2.0."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,38 +74,42 @@ class Exchange:
     decisions: Decisions
     requester: Requester
 
-    async def find(self, question: FindPatient) -> PatientFound:
+    async def find(self, message: FindPatient) -> PatientFound:
         """Ask for a patient's pid."""
-        body = await self._post(FIND_PATH, question)
-        return _decoded(lambda: decode(PatientFound, body, REPLY_BYTES_MAX))
+        body = await self._post(FIND_PATH, message)
+        return _decode_reply(lambda: decode(PatientFound, body, REPLY_BYTES_MAX))
 
-    async def offer(self, question: AskChart | AskRecords) -> ChartOffer:
+    async def offer(self, message: AskChart | AskRecords) -> ChartOffer:
         """Send the first request. It discloses no record, and leaves nothing on the chain."""
-        reply = await self._ask(question)
+        reply = await self._ask(message)
         if isinstance(reply, SealedPage):
-            raise RequestError(NO_MEMBER)
+            raise RequestError(NO_REMOTE_GATEWAY)
         return reply
 
-    async def accept(self, question: AskChart | AskRecords, offer: Offer) -> ChartPage | None:
+    async def accept(self, message: AskChart | AskRecords, offer: Offer) -> ChartPage | None:
         """Have the chain decide on an offer, and fetch the records. Return None if the chain denies the access."""
-        search, secret = question.search if isinstance(question, AskChart) else question, BoxKey(token_bytes(32))
+        search, secret = message.search if isinstance(message, AskChart) else message, BoxKey(token_bytes(32))
         for _ in range(_OFFERS_MAX):
-            requests = [self._own(search, one, secret, place) for place, one in enumerate(offer.requests)]
+            requests = [
+                self._request_from_offer(search, one, secret, place) for place, one in enumerate(offer.requests)
+            ]
             if not (await self.decisions.decide(self.requester, requests, may_wait=False)).places:
                 return None
-            slips = tuple((one.operation.access_id, one.slip.dump()) for one in requests if one.slip is not None)
-            again = replace(search, note=offer.note, slips=slips)
-            reply = await self._ask(replace(question, search=again) if isinstance(question, AskChart) else again)
+            statements = tuple(
+                (one.operation.access_id, one.statement.dump()) for one in requests if one.statement is not None
+            )
+            again = replace(search, note=offer.note, slips=statements)
+            reply = await self._ask(replace(message, search=again) if isinstance(message, AskChart) else again)
             if isinstance(reply, SealedPage):
-                return _opened(question, reply, secret)
+                return _decrypt_page(message, reply, secret)
             offer = reply.offer
-        raise RequestError(NO_MEMBER)
+        raise RequestError(NO_REMOTE_GATEWAY)
 
-    def _own(self, search: AskRecords, offered: AccessRequest, secret: BoxKey, place: int) -> Request:
-        """Return what our reader signs. Only the description of the records comes from the other gateway."""
+    def _request_from_offer(self, search: AskRecords, offered: AccessRequest, secret: BoxKey, place: int) -> Request:
+        """Build the access request that our reader signs. Only the description of the records comes from the offer."""
         requester, access_id = self.requester, offered.access_id
         salt, reason = token_bytes(SALT_BYTES), requester.reason
-        slip = None if reason is None else AccessStatement(access_id, salt, (), reason.decode())
+        statement = None if reason is None else AccessStatement(access_id, salt, (), reason.decode())
         operation = replace(
             offered,
             organisation=requester.keys.organisation,
@@ -111,39 +120,41 @@ class Exchange:
             pop=sign_pop(requester.keys.signing, self.chain, secret.public, access_id, offered.scope_commit),
             reason_commit=None if reason is None else commit(salt, "text/plain", reason),
         )
-        return Request(operation, frozenset({place}), should_allow=True, slip=slip)
+        return Request(operation, frozenset({place}), should_allow=True, statement=statement)
 
-    async def _ask(self, question: AskChart | AskRecords) -> ChartOffer | SealedPage:
-        if isinstance(question, AskChart):
-            body = await self._post(CHART_PATH, question)
-            return _decoded(lambda: decode(CHART_REPLY, body, REPLY_BYTES_MAX))
-        body = await self._post(PATH, question)
-        reply = _decoded(lambda: decode(RECORDS_REPLY, body, REPLY_BYTES_MAX))
+    async def _ask(self, message: AskChart | AskRecords) -> ChartOffer | SealedPage:
+        if isinstance(message, AskChart):
+            body = await self._post(CHART_PATH, message)
+            return _decode_reply(lambda: decode(CHART_REPLY, body, REPLY_BYTES_MAX))
+        body = await self._post(PATH, message)
+        reply = _decode_reply(lambda: decode(RECORDS_REPLY, body, REPLY_BYTES_MAX))
         return ChartOffer(reply, should_allow=True) if isinstance(reply, Offer) else reply
 
-    async def _post(self, path: str, question: AskChart | AskRecords | FindPatient) -> bytes:
+    async def _post(self, path: str, message: AskChart | AskRecords | FindPatient) -> bytes:
         keys = self.requester.keys
         headers = {"Content-Type": OCTETS, "Authorization": f"Reader {keys.account.hex()}"}
-        data = signed_question(question, keys.signing, self.chain)
-        status, body = await post(self.http, self.base + path, headers, data, NO_MEMBER)
+        data = sign_request(message, keys.signing, self.chain)
+        status, body = await post(self.http, self.base + path, headers, data, NO_REMOTE_GATEWAY)
         if status in (404, 405) and path != PATH:
             raise OldRelease
         if status != 200:
-            raise RequestError({400: NOT_SUPPORTED, 403: TURNED_AWAY, 405: TURNED_AWAY}.get(status, NO_MEMBER))
+            raise RequestError(
+                {400: NOT_SUPPORTED, 403: REMOTE_REFUSED, 405: REMOTE_REFUSED}.get(status, NO_REMOTE_GATEWAY)
+            )
         return body
 
 
-def _opened(question: AskChart | AskRecords, sealed: SealedPage, secret: BoxKey) -> ChartPage:
-    if isinstance(question, AskChart):
-        return _decoded(lambda: decode(ChartPage, secret.open(sealed.data), REPLY_BYTES_MAX))
-    return ChartPage(_decoded(lambda: decode(RecordsPage, secret.open(sealed.data), REPLY_BYTES_MAX)), (), ())
+def _decrypt_page(message: AskChart | AskRecords, sealed: SealedPage, secret: BoxKey) -> ChartPage:
+    if isinstance(message, AskChart):
+        return _decode_reply(lambda: decode(ChartPage, secret.open(sealed.data), REPLY_BYTES_MAX))
+    return ChartPage(_decode_reply(lambda: decode(RecordsPage, secret.open(sealed.data), REPLY_BYTES_MAX)), (), ())
 
 
-def _decoded(read: Callable[[], T]) -> T:
+def _decode_reply(read: Callable[[], T]) -> T:
     try:
         return read()
     except InvalidInput as error:
-        raise RequestError(NO_MEMBER) from error
+        raise RequestError(NO_REMOTE_GATEWAY) from error
 
 
 __getattr__ = names_of(__name__)

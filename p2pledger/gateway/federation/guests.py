@@ -1,4 +1,4 @@
-"""Decide whether a request comes from a reader at a member that may read here."""
+"""Check that a request comes from a reader at one of the members that may read here."""
 
 from dataclasses import dataclass
 
@@ -13,39 +13,39 @@ from p2pledger.primitives.errors import Rejected
 from p2pledger.wallet.keyring import Persona
 
 _OFFER_MS = 60_000
-_CLOCKS_MS = 120_000
-"""By how much the clocks of two members may differ."""
-_NOBODY = SigningKey(bytes(32))
-"""Signs the requests in an offer, which the reader signs again."""
+_CLOCK_SKEW_MS = 120_000
+"""The largest accepted difference between the clocks of two members."""
+_DUMMY_KEY = SigningKey(bytes(32))
+"""A dummy key that signs the requests in an offer. The reader signs them again with the real key."""
 
 
 @dataclass(frozen=True, slots=True)
 class Guests:
-    """The staff of the members in `overlay.welcome`."""
+    """Identifies the readers from the members in `overlay.welcome`."""
 
     directory: MemberDirectory
     welcome: frozenset[bytes]
 
-    async def requester(self, question: AskRecords | FindPatient) -> Requester:
-        """Return the reader as the chain knows them. Raises the same DENIED for everybody who may not ask."""
+    async def requester(self, request: AskRecords | FindPatient) -> Requester:
+        """Return the reader as the chain knows them. Raise DENIED, whatever the reason, if they may not read here."""
         now_ms = self.directory.ledger.time.now_ms()
-        is_ours = question.custodian == self.directory.custodian.organisation
-        if not is_ours or abs(now_ms - question.asked_ms) > _CLOCKS_MS:
+        is_ours = request.custodian == self.directory.custodian.organisation
+        if not is_ours or abs(now_ms - request.asked_ms) > _CLOCK_SKEW_MS:
             raise RequestError(DENIED)
         try:
-            found = await self.directory.custodian.reader(question.reader)
+            found = await self.directory.custodian.reader(request.reader)
         except Rejected as error:
             raise RequestError(DENIED) from error
         if found.organisation not in self.welcome:
             raise RequestError(DENIED)
-        is_btg = question.purpose == "BTG"  # The reader's organisation checks the second factor, and cosigns.
+        is_btg = request.purpose == "BTG"  # The reader's organisation checks the second factor, and cosigns.
         reader = Reader(found.did, found.organisation, found.roles, found.groups, found.may_break_glass, is_btg)
-        keys = Persona(found.organisation, found.did, _NOBODY, BoxKey(bytes(32)))
+        keys = Persona(found.organisation, found.did, _DUMMY_KEY, BoxKey(bytes(32)))
         return Requester(
             keys,
             reader,
-            question.purpose,
+            request.purpose,
             now_ms + _OFFER_MS,
             b"given there" if is_btg else None,
-            guest_key=question.reader,
+            guest_key=request.reader,
         )

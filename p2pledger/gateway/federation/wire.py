@@ -1,4 +1,4 @@
-"""The messages with which a gateway reads records from another member's gateway.
+"""Define the messages with which a gateway reads records from another member's gateway.
 
 1. The reader's gateway asks for records, with the reader's signature: `AskChart`.
 2. The custodian replies with the access requests that the chain must decide first, and an encrypted note: `ChartOffer`.
@@ -25,7 +25,7 @@ from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, ChainId,
 
 PATH, CHART_PATH, FIND_PATH = "/$records-for-house", "/$chart-records", "/$find-patient"
 OCTETS = "application/octet-stream"
-QUESTION_BYTES_MAX = 1024 * 1024
+REQUEST_BYTES_MAX = 1024 * 1024
 REPLY_BYTES_MAX = 64 * 1024 * 1024
 _SIGNATURE_BYTES = 64
 TEXT_MAX, PARAMETERS_MAX, IDENTIFIERS_MAX = 1024, 64, 8
@@ -49,14 +49,14 @@ class AskRecords(Record, frozen=True, tag=1):
     start: U64 = 0
     count: U64 | None = None
     """The page size, or None for all results."""
-    note: Annotated[bytes, Meta(max_length=QUESTION_BYTES_MAX)] = b""
+    note: Annotated[bytes, Meta(max_length=REQUEST_BYTES_MAX)] = b""
     """The note that came with the offer. Empty if the chain has not been asked yet."""
     slips: Annotated[tuple[tuple[Bytes16, Annotated[str, Meta(max_length=8192)]], ...], Meta(max_length=64)] = ()
     """For each access that breaks the glass, the statement that discloses its reason to the patient."""
 
 
 class Offer(Record, frozen=True, tag=2):
-    """What to ask the chain for. The custodian chooses the access ids, and the reader fills in its own keys."""
+    """The access requests to submit to the chain. The custodian chooses their ids, and the reader adds its own keys."""
 
     requests: Annotated[tuple[AccessRequest, ...], Meta(min_length=1)]
     note: bytes
@@ -69,10 +69,13 @@ class SealedPage(Record, frozen=True, tag=3):
 
 
 class RecordsPage(Record, frozen=True):
-    """Records as the custodian's server has them."""
+    """A page of records, exactly as the custodian's upstream server has them."""
 
     items: tuple[bytes, ...]
-    """Followed by an OperationOutcome if they may be incomplete. Release 0.2.0 then reports a failure to its reader."""
+    """The records, followed by an OperationOutcome if they may be incomplete.
+
+    A gateway of release 0.2.0 reports such a page to its reader as a failure.
+    """
     total: U64
     """The number of results on all pages that the reader may see."""
 
@@ -117,9 +120,9 @@ class FindPatient(Record, frozen=True, tag=6):
     purpose: Purpose
     asked_ms: Millis
     identifiers: Annotated[tuple[tuple[_Text, _Text], ...], Meta(max_length=IDENTIFIERS_MAX)]
-    """Each is a system and a value."""
+    """The patient's identifiers, as (system, value)."""
     birth_date: _Text
-    """Empty if it is unknown."""
+    """The patient's birth date. Empty if it is unknown."""
 
 
 class PatientFound(Record, frozen=True, tag=7):
@@ -127,7 +130,7 @@ class PatientFound(Record, frozen=True, tag=7):
 
     pid: Bytes16 | None
     is_doubtful: bool = False
-    """A chart is open to the reader, but its birth date differs, or the identifiers also match somebody else."""
+    """Whether an open chart matched, but its birth date differs or the identifiers also match somebody else."""
 
 
 RecordsReply: TypeAlias = Offer | SealedPage
@@ -140,11 +143,14 @@ class OfferedPart(Record, frozen=True):
 
     request: AccessRequest
     items: tuple[Bytes16, ...]
-    """The hashes of their bytes."""
+    """The hashes of the records' bytes."""
 
 
 class OfferNote(Record, frozen=True):
-    """What the custodian needs to remember about an offer. It travels encrypted, so any of its gateways can go on."""
+    """The custodian's state for an offer.
+
+    It travels encrypted, so that any of the custodian's gateways can continue.
+    """
 
     question: Bytes32
     """The hash of the first request."""
@@ -173,19 +179,19 @@ def listed_name(pid: bytes, name: str) -> str:
     return f"{name.partition('/')[0]}/{name_hash(pid, name).hex()}"
 
 
-def signed_question(question: AskRecords | AskChart | FindPatient, reader: SigningKey, chain: ChainId) -> bytes:
+def sign_request(request: AskRecords | AskChart | FindPatient, reader: SigningKey, chain: ChainId) -> bytes:
     """Encode a request, with the reader's signature in front."""
-    data = encode(question)
+    data = encode(request)
     return reader.sign(signed_bytes(Domain.HOUSE_QUESTION, chain, data)) + data
 
 
 def read_signed(kind: type[Q], data: bytes, chain: ChainId) -> Q:
     """Decode a request. Raises InvalidInput if it is malformed, or not signed by its reader."""
     signature, rest = data[:_SIGNATURE_BYTES], data[_SIGNATURE_BYTES:]
-    question = decode(kind, rest, QUESTION_BYTES_MAX)
-    if not verify(question.reader, signed_bytes(Domain.HOUSE_QUESTION, chain, rest), signature):
+    request = decode(kind, rest, REQUEST_BYTES_MAX)
+    if not verify(request.reader, signed_bytes(Domain.HOUSE_QUESTION, chain, rest), signature):
         raise InvalidInput("the request is not signed by its reader")
-    return question
+    return request
 
 
 __getattr__ = names_of(__name__)

@@ -36,19 +36,19 @@ from p2pledger.records.manifest import LASTING, copies_name, encounter_name
 from p2pledger.vault.custodian_wire import HANDLE_NAME_MAX, HandleKind
 
 _CHARTS_MAX = 4_096
-Names: TypeAlias = tuple[HandleKind, str]
-_SOMETHING: Names = ("class", "other")
-"""Requested when no handle is missing, so that a hidden record does not cause an extra request."""
-_COMMON: tuple[Names, ...] = (
+HandleName: TypeAlias = tuple[HandleKind, str]
+_DUMMY_NAME: HandleName = ("class", "other")
+"""A dummy name that is requested when no handle is missing, so that every record causes exactly one request."""
+_COMMON: tuple[HandleName, ...] = (
     *(("compartment", one) for one in CLASSES),
     *(("class", one) for one in CLASSES),
     *(("label", one) for one in (*get_args(Label), UNRESOLVED) if one != "N"),
 )
 """The handles that suffice to check any record against plain consents."""
-_PREFETCHED: Names = ("class", "")
+_PREFETCHED: HandleName = ("class", "")
 """The entry that marks a chart whose common handles are cached."""
-_NOBODY = NamedByConsents.of(())
-MakeHandles: TypeAlias = Callable[[bytes, Sequence[Names]], Awaitable[Sequence[bytes]]]
+_NOTHING_NAMED = NamedByConsents.of(())
+MakeHandles: TypeAlias = Callable[[bytes, Sequence[HandleName]], Awaitable[Sequence[bytes]]]
 """Returns the handles for a pid and some names, in the order of the names."""
 
 
@@ -57,8 +57,8 @@ class CompartmentHandles:
 
     def __init__(self, organisation: bytes, make: MakeHandles, upstream: Upstream | None = None) -> None:
         self._organisation, self._make, self._upstream = organisation, make, upstream
-        self._charts = LRUCache[bytes, dict[Names, bytes]](_CHARTS_MAX)
-        """The handles of patients' records, which never change."""
+        self._charts = LRUCache[bytes, dict[HandleName, bytes]](_CHARTS_MAX)
+        """The cached handles, by pid. A handle never changes."""
         self._flights = SingleFlight()
 
     async def index(
@@ -68,14 +68,14 @@ class CompartmentHandles:
         consents: Sequence[Consent],
         labels: Sequence[Sequence[str]],
     ) -> ChartIndex:
-        """Return an entry for each record, in order, given their labels. Raises what the custodian service does."""
+        """Return an entry for each record, in order, given their labels. Errors of the custodian service propagate."""
         handles, named = self._handles(pid), NamedByConsents.of(consents)
         origins = Origins(OriginResolver() if named.encounters else OriginResolver.of(items))
         if self._upstream is not None and named.encounters:
             await origins.fetch_encounters(self._upstream, items)
         if self._upstream is not None and named.authors:
             await origins.fetch_roles(self._upstream, items)
-        marks = _Marks(
+        builder = _EntryBuilder(
             handles,
             set(),
             excluded(consents),
@@ -85,13 +85,13 @@ class CompartmentHandles:
             limits_classes(consents),
             named,
         )
-        entries = marks.entries(items, labels, self._organisation)
-        names = sorted(marks.missing) or [_SOMETHING]
+        entries = builder.entries(items, labels, self._organisation)
+        names = sorted(builder.missing) or [_DUMMY_NAME]
         handles.update(zip(names, await self._make(pid, names), strict=True))
-        while marks.missing:  # Which handles a record needs can depend on others, so there may be a further round.
-            marks.missing.clear()
-            entries = marks.entries(items, labels, self._organisation)
-            if names := sorted(marks.missing):
+        while builder.missing:  # Which handles a record needs can depend on others, so there may be a further round.
+            builder.missing.clear()
+            entries = builder.entries(items, labels, self._organisation)
+            if names := sorted(builder.missing):
                 handles.update(zip(names, await self._make(pid, names), strict=True))
         return ChartIndex(pid, self._organisation, entries)
 
@@ -102,7 +102,7 @@ class CompartmentHandles:
     # For plain consents (see `is_plain`)
 
     def has(self, pid: bytes) -> bool:
-        """Return whether `prefetch` would ask for nothing."""
+        """Return whether a chart's common handles are cached, so that `prefetch` would make no request."""
         return _PREFETCHED in self._charts.get(pid, ())
 
     async def prefetch(self, pid: bytes) -> None:
@@ -128,9 +128,9 @@ class CompartmentHandles:
 
         Sensitive compartments may have placeholders, because fetching a hidden record's handle would reveal it.
         """
-        marks = self._plain_marks(pid, consents)
-        entries = marks.entries(items, labels, self._organisation)
-        assert all(kind == "compartment" and "/" in name for kind, name in marks.missing), (
+        builder = self._plain_builder(pid, consents)
+        entries = builder.entries(items, labels, self._organisation)
+        assert all(kind == "compartment" and "/" in name for kind, name in builder.missing), (
             "a deciding handle is missing"
         )
         return ChartIndex(pid, self._organisation, entries)
@@ -144,21 +144,23 @@ class CompartmentHandles:
     ) -> ChartIndex:
         """Return entries without placeholders, for records that the reader may see."""
         await self.prefetch(pid)
-        marks = self._plain_marks(pid, consents)
-        entries = marks.entries(items, labels, self._organisation)
-        if names := sorted(marks.missing):
-            marks.handles.update(zip(names, await self._make(pid, names), strict=True))
-            entries = marks.entries(items, labels, self._organisation)
+        builder = self._plain_builder(pid, consents)
+        entries = builder.entries(items, labels, self._organisation)
+        if names := sorted(builder.missing):
+            builder.handles.update(zip(names, await self._make(pid, names), strict=True))
+            entries = builder.entries(items, labels, self._organisation)
         return ChartIndex(pid, self._organisation, entries)
 
     async def plain_of_type(self, pid: bytes, resource_type: str) -> ChartIndex:
         """Return the index of an imaginary normal record, like `of_type`."""
         return await self.plain_index(pid, [_ordinary(resource_type)], (), [("N",)])
 
-    def _plain_marks(self, pid: bytes, consents: Sequence[Consent]) -> "_Marks":
-        return _Marks(self._handles(pid), set(), (), (), _denials(consents), None, limits_classes(consents), _NOBODY)
+    def _plain_builder(self, pid: bytes, consents: Sequence[Consent]) -> "_EntryBuilder":
+        return _EntryBuilder(
+            self._handles(pid), set(), (), (), _denials(consents), None, limits_classes(consents), _NOTHING_NAMED
+        )
 
-    def _handles(self, pid: bytes) -> dict[Names, bytes]:
+    def _handles(self, pid: bytes) -> dict[HandleName, bytes]:
         return self._charts.setdefault(pid, {})
 
 
@@ -168,8 +170,8 @@ def _ordinary(resource_type: str) -> ExtractedResource:
 
 
 def is_plain(consents: Sequence[Consent]) -> bool:
-    """Return whether a record's class, month and labels are all that these consents can decide by."""
-    if NamedByConsents.of(consents) != _NOBODY or excluded(consents) or excluded_months(consents):
+    """Return whether these consents decide only by a record's class, month and labels."""
+    if NamedByConsents.of(consents) != _NOTHING_NAMED or excluded(consents) or excluded_months(consents):
         return False
     terms = (one.terms for one in consents if one.revoked is None)
     return all(one.compartments is None or (one.base == "permit" and one.labels == ()) for one in terms)
@@ -215,9 +217,11 @@ def _denials(consents: Sequence[Consent]) -> list[PolicyException]:
 
 
 @dataclass(frozen=True, slots=True)
-class _Marks:
-    handles: dict[Names, bytes]
-    missing: set[Names]
+class _EntryBuilder:
+    """Computes index entries from the cached handles, and collects the names of the handles that are missing."""
+
+    handles: dict[HandleName, bytes]
+    missing: set[HandleName]
     """The names whose handles were needed but not cached. If there are any, the entries must be computed again."""
     excluded: Collection[bytes]
     excluded_months: Collection[Months]
@@ -229,7 +233,7 @@ class _Marks:
 
     def of(self, kind: HandleKind, name: str) -> bytes:
         if len(name) > HANDLE_NAME_MAX:
-            name = sha256(name.encode()).hex()  # a name that no consent has
+            name = sha256(name.encode()).hex()  # No consent can contain so long a name.
         found = self.handles.get((kind, name))
         if found is None:
             self.missing.add((kind, name))
@@ -245,7 +249,7 @@ class _Marks:
         resource_class, months = item.derived(_class_and_months)
         first, last = months or _this_month()
         compartment = self.of("compartment", compartment_name(resource_class, labels))
-        further = list(self._further(item, first, last)) if self.excluded or self.excluded_months else []
+        further = list(self._exclusion_handles(item, first, last)) if self.excluded or self.excluded_months else []
         related = RELATED_CLASSES.get(item.resource_type, ()) if self.limits_classes else ()
         further += (self.of("compartment", compartment_name(one, labels)) for one in related)
         label_handles = {self.of("label", label) for label in labels if label != "N"}
@@ -265,13 +269,20 @@ class _Marks:
         )
 
     def _ref(self, item: ExtractedResource) -> RecordRef:
-        """Return a name for the record. If consents name records, all its versions get the one that they use."""
+        """Return a reference for the record.
+
+        If consents name records, all its versions get the reference that they use.
+        """
         if not self.named.records:
             return item.derived(_ref_by_content)
         return upstream_ref(self.of("author", copies_name(f"{item.resource_type}/{item.resource.get('id') or ''}")))
 
     def _authors(self, item: ExtractedResource, origins: Origins) -> tuple[bytes, ...]:
-        """Return the authors. A consent for a person holds for any employer, so an employer counts only if named."""
+        """Return the handles of a record's authors.
+
+        A consent that names a person applies whoever employs them, so an employer is included only if a consent names
+        it.
+        """
         found = {name: self.of("author", name) for name in origins.resolver.authors(item.resource, AUTHORS_MAX)}
         return tuple(
             sorted({one for name, one in found.items() if one in self.named.authors or name[:1] != IN_THE_NAME_OF})
@@ -287,7 +298,7 @@ class _Marks:
             return self.of("encounter", encounter_name(UNKNOWN))
         return next(iter(excluded or [one for one in reversed(nested) if one in self.named.encounters] or nested))
 
-    def _further(self, item: ExtractedResource, first: int, last: int) -> Iterator[bytes]:
+    def _exclusion_handles(self, item: ExtractedResource, first: int, last: int) -> Iterator[bytes]:
         """Yield the extra handles of a record that is excluded by name, or that lasts into an excluded period."""
         if self.excluded:
             name = copies_name(f"{item.resource_type}/{item.resource.get('id') or ''}")

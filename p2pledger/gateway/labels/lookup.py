@@ -1,7 +1,7 @@
 """Find the sensitivity labels of upstream records, by looking up only the records that they can inherit labels from.
 
-A bill says little, but the condition that it refers to says everything. The rules are in `fhir.inheritance`, and
-`record ingest` applies them too; this module fetches the part of the chart that they need. They are fetched for every
+For example, a bill is as sensitive as the diagnosis that it refers to. The rules are in `fhir.inheritance`, and `record
+ingest` applies them too; this module fetches the part of the chart that they need. That part is fetched for every
 answer, so a record is hidden as soon as the upstream server has whatever makes it sensitive. Only what follows from a
 record's own bytes is kept between requests (`record_cache`).
 
@@ -38,14 +38,14 @@ T = TypeVar("T")
 UNRESOLVED = "UNRESOLVED"
 """The label of a record that could have any label. No consent lists it, so only a consent for all labels covers it."""
 EMERGENCY_S = 1.0
-"""The time for lookups when the glass is broken. Labels then decide nothing, and only serve the patient's log."""
+"""The time limit for lookups when breaking the glass. Labels then decide nothing, and only go into the log."""
 _REQUESTS_MAX = 1_000
 """The most lookups for one answer. The referrers of 5,000 observations take about half as many."""
 _REQUESTS_AT_ONCE = 4
 _NAMES_AT_ONCE = 40
-"""Ids in one search. Forty ids of the greatest length keep the URL below 4 KiB."""
+"""The most ids in one search. Forty ids of the greatest length keep the URL below 4 KiB."""
 SHORT_LIST = 499
-"""By default, a patient's records of one type are listed if there are at most this many, which takes one page."""
+"""The default for how many of a patient's records of one type are listed in full. This many fit on one page."""
 _QUICK_RECORDS, _QUICK_BYTES = 500, 128 * 1024
 """Records up to this number and total size are labelled without switching to a thread."""
 _ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
@@ -72,7 +72,7 @@ class Labeller:
     """Labels the records of one upstream server."""
 
     upstream: Upstream
-    judges: LabellingPolicy
+    policy: LabellingPolicy
     time_limit_s: float
     """How long the lookups for one answer may take."""
     listed_max: int = SHORT_LIST
@@ -81,9 +81,9 @@ class Labeller:
         """Label a patient's records by their own content, and return the lookup that can complete these labels."""
         limit_s = min(self.time_limit_s, EMERGENCY_S) if purpose == "BTG" else self.time_limit_s
         lookup = LabelLookup(
-            self.judges, _Fetcher(self.upstream, patient, limit_s, _categories(items), self.listed_max), items
+            self.policy, _Fetcher(self.upstream, patient, limit_s, _categories(items), self.listed_max), items
         )
-        await lookup.judge_items()
+        await lookup.label_items()
         return lookup
 
     async def are_marked(self, items: Sequence[ExtractedResource]) -> list[bool | None]:
@@ -92,9 +92,9 @@ class Labeller:
         Code tables do not count here. A drug in the formulary says nothing about a patient, whatever it treats.
         """
         marked = [item.derived(_is_marked) for item in items]
-        if items and self.judges.program is not None:
+        if items and self.policy.program is not None:
             with trio.move_on_after(self.time_limit_s), suppress(InvalidInput):
-                answers = await trio.to_thread.run_sync(self.judges.ask, items, abandon_on_cancel=True)
+                answers = await trio.to_thread.run_sync(self.policy.ask, items, abandon_on_cancel=True)
                 return [own or bool({*(answer or ())} - {"N"}) for own, answer in zip(marked, answers, strict=True)]
             _log.warning("labels_not_resolved")
             return [own or None for own in marked]
@@ -114,15 +114,15 @@ class _Record:
     links: Sequence[Link]
     own: set[Label]
     is_unresolved: bool
-    """Whether something that its labels depend on directly is unknown."""
+    """Whether a record that it directly inherits labels from could not be looked up."""
 
 
 class LabelLookup:
     """The labels of the records that were found for one answer."""
 
-    def __init__(self, judges: LabellingPolicy, fetcher: "_Fetcher", items: Sequence[ExtractedResource]) -> None:
+    def __init__(self, policy: LabellingPolicy, fetcher: "_Fetcher", items: Sequence[ExtractedResource]) -> None:
         self.items = items
-        self._judges, self._fetcher = judges, fetcher
+        self._policy, self._fetcher = policy, fetcher
         self._answer: list[_Record] = []
 
     @property
@@ -135,12 +135,12 @@ class LabelLookup:
         """Whether a lookup has failed, so that asking again later might resolve more."""
         return self._fetcher.has_failed
 
-    async def judge_items(self) -> None:
+    async def label_items(self) -> None:
         """Find the items' own labels, without asking the upstream server."""
-        self._answer = await self._judged(self.items)
+        self._answer = await self._label_by_content(self.items)
 
     async def complete(self, places: Sequence[int]) -> list[tuple[str, ...]]:
-        """Return the full labels of the items at these places. Nothing is looked up for the other items."""
+        """Return the full labels of the items at these positions. Nothing is looked up for the other items."""
         answer = [self._answer[place] for place in places]
         # A record that was not found by a search may be an old version, and lacks the marks of the search's Bundle.
         current = {self._answer[place].key for place in places if self.items[place].around.get("type") == "searchset"}
@@ -151,7 +151,7 @@ class LabelLookup:
         while new:
             found = {_key(item): item for item in await self._fetcher.sources_of(new, current)}
             unseen = [item for key, item in found.items() if key not in current]
-            new = await self._judged(unseen) if unseen else []
+            new = await self._label_by_content(unseen) if unseen else []
             current.update(found)
             records += new
             new = new or _with_other_identifiers(records)
@@ -161,31 +161,34 @@ class LabelLookup:
         labels = _labels(records) if is_quick else await trio.to_thread.run_sync(_labels, records)
         return [labels[record.key] for record in answer]
 
-    async def _judged(self, items: Sequence[ExtractedResource]) -> list[_Record]:
+    async def _label_by_content(self, items: Sequence[ExtractedResource]) -> list[_Record]:
         """Label records by their own content. If the labelling program fails, they are unresolved."""
         answers: Sequence[Labels | None] | None = [None] * len(items)
-        if items and self._judges.program is not None:
-            ask = partial(trio.to_thread.run_sync, self._judges.ask, items, abandon_on_cancel=True)
+        if items and self._policy.program is not None:
+            ask = partial(trio.to_thread.run_sync, self._policy.ask, items, abandon_on_cancel=True)
             answers = await self._fetcher.attempt(ask)
             self._fetcher.has_failed |= answers is None
 
-        def judge() -> list[_Record]:
+        def label() -> list[_Record]:
             return [
                 _Record(
                     _key(item),
                     item.derived(RecordLinks.of),
                     item.derived(links),
-                    self._judges.own_labels(item, answer)[0],
+                    self._policy.own_labels(item, answer)[0],
                     is_unresolved=answers is None,
                 )
                 for item, answer in zip(items, answers or [None] * len(items), strict=True)
             ]
 
-        return await _computed(judge, [item for item in items if not item.has_derived(links)])
+        return await _compute(label, [item for item in items if not item.has_derived(links)])
 
 
 def _with_other_identifiers(records: Sequence[_Record]) -> list[_Record]:
-    """Give records the links to identifiers that stand beside a reference whose target lacks them, and return these."""
+    """Add a link for each reference whose identifier its target lacks, and return the changed records.
+
+    Such an identifier may name a different record, whose labels must be inherited too.
+    """
     names, changed = {record.key: record.related.names for record in records}, list[_Record]()
     for record in records:
         others = [
@@ -200,7 +203,10 @@ def _with_other_identifiers(records: Sequence[_Record]) -> list[_Record]:
 
 
 def _labels(records: Sequence[_Record]) -> Mapping[_Key, tuple[str, ...]]:
-    """Return the labels by type and id. Doubt spreads as labels do, and all versions of a record share both."""
+    """Return the labels by type and id.
+
+    UNRESOLVED is inherited like a label, and all versions of a record share both.
+    """
     if not any(record.own or record.is_unresolved or record.key[0] == "Binary" for record in records):
         return {record.key: ("N",) for record in records}  # There is nothing to inherit.
     related = [record.related for record in records]
@@ -225,9 +231,9 @@ class _Fetcher:
         """False once the server has failed a search with the modifier `:identifier`, which is optional in FHIR."""
         self._upstream, self._patient, self._categories = upstream, patient, categories
         self._deadline = trio.current_time() + time_limit_s
-        self._requests_left, self._turn = _REQUESTS_MAX, trio.Semaphore(_REQUESTS_AT_ONCE)
+        self._requests_left, self._slots = _REQUESTS_MAX, trio.Semaphore(_REQUESTS_AT_ONCE)
         self._named: dict[_Key, list[ExtractedResource] | None] = {}
-        """The records with an id or identifier; None if the lookup has failed."""
+        """The records that were found for each id or identifier. None if the lookup has failed."""
         self._referrers = defaultdict[_Key, list[tuple[str | None, ExtractedResource]]](list)
         """The records of a type that refer to a name, each with the type that its reference gives."""
         self._is_listed: dict[str, bool] = {}
@@ -251,7 +257,7 @@ class _Fetcher:
             ids, identifiers = (one for one in names if "|" not in one), (one for one in names if "|" in one)
             lookups += (partial(self._find_by_id, kind, some) for some in _batches(ids))
             lookups += (partial(self._find_by_identifier, kind, some) for some in _batches(identifiers))
-        await _together(lookups)
+        await _run_concurrently(lookups)
         return [item for record in records for item in (*self._targets(record, known), *self._referring(record))]
 
     def _targets(self, record: _Record, known: Collection[_Key]) -> Iterator[ExtractedResource]:
@@ -278,7 +284,7 @@ class _Fetcher:
         search = replace(self._upstream, records_max=len(ids)).search  # The server might ignore `_id`.
         found = {_key(item): item for item in await self._request(partial(search, (kind,), parameters)) or ()}
         self._named.update({(kind, name): [found[kind, name]] for name in ids if (kind, name) in found})
-        await _together([partial(self._read, kind, name) for name in ids if (kind, name) not in found])
+        await _run_concurrently([partial(self._read, kind, name) for name in ids if (kind, name) not in found])
 
     async def _read(self, kind: str, name: str) -> None:
         async def read() -> list[ExtractedResource]:
@@ -323,8 +329,8 @@ class _Fetcher:
             for record in targets:
                 record.is_unresolved = True
 
-    async def _list(self, kind: str, most: int) -> None:
-        found = await self._search_chart(kind, (), most)
+    async def _list(self, kind: str, count_max: int) -> None:
+        found = await self._search_chart(kind, (), count_max)
         self._is_listed[kind] = found is not None
         await self._keep(found or ())
 
@@ -359,23 +365,23 @@ class _Fetcher:
     async def _keep(self, items: Sequence[ExtractedResource]) -> None:
         """Index records by their ids and by the names that they refer to."""
         new = [item for item in items if not item.has_derived(_referrals)]
-        found = await _computed(lambda: [item.derived(_referrals) for item in items], new)
+        found = await _compute(lambda: [item.derived(_referrals) for item in items], new)
         for item, (key, referrals) in zip(items, found, strict=True):
             self._named.setdefault(key, [item])
             for kind, name in referrals:
                 self._referrers[key[0], name].append((kind, item))
 
     async def _search_chart(
-        self, kind: str, parameters: Sequence[tuple[str, str]], most: int | None = None
+        self, kind: str, parameters: Sequence[tuple[str, str]], count_max: int | None = None
     ) -> list[ExtractedResource] | None:
-        """Return the patient's matching records, or None if the search fails or finds more than `most`."""
-        upstream = self._upstream if most is None else replace(self._upstream, records_max=most)
+        """Return the patient's matching records, or None if the search fails or finds more than `count_max`."""
+        upstream = self._upstream if count_max is None else replace(self._upstream, records_max=count_max)
 
         async def search() -> list[ExtractedResource]:
             try:
                 return await upstream.search((kind,), [patient_filter(kind, self._patient), *parameters])
             except RequestError as failure:
-                if failure.fault is NOT_FOUND and not _lists_type(await upstream.stated(), kind):
+                if failure.fault is NOT_FOUND and not _lists_type(await upstream.capabilities(), kind):
                     return []
                 if failure.fault is not SEARCH_REFUSED or kind != "Observation":
                     raise
@@ -386,7 +392,7 @@ class _Fetcher:
         return await self._request(search)
 
     async def _request(self, send: Callable[[], Awaitable[T]]) -> T | None:
-        async with Turn(self._turn):
+        async with Turn(self._slots):
             self._requests_left -= 1
             return await self.attempt(send) if self._requests_left >= 0 else None
 
@@ -439,7 +445,7 @@ def _batches(names: Iterable[str]) -> Iterator[Sequence[str]]:
     return (ordered[start : start + _NAMES_AT_ONCE] for start in range(0, len(ordered), _NAMES_AT_ONCE))
 
 
-async def _together(lookups: Sequence[Callable[[], Awaitable[None]]]) -> None:
+async def _run_concurrently(lookups: Sequence[Callable[[], Awaitable[None]]]) -> None:
     """Run lookups concurrently. Most answers need one or none, which saves the cost of tasks."""
     if len(lookups) == 1:
         await lookups[0]()
@@ -450,7 +456,7 @@ async def _together(lookups: Sequence[Callable[[], Awaitable[None]]]) -> None:
             await lookups[0]()
 
 
-async def _computed(compute: Callable[[], T], items: Sequence[ExtractedResource]) -> T:
+async def _compute(compute: Callable[[], T], items: Sequence[ExtractedResource]) -> T:
     """Return the result of a computation over records, in a thread if it would hold up other requests."""
     is_quick = sum(len(item.data) for item in items) <= _QUICK_BYTES
     return compute() if is_quick else await trio.to_thread.run_sync(compute)

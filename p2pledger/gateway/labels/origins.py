@@ -27,14 +27,17 @@ class Origins:
     """The encounters and roles that are known for the records of one answer."""
 
     resolver: OriginResolver = field(default_factory=OriginResolver)
-    _wholes: dict[str, str | None] = field(default_factory=dict)
-    """For each fetched encounter, the one that it is part of, or None."""
+    _parents: dict[str, str | None] = field(default_factory=dict)
+    """For each fetched encounter, the id of the encounter that it is part of, or None."""
 
     async def fetch_roles(self, upstream: Upstream, items: Sequence[ExtractedResource]) -> None:
-        """Fetch the PractitionerRoles that wrote these records. The author behind any other stays unknown."""
+        """Fetch the PractitionerRoles that wrote these records.
+
+        If a role cannot be fetched, its person stays unknown.
+        """
         authors = {name for item in items for name in self.resolver.authors(item.resource, AUTHORS_MAX)}
         roles = (name.partition("/")[2] for name in authors if name.startswith("PractitionerRole/"))
-        for role in await _fetched(upstream, "PractitionerRole", roles):
+        for role in await _fetch_by_id(upstream, "PractitionerRole", roles):
             self.resolver.add(role)
 
     async def fetch_encounters(self, upstream: Upstream, items: Sequence[ExtractedResource]) -> None:
@@ -43,21 +46,21 @@ class Origins:
         for _ in range(_DEPTH_MAX):
             wanted -= asked
             asked |= wanted
-            for one in await _fetched(upstream, "Encounter", wanted):
-                whole = self.resolver.encounter({"resourceType": "", "encounter": one.get("partOf")})
-                self._wholes[str(one.get("id"))] = whole or None
-            wanted = {whole for whole in self._wholes.values() if whole is not None}
+            for one in await _fetch_by_id(upstream, "Encounter", wanted):
+                parent = self.resolver.encounter({"resourceType": "", "encounter": one.get("partOf")})
+                self._parents[str(one.get("id"))] = parent or None
+            wanted = {parent for parent in self._parents.values() if parent is not None}
 
     def encounters(self, resource: Resource) -> list[str]:
-        """Return the record's encounter and those that enclose it, ending with UNKNOWN if one cannot be told."""
+        """Return the record's encounter and those that enclose it, ending with UNKNOWN if one is not known."""
         found = [self.resolver.encounter(resource)]
-        while found[-1] not in ("", UNKNOWN) and (whole := self._wholes.get(found[-1], UNKNOWN)) is not None:
-            found.append(UNKNOWN if whole in found else whole)
+        while found[-1] not in ("", UNKNOWN) and (parent := self._parents.get(found[-1], UNKNOWN)) is not None:
+            found.append(UNKNOWN if parent in found else parent)
         return found
 
 
-async def _fetched(upstream: Upstream, kind: str, ids: Iterable[str]) -> list[Resource]:
-    """Search for these records, and read those that the search misses. Leave out any that cannot be had."""
+async def _fetch_by_id(upstream: Upstream, kind: str, ids: Iterable[str]) -> list[Resource]:
+    """Search for these records, and read those that the search misses. Leave out any that are unavailable."""
     wanted, found = sorted(one for one in ids if _ID.fullmatch(one)), dict[object, Resource]()
     for some in comma_lists(wanted):
         with _unless_missing():

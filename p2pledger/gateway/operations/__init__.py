@@ -1,1 +1,1 @@
-"""Put together what each kind of request asks for, from one or more sources, and hand it to the gate."""
+"""Assemble the result of each kind of request from one or more sources, and pass it to the gate."""

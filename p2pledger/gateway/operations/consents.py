@@ -1,4 +1,4 @@
-"""Take down consents. Patients keep their own keys, so each consent waits for the patient's signature.
+"""Handle Consent resources that clients write. Patients hold their own keys, so each one waits for their signature.
 
 A posted consent is `proposed` and grants nothing. `$draft` returns what the wallet must sign. Patients can post
 consents, and so can the organisation's clerks on their behalf.
@@ -43,14 +43,14 @@ _REFUSED: dict[Code, tuple[int, IssueType, str]] = {
 
 @dataclass(frozen=True, slots=True)
 class WrittenConsent:
-    """A Consent as somebody has sent it."""
+    """A Consent resource as a client has sent it."""
 
     text: str
     resource: dict[str, Any]
 
     @staticmethod
     def parse(data: bytes) -> "WrittenConsent":
-        """Raises RequestError."""
+        """Parse a request body. Raise RequestError if it is not a Consent."""
         try:
             text = data.decode()
             resource = read_json(text, "a Consent")
@@ -62,7 +62,7 @@ class WrittenConsent:
 
     @property
     def patient(self) -> str:
-        """The id of whom it is about. Raises RequestError."""
+        """The id of the patient whom the consent is about. Raises RequestError if it names none."""
         about = self.resource.get("patient")
         found = _PATIENT.fullmatch(str(about.get("reference"))) if isinstance(about, dict) else None
         if found is None:
@@ -70,10 +70,14 @@ class WrittenConsent:
         return found[1]
 
     @property
-    def names_records(self) -> str | None:
-        """The first element that names a record or its author. Only the patient's may: each is refused if not there."""
+    def record_reference(self) -> str | None:
+        """The path of the first element that names a record or an author, or None.
+
+        Only the patient may send such a consent. It is refused if the record is missing, which would reveal hidden
+        ones.
+        """
         parts = [("Consent.provision", self.resource.get("provision"))]
-        for element, part in parts:  # which grows meanwhile
+        for element, part in parts:  # The list grows while we go through it.
             if isinstance(part, dict):
                 if part.get("data"):
                     return f"{element}.data[0].reference"
@@ -84,51 +88,54 @@ class WrittenConsent:
 
 @dataclass(frozen=True, slots=True)
 class ConsentHandler:
-    """Takes consents down. All calls raise RequestError."""
+    """Proposes, ends and reads patients' consents. All methods raise RequestError."""
 
     directory: PeopleDirectory
     upstream: Upstream | None = None
     """The server that has the records, unless they are in a vault."""
 
     async def propose(self, query: RecordQuery, data: bytes, replaced: str | None = None) -> Released | None:
-        """The Consent as it waits now. None where it says that the one it replaces has ended."""
+        """Propose a consent and return it.
+
+        If its status says that `replaced` has ended, propose that and return None.
+        """
         written = WrittenConsent.parse(data)
         permission: Permission = "c" if replaced is None else "u"
-        if not query.caller.scopes.let(permission, written.resource):
+        if not query.caller.scopes.permit(permission, written.resource):
             raise RequestError(NO_SCOPE)
         pid = await self._pid(query, written.patient)
-        if not query.caller.is_patient and (element := written.names_records) is not None:
+        if not query.caller.is_patient and (element := written.record_reference) is not None:
             raise _refusal(Code.E_UNENFORCEABLE, element)
         if replaced is not None and written.resource.get("status") in _ENDED:
             await self._end(pid, replaced)
             return None
-        earlier = None if replaced is None else _id_in(replaced)
+        earlier = None if replaced is None else _consent_id(replaced)
         try:
             propose = self.directory.custodian.propose
-            if self.upstream is not None and written.names_records is not None:
+            if self.upstream is not None and written.record_reference is not None:
                 await _require_named(self.upstream, written)
                 propose = self.directory.custodian.propose_upstream
-            made = await propose(pid, f"Patient/{written.patient}", written.text, earlier)
+            consent_id = await propose(pid, f"Patient/{written.patient}", written.text, earlier)
         except Rejected as error:
-            raise _told(error) from error
-        return await self._one(query, written.patient, made.hex(), Basis.AUTHOR)
+            raise _client_error(error) from error
+        return await self._release_consent(query, written.patient, consent_id.hex(), Basis.AUTHOR)
 
     async def end(self, query: RecordQuery, identifier: str) -> None:
-        """Have the patient of the token asked to end a consent."""
-        await self._end(await self._own(query), identifier)
+        """Propose to the token's patient that a consent be revoked."""
+        await self._end(await self._token_pid(query), identifier)
 
     async def read(self, query: RecordQuery, identifier: str) -> Released:
-        """One of the consents of the patient whom the token names."""
-        await self._own(query)
-        return await self._one(query, str(query.caller.patient), identifier, Basis.LEDGER)
+        """Return one of the consents of the token's patient."""
+        await self._token_pid(query)
+        return await self._release_consent(query, str(query.caller.patient), identifier, Basis.LEDGER)
 
     async def draft(self, query: RecordQuery, identifier: str) -> Released:
         """Return the transaction that the token's patient must sign for a proposed consent."""
-        pid = await self._own(query)
-        draft = (await self._waiting(pid, identifier)).draft.encode()
+        pid = await self._token_pid(query)
+        draft = (await self._find_proposal(pid, identifier)).draft.encode()
         return await gate.release_document(query, LogEntry("operation"), Grant(Basis.LEDGER, pid), draft)
 
-    async def _one(self, query: RecordQuery, patient: str, identifier: str, basis: Basis) -> Released:
+    async def _release_consent(self, query: RecordQuery, patient: str, identifier: str, basis: Basis) -> Released:
         pid = await self._pid(query, patient)
         records = LedgerRecords(self.directory.custodian, self.directory.ledger)
         every = await records.of_type(query, "Consent", patient, pid, await self.directory.chart(pid))
@@ -138,8 +145,8 @@ class ConsentHandler:
             raise RequestError(NOT_FOUND)
         return await gate.release(query, LogEntry("read"), page)
 
-    async def _waiting(self, pid: bytes, identifier: str) -> ProposedConsent:
-        wanted = _id_in(identifier)
+    async def _find_proposal(self, pid: bytes, identifier: str) -> ProposedConsent:
+        wanted = _consent_id(identifier)
         found = next((one for one in await self.directory.custodian.proposed(pid) if one.consent_id == wanted), None)
         if found is None:
             raise RequestError(NOT_FOUND)
@@ -147,12 +154,15 @@ class ConsentHandler:
 
     async def _end(self, pid: bytes, identifier: str) -> None:
         try:
-            await self.directory.custodian.propose_end(pid, _id_in(identifier))
+            await self.directory.custodian.propose_end(pid, _consent_id(identifier))
         except Rejected as error:
-            raise _told(error) from error
+            raise _client_error(error) from error
 
-    async def _own(self, query: RecordQuery) -> bytes:
-        """Of the patient whom the token names: an id of a consent says nothing about whose it is."""
+    async def _token_pid(self, query: RecordQuery) -> bytes:
+        """Return the pid of the token's patient.
+
+        The token must name one, since a consent's id does not say whose it is.
+        """
         if query.caller.patient is None:
             raise RequestError(NOT_FOUND)
         try:
@@ -161,7 +171,10 @@ class ConsentHandler:
             raise RequestError(NOT_FOUND if failure.fault is DENIED else failure.fault) from failure
 
     async def _pid(self, query: RecordQuery, patient: str) -> bytes:
-        """Raises DENIED for everybody but the patient and clerks, and alike for nobody's id."""
+        """Return a patient's pid.
+
+        Raise DENIED if the patient is unknown, or the caller is neither the patient nor a clerk.
+        """
         is_theirs = query.caller.is_patient or "clerk" in (await self.directory.member(query.caller)).reader.roles
         pid = await self.directory.pid(patient) if is_theirs and query.is_about(patient) else None
         if pid is None:
@@ -193,14 +206,14 @@ def _list(value: Any) -> list[Any]:
     return value if isinstance(value, list) else []
 
 
-def _id_in(identifier: str) -> bytes:
+def _consent_id(identifier: str) -> bytes:
     if not _ID.fullmatch(identifier):
         raise RequestError(NOT_FOUND)
     return bytes.fromhex(identifier)
 
 
-def _told(error: Rejected) -> Exception:
-    """By its element: the words beside it may be about the chart."""
+def _client_error(error: Rejected) -> Exception:
+    """Convert a rejection into an error that names only the element, since its text may describe the chart."""
     if error.code is Code.E_NOT_FOUND:
         return RequestError(NOT_FOUND)
     if error.code not in _REFUSED:

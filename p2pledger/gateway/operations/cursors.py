@@ -36,13 +36,13 @@ class PageCursor(msgspec.Struct, frozen=True, array_like=True):
     directory: tuple[str, ...] = ()
     """The directory types that `$everything` includes."""
     included: tuple[bytes, ...] = ()
-    """Short hashes of the directory records on earlier pages."""
+    """Short hashes of the directory records that earlier pages have included."""
     warnings: tuple[str, ...] = ()
     """The warnings of a merged chart's first page. Later pages repeat them, because they do not ask every source."""
 
     @property
-    def own(self) -> tuple[tuple[str, str], ...]:
-        """The parameters that were used, for the `self` link."""
+    def self_parameters(self) -> tuple[tuple[str, str], ...]:
+        """The parameters that were applied, for the `self` link."""
         used = (*self.parameters, *self.includes, *self.subset)
         if self.path[-1] == "$everything":
             return (*(("_since", value.removeprefix("ge")) for _, value in self.parameters), *self.subset)

@@ -23,12 +23,12 @@ from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.vault.custodian_wire import PreparedReply
 
 _TRIES = 3
-"""If two readers open summaries at the same time, one of them must sign again."""
+"""How often a reader tries to sign. If two readers open summaries at the same time, one of them must sign again."""
 
 
 @dataclass(frozen=True, slots=True)
 class EmergencySummaries:
-    """The emergency summaries of one organisation's patients."""
+    """Opens the emergency summaries that patients have deposited with the organisation."""
 
     directory: MemberDirectory
     decisions: Decisions
@@ -45,14 +45,14 @@ class EmergencySummaries:
             await self.timing.wait()
             raise RequestError(NOT_FOUND)
         try:
-            prepared = await self._prepared(query, requester, pid)
+            prepared = await self._prepare_offline(query, requester, pid)
         except RequestError as failure:
             if failure.fault is not NOT_FOUND:
                 raise
             return None
         allowed = None
         try:
-            allowed = await self._allowed(requester, pid)
+            allowed = await self._open_with_decision(requester, pid)
         except (Unavailable, PeerFault):
             pass
         except RequestError as failure:
@@ -60,11 +60,11 @@ class EmergencySummaries:
                 raise
         grant, content = allowed or (
             Grant(Basis.JOURNAL, pid, requester.purpose),
-            await self._opened(query, requester, pid, prepared),
+            await self._open_offline(query, requester, pid, prepared),
         )
         return await gate.release_document(query, LogEntry("operation"), grant, content)
 
-    async def _allowed(self, requester: Requester, pid: bytes) -> tuple[Grant, bytes]:
+    async def _open_with_decision(self, requester: Requester, pid: bytes) -> tuple[Grant, bytes]:
         """Ask the chain, and return the summary. Raise DENIED, or NO_LEDGER or Unavailable if it cannot decide."""
         chart, ordinary = await self.directory.chart(pid), await self.directory.ordinary(pid, "Patient")
         requests = chart.plan(requester, ordinary)
@@ -74,8 +74,11 @@ class EmergencySummaries:
         content = await self.directory.custodian.summary(requests[0].operation.access_id, requester.keys.account)
         return Grant(Basis.DECISION, pid, requester.purpose, outcome.access_ids), content
 
-    async def _prepared(self, query: RecordQuery, requester: Requester, pid: bytes) -> PreparedReply | None:
-        """None while an earlier opening should have been on the chain long ago. Raises NOT_FOUND without a summary."""
+    async def _prepare_offline(self, query: RecordQuery, requester: Requester, pid: bytes) -> PreparedReply | None:
+        """Have the custodian service prepare the journal entry that the reader signs for an offline opening.
+
+        Return None if an earlier offline opening is long overdue on the chain. Raise NOT_FOUND if there is no summary.
+        """
         try:
             return await self.directory.custodian.prepare_opening(
                 query.caller.subject, pid, (requester.reason or b"").decode()
@@ -85,10 +88,10 @@ class EmergencySummaries:
                 return None
             raise (RequestError(NOT_FOUND) if error.code is Code.E_NOT_FOUND else error) from error
 
-    async def _opened(
+    async def _open_offline(
         self, query: RecordQuery, requester: Requester, pid: bytes, prepared: PreparedReply | None
     ) -> bytes:
-        """While the chain cannot decide."""
+        """Sign the journal entry and open the summary, while the chain cannot decide. Raise NO_LEDGER if that fails."""
         chain, reason = self.directory.ledger.founding.chain, (requester.reason or b"").decode()
         for _ in range(_TRIES):
             if prepared is None:
@@ -99,5 +102,5 @@ class EmergencySummaries:
             except Rejected as error:
                 if error.code is not Code.E_STATE:
                     raise
-            prepared = await self._prepared(query, requester, pid)
+            prepared = await self._prepare_offline(query, requester, pid)
         raise RequestError(NO_LEDGER)

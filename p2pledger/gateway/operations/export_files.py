@@ -26,10 +26,10 @@ from p2pledger.node.home.home import read_bounded, write_new
 from p2pledger.primitives.codec import prepared
 from p2pledger.primitives.errors import InvalidInput
 
-KEPT_S = 24 * 3600
+LIFETIME_S = 24 * 3600
 FILE_BYTES, FILE_LINES, FILE_PATIENTS = 8 * 1024 * 1024, 2_000, 50
-"""A file is closed at any of these, because a download holds it in memory and checks each patient's lines again."""
-ORDER = "order"
+"""A file is closed when it reaches any of these limits, because a download holds it in memory and rechecks it."""
+REQUEST_FILE = "order"
 """The file with the request, which is kept so that an interrupted job can run again."""
 _FILE_BYTES_MAX = 64 * 1024 * 1024
 _BUFFERED_BYTES_MAX = 4 * FILE_BYTES
@@ -37,7 +37,7 @@ _MANIFEST = "manifest"
 _INDEX = ".index"
 """The suffix of the file that lists the patient and the version of each line."""
 _TOO_MANY = Fault(429, "throttled", "Too many exports are kept here. Delete one, or wait a day.", retry_s=3600)
-FULL = Fault(
+NO_SPACE = Fault(
     507,
     "too-costly",
     "There is no room for this export. Delete earlier exports, ask for less, or have limits.exports_mib raised.",
@@ -45,16 +45,16 @@ FULL = Fault(
 
 
 @dataclass(frozen=True, slots=True)
-class Bounds:
-    """How much one gateway keeps."""
+class ExportLimits:
+    """The limits on the exports that one gateway stores."""
 
     exports: int = 256
-    of_one: int = 32
-    """Exports of the same caller. Many clients never delete theirs."""
+    per_caller: int = 32
+    """The most exports of one caller. Many clients never delete theirs."""
     size: int = 1024 * 1024 * 1024
-    """Bytes of all exports together."""
-    left_free: int = 256 * 1024 * 1024
-    """Bytes that stay free on the disk for the access journal."""
+    """The total size of all exports, in bytes."""
+    free_bytes_min: int = 256 * 1024 * 1024
+    """How many bytes must stay free on the disk, for the access journal."""
 
 
 class ExportFile(msgspec.Struct, frozen=True):
@@ -76,32 +76,32 @@ class ExportManifest(msgspec.Struct, frozen=True):
     purpose: str | None = None
     """The purpose of use that the request named."""
     sensitive_groups: tuple[str, ...] = ()
-    """See `Cohort`."""
+    """The sensitive groups that selected the patients (see `Cohort`)."""
 
 
 class ExportFolder:
     """All exports of a gateway. A job's folder is named by its expiry, and by hashes of its owner and of its name."""
 
-    def __init__(self, folder: Path, now_s: Callable[[], float], bounds: Bounds | None = None) -> None:
-        self._folder, self._now_s, self._bounds = folder, now_s, bounds or Bounds()
+    def __init__(self, folder: Path, now_s: Callable[[], float], limits: ExportLimits | None = None) -> None:
+        self._folder, self._now_s, self._limits = folder, now_s, limits or ExportLimits()
         self._lock = threading.RLock()
         self._used: int | None = None
-        """The bytes in all files; None if they have to be counted again."""
+        """The total size of all files, or None if it has to be counted again."""
 
-    def begin(self, owner: str, order: bytes = b"") -> str:
+    def begin(self, owner: str, request: bytes = b"") -> str:
         """Create a job and return its name. Raises RequestError if there are too many, or if there is no room."""
         with self._lock:
             self.sweep()
-            whose = _hash("owner", owner)
+            owner_hash = _hash("owner", owner)
             kept = [path.name.split("-")[1] for path in self._jobs()]
-            if len(kept) >= self._bounds.exports or kept.count(whose) >= self._bounds.of_one:
+            if len(kept) >= self._limits.exports or kept.count(owner_hash) >= self._limits.per_caller:
                 raise RequestError(_TOO_MANY)
             job = token_hex(32)
-            path = self._folder / f"{int(self._now_s()) + KEPT_S}-{whose}-{_hash('job', job)}"
+            path = self._folder / f"{int(self._now_s()) + LIFETIME_S}-{owner_hash}-{_hash('job', job)}"
             path.mkdir(mode=0o700, parents=True)
             try:
-                if order:
-                    self.write(owner, job, ORDER, order)
+                if request:
+                    self.write(owner, job, REQUEST_FILE, request)
             except RequestError:
                 path.rmdir()
                 raise
@@ -111,15 +111,15 @@ class ExportFolder:
         """Write a new file durably. Raises RequestError if there is no room, or if the job was deleted."""
         sealed = bytes(SecretBox(_key(job, name)).encrypt(data))
         with self._lock:
-            place = self._place(owner, job)
+            folder = self._job_folder(owner, job)
             used = (sum(_sizes(self._folder)) if self._used is None else self._used) + len(sealed)
             free = shutil.disk_usage(self._folder).free - len(sealed)
-            if used > self._bounds.size or len(data) > _FILE_BYTES_MAX or free < self._bounds.left_free:
-                raise RequestError(FULL)
+            if used > self._limits.size or len(data) > _FILE_BYTES_MAX or free < self._limits.free_bytes_min:
+                raise RequestError(NO_SPACE)
             try:
-                write_new(place / name, sealed, 0o600)
+                write_new(folder / name, sealed, 0o600)
             except InvalidInput as error:
-                raise RequestError(FULL) from error
+                raise RequestError(NO_SPACE) from error
             self._used = used
 
     def finish(self, owner: str, job: str, manifest: ExportManifest) -> None:
@@ -129,7 +129,7 @@ class ExportFolder:
     def read(self, owner: str, job: str, name: str) -> bytes:
         """Return a file. Raises NOT_FOUND whether it does not exist, has expired, or is somebody else's."""
         try:
-            sealed = read_bounded(self._place(owner, job) / name, _FILE_BYTES_MAX + 64)
+            sealed = read_bounded(self._job_folder(owner, job) / name, _FILE_BYTES_MAX + 64)
             return bytes(SecretBox(_key(job, name)).decrypt(sealed))
         except (OSError, InvalidInput, CryptoError) as error:
             raise RequestError(NOT_FOUND) from error
@@ -137,16 +137,16 @@ class ExportFolder:
     def manifest(self, owner: str, job: str) -> tuple[ExportManifest, int]:
         """Return the manifest and the second at which the export expires. Raises NOT_FOUND until it is finished."""
         found = msgspec.json.decode(self.read(owner, job, _MANIFEST), type=prepared(ExportManifest))
-        return found, _end(self._place(owner, job))
+        return found, _expiry_s(self._job_folder(owner, job))
 
     def is_unfinished(self, owner: str, job: str) -> bool:
         """Return whether a job has no manifest yet. Raises NOT_FOUND as `read` does."""
-        return not (self._place(owner, job) / _MANIFEST).exists()
+        return not (self._job_folder(owner, job) / _MANIFEST).exists()
 
     def delete(self, owner: str, job: str) -> None:
         """Delete a job's files. Raises NOT_FOUND as `read` does."""
         with self._lock:
-            shutil.rmtree(self._place(owner, job), ignore_errors=True)
+            shutil.rmtree(self._job_folder(owner, job), ignore_errors=True)
             self._used = None
 
     def sweep(self, *, unfinished: bool = False) -> None:
@@ -154,18 +154,18 @@ class ExportFolder:
         with self._lock:
             for path in self._jobs():
                 is_interrupted = unfinished and not (path / _MANIFEST).exists()
-                if _end(path) <= self._now_s() or (is_interrupted and not (path / ORDER).exists()):
+                if _expiry_s(path) <= self._now_s() or (is_interrupted and not (path / REQUEST_FILE).exists()):
                     shutil.rmtree(path, ignore_errors=True)
                     self._used = None
                 elif is_interrupted:
-                    for file in {*path.iterdir()} - {path / ORDER}:
+                    for file in {*path.iterdir()} - {path / REQUEST_FILE}:
                         file.unlink()
                     self._used = None
 
-    def _place(self, owner: str, job: str) -> Path:
+    def _job_folder(self, owner: str, job: str) -> Path:
         ending = f"-{_hash('owner', owner)}-{_hash('job', job)}"
         found = next((path for path in self._jobs() if path.name.endswith(ending)), None)
-        if found is None or _end(found) <= self._now_s():
+        if found is None or _expiry_s(found) <= self._now_s():
             raise RequestError(NOT_FOUND)
         return found
 
@@ -244,11 +244,11 @@ def _sizes(folder: Path) -> Iterator[int]:
     for path in folder.glob("*/*"):
         try:
             yield path.stat().st_size
-        except FileNotFoundError:  # deleted meanwhile
+        except FileNotFoundError:  # It was deleted meanwhile.
             continue
 
 
-def _end(path: Path) -> int:
+def _expiry_s(path: Path) -> int:
     return int(path.name.partition("-")[0])
 
 

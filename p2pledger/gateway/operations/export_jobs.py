@@ -22,12 +22,12 @@ from p2pledger.gateway.disclosure.gate import Released
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry, Trail
-from p2pledger.gateway.errors import NOT_ENROLLED, NOT_FOUND, OURS, fault_of
+from p2pledger.gateway.errors import INTERNAL_ERROR, NOT_ENROLLED, NOT_FOUND, fault_of
 from p2pledger.gateway.export_terms import OUTCOMES, PROOFS, ExportCriteria
 from p2pledger.gateway.operation_outcomes import issues_of, outcome
 from p2pledger.gateway.operations.export_files import (
-    FULL,
-    ORDER,
+    NO_SPACE,
+    REQUEST_FILE,
     ExportFile,
     ExportFolder,
     ExportManifest,
@@ -40,7 +40,7 @@ from p2pledger.gateway.sources.overlay_export import OverlayExport
 from p2pledger.gateway.sources.vault import VaultReader
 from p2pledger.gateway.sources.vault_export import VaultExport
 from p2pledger.http.errors import Fault, RequestError
-from p2pledger.http.memory import apart
+from p2pledger.http.memory import separate_account
 from p2pledger.primitives.codec import prepared
 
 SWEEP_S = 600.0
@@ -48,20 +48,20 @@ _JOBS_AT_ONCE = 2
 _CHARTS_AT_ONCE = 4
 _FAILED_MAX = 256
 _OUTAGES_MAX = 8
-"""After so many charts in a row have failed on the server's side, the job gives up."""
+"""A job gives up once this many charts in a row have failed with a server error."""
 _ACCESS_S = 15 * 60
 _NOBODY = Fault(404, "not-found", "There is no such group, or none of these patients has allowed you to see anything.")
 _WITHDRAWN = Fault(410, "suppressed", "You may no longer see any record in this file. Start a new export.")
 _IGNORED = issues_of(["Unsupported parameters or types were ignored, as you asked."], "not-supported")
 _CLOSED_DUPLICATE = issues_of(["An exported patient is merged with another Patient, whose records you may not see."])
-"""This names neither Patient, and does not depend on whether the duplicate has any records."""
+"""This warning names neither Patient, and does not depend on whether the duplicate has any records."""
 _DOWNLOAD, _EXPORTED = LogEntry("operation"), Grant(Basis.EXPORTED)
 _log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
-    """A request for an export."""
+class ExportOrder:
+    """A client's kick-off request for an export."""
 
     query: RecordQuery
     types: tuple[str, ...]
@@ -77,20 +77,20 @@ class Order:
 
     @property
     def is_for_cohort(self) -> bool:
-        """Whether the gateway finds the patients, so that the reader must not learn who was left out."""
+        """Whether the gateway selects the patients itself. The reader must then not learn who was left out."""
         return self.criteria.group is not None or not self.patients
 
 
 @dataclass(frozen=True, slots=True)
 class Download:
-    """What may be sent of one file."""
+    """The part of one export file that the reader may still see."""
 
     released: Released
     is_whole: bool
 
 
 class _SavedOrder(msgspec.Struct, frozen=True):
-    """What is needed to run an order again after a restart, apart from its owner's next token."""
+    """The part of a kick-off request that is stored, so that the job can run again after a restart."""
 
     purpose: str | None
     types: tuple[str, ...]
@@ -100,7 +100,7 @@ class _SavedOrder(msgspec.Struct, frozen=True):
 
 
 def owner_of(query: RecordQuery) -> str:
-    """Return whose exports a caller may see. A token with other scopes, or for another patient, does not open them."""
+    """Return the key that ties exports to a caller. A token with other scopes or another patient gets another key."""
     caller = query.caller
     scopes = sorted(  # The hash of this text is in the names of stored exports, so it must never change.
         f"SmartScope(who={one.who!r}, type={one.type!r}, deeds={one.permissions!r}, conditions={one.conditions!r})"
@@ -110,7 +110,7 @@ def owner_of(query: RecordQuery) -> str:
 
 
 def _for_purpose(query: RecordQuery, purpose: str | None) -> RecordQuery:
-    """Return a later request with the purpose for which the export was ordered."""
+    """Return a copy of a later request, with the purpose for which the export was started."""
     return replace(query, caller=replace(query.caller, purpose=None), purpose=purpose)
 
 
@@ -118,7 +118,7 @@ def _for_purpose(query: RecordQuery, purpose: str | None) -> RecordQuery:
 class _Job:
     """One running export."""
 
-    order: Order
+    order: ExportOrder
     source: ExportSource
     output: ExportOutput
     now_s: Callable[[], float]
@@ -134,7 +134,7 @@ class _Job:
     async def run(self) -> None:
         """Write the export. Raises RequestError if no chart could be read."""
         order, self._transaction_ms = self.order, int(self.now_s() * 1000)
-        # A few named patients are quickly ordered again, but a cohort takes long, so it waits for an outage to end.
+        # A few named patients are quickly requested again, but a cohort takes long, so it waits for an outage to end.
         retried = (429, 502, 503) if order.is_for_cohort else (429,)
         query = partial(self._query, order.query.trail.fork())
         task = ExportTask(query, order.types, order.criteria, self._write, retried, self._note_search_time)
@@ -165,7 +165,7 @@ class _Job:
         self._transaction_ms = min(self._transaction_ms, time_ms)
 
     def _query(self, trail: Trail) -> RecordQuery:
-        """Return the reader's request as of now. Unlike care, an export never goes on without the chain."""
+        """Return the reader's request as of now. Unlike a clinical read, an export always needs a quorum."""
         query, now_s = self.order.query, self.now_s()
         caller = replace(query.caller, ends_s=now_s + _ACCESS_S)
         return replace(query, caller=caller, now_ms=int(now_s * 1000), may_wait=False, trail=trail)
@@ -192,7 +192,7 @@ class _Job:
         except Exception as error:
             self._failures[patient] = fault = fault_of(error)
             self._outages += fault.status >= 500
-            if fault in (OURS, FULL, NOT_ENROLLED) or self._outages >= _OUTAGES_MAX:
+            if fault in (INTERNAL_ERROR, NO_SPACE, NOT_ENROLLED) or self._outages >= _OUTAGES_MAX:
                 raise
             return ()
         self.charts_written, self._outages = self.charts_written + 1, 0
@@ -216,41 +216,41 @@ class Exports:
         self._nursery, self._now_s = nursery, now_s
         self._running: dict[str, _Job] = {}
         self._failed = LRUCache[str, tuple[str, Fault]](_FAILED_MAX)
-        self._turn = trio.Semaphore(_JOBS_AT_ONCE)
+        self._slots = trio.Semaphore(_JOBS_AT_ONCE)
         self._resuming = trio.Lock()
 
-    async def start(self, order: Order) -> str:
+    async def start(self, order: ExportOrder) -> str:
         """Start a job and return its name. Raises RequestError if too many exports are kept."""
         saved = _SavedOrder(order.query.named_purpose, order.types, order.patients, order.request, order.criteria)
         name = await trio.to_thread.run_sync(self.files.begin, order.owner, msgspec.json.encode(saved))
         self._launch(name, order)
         return name
 
-    def _launch(self, name: str, order: Order) -> None:
+    def _launch(self, name: str, order: ExportOrder) -> None:
         self._running[name] = _Job(order, self._source, ExportOutput(self.files, order.owner, name), self._now_s)
         self._nursery.start_soon(self._run, name)
 
     async def resume(self, query: RecordQuery, job: str) -> None:
         """Run a job again from its beginning if a restart has interrupted it.
 
-        This cannot happen before its owner asks for it, because only the owner has the key to the saved order.
+        This cannot happen before its owner asks for it, because only the owner has the key to the saved request.
         """
         async with self._resuming:
             owner = owner_of(query)
             if job in self._running or job in self._failed:
                 return
             if await trio.to_thread.run_sync(self.files.is_unfinished, owner, job):
-                data = await trio.to_thread.run_sync(self.files.read, owner, job, ORDER)
+                data = await trio.to_thread.run_sync(self.files.read, owner, job, REQUEST_FILE)
                 saved = msgspec.json.decode(data, type=prepared(_SavedOrder))
                 query = _for_purpose(query, saved.purpose)
-                self._launch(job, Order(query, saved.types, saved.patients, saved.request, saved.criteria))
+                self._launch(job, ExportOrder(query, saved.types, saved.patients, saved.request, saved.criteria))
 
     async def finished(self, owner: str, job: str) -> tuple[ExportManifest, int] | None:
         """Return a job's manifest and when it expires, or None while it runs. Raises RequestError if it has failed."""
         if job in self._running and self._running[job].order.owner == owner:
             return None
-        whose, fault = self._failed.get(job, ("", OURS))
-        if whose == owner:
+        failed_owner, fault = self._failed.get(job, ("", INTERNAL_ERROR))
+        if failed_owner == owner:
             raise RequestError(fault)
         return await trio.to_thread.run_sync(self.files.manifest, owner, job)
 
@@ -274,14 +274,14 @@ class Exports:
 
         async def check(patient: str, lines: Sequence[ExportLine]) -> None:
             async with limit:
-                with apart():
+                with separate_account():
                     verdicts = await self._source.still_allowed(query, patient, lines, groups)
             allowed[patient] += (line for line, is_allowed in zip(lines, verdicts, strict=True) if is_allowed)
 
         async with trio.open_nursery() as nursery:
             for patient, lines in charts.items():
                 nursery.start_soon(check, patient, lines)
-        return await _released(query, file, [line.data for patient in charts for line in allowed[patient]])
+        return await _release_lines(query, file, [line.data for patient in charts for line in allowed[patient]])
 
     async def delete(self, owner: str, job: str) -> None:
         """Stop a job, or delete its files. Raises NOT_FOUND."""
@@ -311,12 +311,12 @@ class Exports:
         if job is None:
             return
         try:
-            with apart(), job.scope:
-                async with self._turn:
+            with separate_account(), job.scope:
+                async with self._slots:
                     await job.run()
         except Exception as error:
             fault = fault_of(error)
-            if fault is OURS:
+            if fault is INTERNAL_ERROR:
                 _log.error("export_failed", exc_info=error)
             with suppress(RequestError):
                 await trio.to_thread.run_sync(self.files.delete, job.order.owner, name)
@@ -331,7 +331,7 @@ def _outcome(patient: str, fault: Fault) -> bytes:
     return json.dumps(outcome).encode()
 
 
-async def _released(query: RecordQuery, file: ExportFile, lines: Sequence[bytes]) -> Download:
+async def _release_lines(query: RecordQuery, file: ExportFile, lines: Sequence[bytes]) -> Download:
     """Release the lines of a file that the consents still allow. Raise RequestError if there are none."""
     if lines and file.type in (PROOFS, OUTCOMES):
         released = await gate.release_document(query, _DOWNLOAD, _EXPORTED, b"\n".join((*lines, b"")))

@@ -32,7 +32,7 @@ class IncludedRecords:
     base: str | None
     """The base URL of the records' absolute references."""
     found: dict[str, GrantedRecord] = field(default_factory=dict)
-    """By `Type/id`."""
+    """The included records, by `Type/id`."""
     warnings: list[str] = field(default_factory=list)
 
     async def add(self, includes: Parameters, matches: Sequence[GrantedRecord], patient: str | None) -> None:

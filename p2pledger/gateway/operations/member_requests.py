@@ -1,4 +1,4 @@
-"""Serve the upstream server's records to other members' staff, whose own gateways ask for them (see `wire.py`).
+"""Serve the upstream server's records to other members' staff, whose own gateways ask for them (`federation/wire.py`).
 
 Such a reader sees what a consent or the chain's default policy allows, once our own node confirms the chain's decision.
 An offer depends on no record that the reader may not see.
@@ -24,7 +24,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry, Origin, Trail
 from p2pledger.gateway.errors import DENIED, NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.federation.wire import (
-    QUESTION_BYTES_MAX,
+    REQUEST_BYTES_MAX,
     THE_PATIENT,
     AskChart,
     AskRecords,
@@ -71,7 +71,7 @@ class _Results:
 
     records: Sequence[ChartRecord] = ()
     patient: str = ""
-    """Its id for the patient."""
+    """The upstream server's id for the patient."""
     warnings: Sequence[str] = ()
     ranking: Ranking | None = None
 
@@ -84,9 +84,9 @@ class Disclosure:
     reader_key: bytes
     """The key that the chain has for the access."""
     listing: tuple[tuple[str, tuple[str, ...]], ...]
-    """As in `ChartPage`."""
+    """The name and rank of every result, as in `ChartPage`."""
     further_warnings: Sequence[str]
-    """Warnings that release 0.2.0 is not sent, because it would take them for a failure."""
+    """Warnings that are not sent to a gateway of release 0.2.0, which would treat them as a failure."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,16 +103,18 @@ class MemberRequests:
 
     async def answer(self, ask: AskChart, requester: Requester) -> ChartOffer | Disclosure:
         """Return the records if the chain has allowed an offer that still holds, and otherwise a new offer."""
-        asked = Bytes32(sha256(encode(replace(ask, search=_first(ask.search)))))
+        request_hash = Bytes32(sha256(encode(replace(ask, search=_stable_part(ask.search)))))
         disclosure = (
-            await self._disclose(ask, requester, self._opened(ask.search.note, asked)) if ask.search.note else None
+            await self._disclose(ask, requester, self._decrypt_note(ask.search.note, request_hash))
+            if ask.search.note
+            else None
         )
-        return disclosure or await self._offer(ask, requester, asked)
+        return disclosure or await self._offer(ask, requester, request_hash)
 
     # Before the chain has decided
 
-    async def _offer(self, ask: AskChart, requester: Requester, asked: Bytes32) -> ChartOffer:
-        """Return the access requests for the page. They cover all results if the reply will tell their ranks."""
+    async def _offer(self, ask: AskChart, requester: Requester, request_hash: Bytes32) -> ChartOffer:
+        """Return the access requests for the page. They cover all results if the reply will reveal their ranks."""
         prediction = await self._predict(ask, requester)
         everything = range(len(prediction.items))
         page = _part(ask).of(everything, str)
@@ -130,7 +132,7 @@ class MemberRequests:
             for request in requests
         )
         listed = tuple(name_hash(ask.search.pid, name_of(item)) for item in prediction.items)
-        note = SecretBox(self.key).encrypt(encode(ChartNote(OfferNote(asked, parts, len(listed)), listed)))
+        note = SecretBox(self.key).encrypt(encode(ChartNote(OfferNote(request_hash, parts, len(listed)), listed)))
         offer = Offer(tuple(one.operation for one in requests), bytes(note))
         return ChartOffer(offer, any(one.should_allow for one in requests))
 
@@ -155,13 +157,13 @@ class MemberRequests:
         ranking = None if ask.sort is None else Ranking.of(search.types[0], ask.sort)
         if ask.sort is not None and ranking is None:
             raise unsupported("_sort")
-        interface = OVERLAY.in_front_of(await self.upstream.stated()) if search.parameters else OVERLAY
+        interface = OVERLAY.in_front_of(await self.upstream.capabilities()) if search.parameters else OVERLAY
         types = [one for one in search.types if one in interface.types]
         patient = await self.directory.patient(search.pid)
         if patient is None or not types:
             return _Results()
         given = [(name, value.replace(THE_PATIENT, f"Patient/{patient}")) for name, value in search.parameters]
-        records, warnings = await self._records(types, patient, _checked(interface, types, given))
+        records, warnings = await self._records(types, patient, _valid_parameters(interface, types, given))
         if ask.names is not None:
             wanted = set(ask.names)
             records = [one for one in records if listed_name(search.pid, one.key) in wanted]
@@ -179,27 +181,27 @@ class MemberRequests:
 
     # After the chain has decided
 
-    def _opened(self, note: bytes, asked: bytes) -> ChartNote:
+    def _decrypt_note(self, note: bytes, request_hash: bytes) -> ChartNote:
         """Decrypt a note. Raise DENIED unless we wrote it for this very request."""
         try:
-            found = decode(ChartNote, SecretBox(self.key).decrypt(note), QUESTION_BYTES_MAX)
+            found = decode(ChartNote, SecretBox(self.key).decrypt(note), REQUEST_BYTES_MAX)
         except (CryptoError, ValueError, InvalidInput) as error:
             raise RequestError(DENIED) from error
-        if found.offer.question != asked:
+        if found.offer.question != request_hash:
             raise RequestError(DENIED)
         return found
 
     async def _disclose(self, ask: AskChart, requester: Requester, note: ChartNote) -> Disclosure | None:
         """Release the page that the chain has allowed, or return None if its records have changed since the offer."""
         search = ask.search
-        standing = [request for part in note.offer.parts if (request := await self._standing(search, part))]
-        reader_keys = {one.reader_eph_x25519 for one in standing}
+        accepted = [request for part in note.offer.parts if (request := await self._allowed_request(search, part))]
+        reader_keys = {one.reader_eph_x25519 for one in accepted}
         if len(reader_keys) != 1:
             raise RequestError(DENIED)
-        for access_id, slip in search.slips:
+        for access_id, statement in search.slips:
             with suppress(Rejected):  # The reason does not match its commitment on the chain.
-                await self.directory.custodian.keep_slip(access_id, slip)
-        if len(standing) < len(note.offer.parts):
+                await self.directory.custodian.keep_slip(access_id, statement)
+        if len(accepted) < len(note.offer.parts):
             return None
         results, listed = await self._results(ask), set(note.listed)
         allowed = {one for part in note.offer.parts for one in part.items}
@@ -208,7 +210,7 @@ class MemberRequests:
         ]
         if {_hash(one.item) for one in _part(ask).of(offered, str)} != allowed:
             return None
-        grant = Grant(Basis.DECISION, search.pid, requester.purpose, tuple(one.access_id for one in standing))
+        grant = Grant(Basis.DECISION, search.pid, requester.purpose, tuple(one.access_id for one in accepted))
 
         async def open_page(wanted: Sequence[ChartRecord], _: Sequence[ChartRecord]) -> Opened:
             return Opened(grant.for_records([one.item for one in wanted], results.patient), [grant])
@@ -223,25 +225,29 @@ class MemberRequests:
         released = await gate.release(query, LogEntry("search-type", query.trail.request), page, directory)
         return Disclosure(released, reader_keys.pop(), _listing(ask, page, results.ranking), warnings)
 
-    async def _standing(self, question: AskRecords, part: OfferedPart) -> AccessRequest | None:
+    async def _allowed_request(self, search: AskRecords, part: OfferedPart) -> AccessRequest | None:
         """Return the reader's request on the chain, if it is the one that was offered and the chain allows it."""
-        found = await self.directory.custodian.access(part.request.access_id, question.reader)
+        found = await self.directory.custodian.access(part.request.access_id, search.reader)
         for pause_s in _PAUSES_S:
             if found.code != Code.E_NOT_FOUND:
                 break
             await trio.sleep(pause_s)
-            found = await self.directory.custodian.access(part.request.access_id, question.reader)
-        if found.code != Code.OK or found.request is None or _said(found.request) != _said(part.request):
+            found = await self.directory.custodian.access(part.request.access_id, search.reader)
+        if (
+            found.code != Code.OK
+            or found.request is None
+            or _record_terms(found.request) != _record_terms(part.request)
+        ):
             return None
         return found.request
 
     def _query(self, search: AskRecords, requester: Requester) -> RecordQuery:
         """Return the request as the gate needs it. The reader's own gateway applies the token's scopes and limits."""
         reader, time = requester.reader, self.directory.ledger.time
-        who = Requestor(Bytes16(reader.organisation), Bytes16(reader.did), "", "", "p2pledger gateway", "")
+        requestor = Requestor(Bytes16(reader.organisation), Bytes16(reader.did), "", "", "p2pledger gateway", "")
         sent = f"{','.join(search.types)}?{urlencode(search.parameters)}".rstrip("?")
         caller = Bearer("", "", _ALL_SCOPES, None, is_patient=False, purpose=None, ends_s=requester.not_after_ms / 1000)
-        trail = Trail(Origin(self.details, time.now_s, self.base, who), sent)
+        trail = Trail(Origin(self.details, time.now_s, self.base, requestor), sent)
         return RecordQuery(caller, requester.purpose, time.now_ms(), trail=trail)
 
     async def _directory(self, query: RecordQuery, page: Page) -> list[GrantedRecord]:
@@ -249,12 +255,12 @@ class MemberRequests:
         targets = {target for item in page.items for target in referred_to(item, self.upstream.base)}
         directory, found = DirectoryRecords(self.upstream, self.labeller), list[GrantedRecord]()
         for kind in DIRECTORY:
-            beside = await directory.referenced(
+            referenced = await directory.referenced(
                 query, page.records, kind, {name for one, name in targets if one == kind}
             )
-            if beside.warnings:
+            if referenced.warnings:
                 raise RequestError(NO_UPSTREAM)
-            found += beside.records
+            found += referenced.records
         return found
 
 
@@ -263,11 +269,13 @@ def _part(ask: AskChart) -> Slice:
 
 
 def _discloses_ranks(ask: AskChart) -> bool:
-    """Return whether the reply tells the dates or other sort keys of all results, so that the access must cover all."""
+    """Return whether the reply reveals the sort keys of all results, so that the access must cover them all."""
     return ask.sort is not None and ask.names is None
 
 
-def _checked(interface: Interface, types: Sequence[str], given: Sequence[tuple[str, str]]) -> Sequence[tuple[str, str]]:
+def _valid_parameters(
+    interface: Interface, types: Sequence[str], given: Sequence[tuple[str, str]]
+) -> Sequence[tuple[str, str]]:
     """Return the parameters for the upstream server. Refuse any that is not a plain filter or a sort order."""
     for kind in types if given else ():
         if "search-type" not in interface.types[kind].interactions:
@@ -279,13 +287,13 @@ def _checked(interface: Interface, types: Sequence[str], given: Sequence[tuple[s
     return [(name, value) for name, value in given if value]
 
 
-def _first(question: AskRecords) -> AskRecords:
+def _stable_part(search: AskRecords) -> AskRecords:
     """Return the part of a request that is the same before and after the chain has decided."""
-    return replace(question, note=b"", slips=(), asked_ms=Millis(0))
+    return replace(search, note=b"", slips=(), asked_ms=Millis(0))
 
 
-def _said(request: AccessRequest) -> bytes:
-    """Return what an access request says about records. The reader fills in the rest."""
+def _record_terms(request: AccessRequest) -> bytes:
+    """Encode the part of an access request that describes the records, without the fields that the reader fills in."""
     own = {"reader_eph_x25519": Bytes32(bytes(32)), "pop": Bytes64(bytes(64)), "not_after_ms": Millis(0)}
     return encode(replace(request, reason_commit=None, **own))
 

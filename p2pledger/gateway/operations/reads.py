@@ -1,4 +1,4 @@
-"""The operations that read records. Each ends at the gate, and returns what the gate has released."""
+"""Carry out the operations that read records. Each ends at the gate, and returns what the gate has released."""
 
 import json
 from collections.abc import Collection
@@ -23,21 +23,21 @@ from p2pledger.gateway.sources.ledger import LedgerRecords, authorised_pid
 from p2pledger.gateway.sources.provenance import custodian_reference
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.gateway.urls import BaseUrls
-from p2pledger.gateway.writes.stored import RecordWriting
+from p2pledger.gateway.writes.stored import RecordWriter
 from p2pledger.http.errors import RequestError
 
 
 @dataclass(frozen=True, slots=True)
 class Reads:
-    """The reads of one FHIR interface. All methods raise RequestError."""
+    """The read operations of one FHIR interface. All methods raise RequestError."""
 
     interface: Interface
     directory: PeopleDirectory
     records: RecordSource
     urls: BaseUrls
     cursors: Cursors
-    writes: RecordWriting | None = None
-    """What writes the same records, and knows which parts of the interface work. None at another organisation."""
+    writes: RecordWriter | None = None
+    """The writer of the same records, which knows what the interface supports now. None for another member."""
     orders: PageOrders = field(default_factory=PageOrders)
 
     async def offered(self) -> Interface:
@@ -50,7 +50,7 @@ class Reads:
         return await gate.release(query, LogEntry("vread" if "_history" in path else "read"), page)
 
     async def pages(self, query: RecordQuery) -> SearchPages:
-        """Return what answers a request for a paged result."""
+        """Return the builder of paged results for one request."""
         interface = await self.offered()
         return SearchPages(interface, self.directory, self.records, self.urls, self.cursors, self.orders, query)
 

@@ -39,7 +39,9 @@ _CHANGED = Fault(410, "conflict", "The results have changed since the first page
 _UNKNOWN_TYPE = Fault(
     400, "not-supported", "_type names a type that is not served as part of a chart. See GET metadata."
 )
-_NO_TIMES = Fault(400, "not-supported", "_since is not supported, because these records do not say when they changed.")
+_NO_LAST_UPDATED = Fault(
+    400, "not-supported", "_since is not supported, because these records do not say when they changed."
+)
 _TOO_MANY_TO_COUNT = Fault(
     400, "too-costly", "More than 50 patients match, and they are not counted. Narrow the search."
 )
@@ -70,7 +72,7 @@ class SearchPages:
     """Builds the pages for one request. All methods raise RequestError."""
 
     interface: Interface
-    """What works at the moment."""
+    """The part of the interface that is supported at the moment."""
     directory: PeopleDirectory
     records: RecordSource
     urls: BaseUrls
@@ -161,10 +163,10 @@ class SearchPages:
             cursor = replace(cursor, order=key, warnings=_for_later_pages(page))
         page = page if cursor.count else replace_field(page, records=())
         included = await self._included(cursor, page.records)
-        new = [one for one in included.found.values() if _mark(one.item) not in cursor.included]
-        marks = (*cursor.included, *(_mark(one.item) for one in new))[:_INCLUDED_MAX] if cursor.directory else ()
+        new = [one for one in included.found.values() if _name_hash(one.item) not in cursor.included]
+        marks = (*cursor.included, *(_name_hash(one.item) for one in new))[:_INCLUDED_MAX] if cursor.directory else ()
         following = [(CURSOR, self.cursors.seal(replace(cursor.after(), included=marks)))] if has_more else None
-        own = self.urls.url(cursor.path, cursor.own)
+        own = self.urls.url(cursor.path, cursor.self_parameters)
         entry = LogEntry(_action(cursor), own, may_name_others=_is_across_charts(cursor))
         released = await gate.release(self.query, entry, page.with_warnings(included.warnings), new)
         if released.total is None and not cursor.count:
@@ -202,7 +204,7 @@ class SearchPages:
     async def _versions(self, cursor: PageCursor, part: Slice) -> Page:
         page = await self.records.history(self.query, *cursor.path[:2])
         if cursor.parameters and not all([*values_at(one.resource, ["meta", "lastUpdated"])] for one in page.items):
-            raise RequestError(_NO_TIMES)
+            raise RequestError(_NO_LAST_UPDATED)
         since = LocalSearch.of(cursor.types[0], [("_lastUpdated", f"ge{value}") for _, value in cursor.parameters])
         versions = [
             replace_field(one, key=f"{cursor.types[0]}/{sha256(one.item.data).hexdigest()}")
@@ -247,7 +249,7 @@ def _since(given: Parameters) -> list[str]:
     return found
 
 
-def _mark(item: ExtractedResource) -> bytes:
+def _name_hash(item: ExtractedResource) -> bytes:
     return sha256(name_of(item).encode()).digest()[:6]
 
 

@@ -30,7 +30,7 @@ from p2pledger.primitives.json_text import read_json
 
 _TEXT_MAX = 1_000
 _CRITERIA = re.compile(r"(AuditEvent|Consent)\?patient=(?:Patient/)?([A-Za-z0-9.-]{1,64})")
-_NONE = Fault(400, "invalid", "This is not a FHIR R4 Subscription.")
+_NOT_A_SUBSCRIPTION = Fault(400, "invalid", "This is not a FHIR R4 Subscription.")
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,37 +42,40 @@ class Subscriptions:
 
     async def create(self, query: RecordQuery, data: bytes) -> Released:
         """Store a new subscription."""
-        return await _released(query, [await self._made(query, data)])
+        return await _release(query, [await self._store(query, data)])
 
     async def read(self, query: RecordQuery, identifier: str) -> Released:
         """Return one of the caller's subscriptions."""
-        return await _released(query, [self.sender.folder.get(query, identifier)])
+        return await _release(query, [self.sender.folder.get(query, identifier)])
 
     async def search(self, query: RecordQuery) -> ReleasedPage:
         """Return all of the caller's subscriptions."""
-        own = [one for one in self.sender.folder.all() if one.is_of(query)]
-        return ReleasedPage(await _released(query, own), self.urls.url(("Subscription",)))
+        own = [one for one in self.sender.folder.all() if one.belongs_to_caller(query)]
+        return ReleasedPage(await _release(query, own), self.urls.url(("Subscription",)))
 
     async def delete(self, query: RecordQuery, identifier: str) -> None:
         """Delete one of the caller's subscriptions."""
         await self.sender.folder.delete(self.sender.folder.get(query, identifier).id)
 
-    async def _made(self, query: RecordQuery, data: bytes) -> Subscription:
-        """What has happened before is no news. Raises RequestError, DENIED for who may not see what it is about."""
-        wanted = self._wanted(query, data)
+    async def _store(self, query: RecordQuery, data: bytes) -> Subscription:
+        """Store a subscription that starts at the current state, so that past events cause no notification.
+
+        Raise DENIED if the caller may not see what it watches, or another RequestError if it is invalid.
+        """
+        wanted = self._parse(query, data)
         if not query.caller.scopes.cover(wanted.type, "s"):
             raise RequestError(NO_SCOPE)
-        made = replace(wanted, told=await self.sender.news(wanted))
-        await self.sender.folder.add(made)
-        return made
+        stored = replace(wanted, told=await self.sender.current_state(wanted))
+        await self.sender.folder.add(stored)
+        return stored
 
-    def _wanted(self, query: RecordQuery, data: bytes) -> Subscription:
+    def _parse(self, query: RecordQuery, data: bytes) -> Subscription:
         try:
             given = read_json(data.decode(), "a Subscription")
         except (UnicodeDecodeError, InvalidInput) as error:
-            raise RequestError(_NONE) from error
+            raise RequestError(_NOT_A_SUBSCRIPTION) from error
         if not isinstance(given, dict) or given.get("resourceType") != "Subscription":
-            raise RequestError(_NONE)
+            raise RequestError(_NOT_A_SUBSCRIPTION)
         channel = given.get("channel")
         if not isinstance(channel, dict) or channel.get("type") != "rest-hook":
             raise _refusal("channel.type", "Only the channel type rest-hook is supported.")
@@ -83,7 +86,7 @@ class Subscriptions:
         criteria, endpoint = _CRITERIA.fullmatch(str(given.get("criteria"))), str(channel.get("endpoint"))
         if criteria is None or not query.is_about(criteria[2]):
             raise _refusal("criteria", "The criteria must be AuditEvent?patient=ID or Consent?patient=ID.")
-        if len(endpoint) > _TEXT_MAX or not self.sender.may_reach(endpoint):
+        if len(endpoint) > _TEXT_MAX or not self.sender.is_allowed_endpoint(endpoint):
             raise _refusal("channel.endpoint", "The gateway's settings do not allow this host.")
         return _subscription(query, criteria, endpoint, str(given.get("reason", ""))[:_TEXT_MAX])
 
@@ -111,6 +114,6 @@ def _refusal(element: str, text: str) -> RequestError:
     return RequestError(Fault(422, "not-supported", text, element=f"Subscription.{element}"))
 
 
-async def _released(query: RecordQuery, own: Sequence[Subscription]) -> Released:
+async def _release(query: RecordQuery, own: Sequence[Subscription]) -> Released:
     page = gate.select_granted(query, Grant(Basis.AUTHOR).for_records([_item(one) for one in own]))
     return await gate.release(query, LogEntry("read"), page)

@@ -20,17 +20,17 @@ from p2pledger.gateway.search.references import name_of, target_of
 from p2pledger.gateway.sources.source import RecordSource
 from p2pledger.http.errors import RequestError
 
-_ESSENTIAL = tuple(one for one in SECTIONS if one.most is None)
-"""These sections are fetched together, in one access. A failure of the longer ones must not cost them."""
+_ESSENTIAL = tuple(one for one in SECTIONS if one.count_max is None)
+"""These sections are fetched together in one access, so that a failure in a longer section cannot lose them."""
 _SPARE_S = 1.0
-"""The time that is kept for writing the summary, however slow a source is."""
+"""The time that is reserved for writing the summary, however slow a source is."""
 _FAILED = "Some records for this section could not be retrieved."
 _NO_SCOPE = "Your access token does not allow all record types of this section."
 
 
 @dataclass(frozen=True, slots=True)
 class SectionContent:
-    """What was found for one section."""
+    """The records and warnings that were found for one section."""
 
     section: Section
     names: Sequence[str]
@@ -40,7 +40,7 @@ class SectionContent:
 
 @dataclass(frozen=True, slots=True)
 class ReleasedSummary:
-    """The records of one summary, and the places that they have in it."""
+    """The released records of one summary, and the sections that they belong to."""
 
     released: Released
     patient: str
@@ -54,7 +54,7 @@ class ReleasedSummary:
 
 @dataclass(frozen=True, slots=True)
 class SummaryRecords:
-    """The searches for one summary."""
+    """Runs the searches for one summary."""
 
     interface: Interface
     records: RecordSource
@@ -97,8 +97,8 @@ class SummaryRecords:
         warnings = list(page.warnings)
         if len(self._allowed(section)) < len(section.types):
             warnings.append(_NO_SCOPE)
-        if section.most is not None and page.total > section.most:
-            warnings.append(f"Only the newest {section.most} records were considered.")
+        if section.count_max is not None and page.total > section.count_max:
+            warnings.append(f"Only the newest {section.count_max} records were considered.")
         return SectionContent(section, [name_of(one.item) for one in records], warnings)
 
     async def _optional(self, section: Section) -> Page:
@@ -107,7 +107,9 @@ class SummaryRecords:
         if not types:
             return nothing
         with _in_spare_time(), suppress(RequestError):
-            return await self.records.search(self.query, types, self.patient, section.filters, Slice(0, section.most))
+            return await self.records.search(
+                self.query, types, self.patient, section.filters, Slice(0, section.count_max)
+            )
         return nothing.with_warnings([_FAILED])
 
     async def _referenced(self, records: Sequence[GrantedRecord]) -> list[GrantedRecord]:

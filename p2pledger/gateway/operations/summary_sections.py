@@ -1,4 +1,4 @@
-"""The sections of an International Patient Summary, and the records that belong in each."""
+"""Define the sections of an International Patient Summary, and select the records that belong in each."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -21,7 +21,7 @@ class Section:
     types: tuple[str, ...]
     ended: frozenset[str] = frozenset()
     """The statuses of records that are no longer current, and are left out."""
-    most: int | None = None
+    count_max: int | None = None
     """If given, only this many of the newest records are listed."""
     filters: tuple[tuple[str, str], ...] = ()
 
@@ -41,8 +41,8 @@ SECTIONS = (
     Section("Current medication", "10160-0", ("MedicationStatement", "MedicationRequest"), _OVER),
     Section("Immunizations", "11369-6", ("Immunization",)),
     Section("Medical devices", "46264-8", ("DeviceUseStatement",)),
-    Section("Procedures", "47519-4", ("Procedure",), most=50, filters=(_NEWEST,)),
-    Section("Laboratory results", "30954-2", ("Observation",), most=50, filters=(_LABORATORY, _NEWEST)),
+    Section("Procedures", "47519-4", ("Procedure",), count_max=50, filters=(_NEWEST,)),
+    Section("Laboratory results", "30954-2", ("Observation",), count_max=50, filters=(_LABORATORY, _NEWEST)),
 )
 
 

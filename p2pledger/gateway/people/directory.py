@@ -1,4 +1,4 @@
-"""The interface through which the gateway looks up staff and patients, in a member's tables or in a wallet."""
+"""Define the interface through which the gateway looks up staff and patients, in a member's tables or in a wallet."""
 
 from typing import Protocol
 
@@ -6,42 +6,42 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.people.member_directory import Practitioner
 from p2pledger.gateway.precheck.chart import Chart
-from p2pledger.gateway.precheck.requester import Colleague
+from p2pledger.gateway.precheck.requester import Cosigner
 from p2pledger.http.auth.tokens import Bearer
 
 
 class PeopleDirectory(Protocol):
-    """Who asks, who patients are, and what decides about their charts."""
+    """Identifies callers and patients, and fetches the state that decides access to a chart."""
 
     @property
     def custodian(self) -> CustodianClient:
-        """Of the custodian."""
+        """The client of the custodian service."""
 
     @property
     def ledger(self) -> LedgerClient:
-        """In the name of whoever runs the gateway."""
+        """A ledger client that signs as the gateway, or as the patient who runs it."""
 
     @property
     def people(self) -> str:
-        """The system of the patients' ids."""
+        """The identifier system of the patients' FHIR ids."""
 
     async def member(self, caller: Bearer) -> Practitioner:
-        """Who of the staff it is. Raises RequestError."""
+        """Return the member of staff whom a token identifies. Raises RequestError."""
 
     async def reader(self, caller: Bearer) -> Practitioner:
-        """With whose keys a vault is read for a caller. Raises RequestError."""
+        """Return the person whose keys are used to read a vault for this caller. Raises RequestError."""
 
-    def colleague(self, subject: str) -> Colleague:
-        """Who signs as well when one of the staff breaks the glass. Raises RequestError."""
+    def cosigner(self, subject: str) -> Cosigner:
+        """Return the cosigner for a member of staff who breaks the glass. Raises RequestError."""
 
     async def pid(self, patient: str) -> bytes | None:
-        """Of a patient by id; None for nobody."""
+        """Return the pid for one of our FHIR ids, or None if there is no such patient."""
 
     async def pid_at(self, custodian: bytes, system: str, patient: str) -> bytes | None:
-        """The same at any custodian."""
+        """Return the pid at a custodian of the patient with this identifier, or None if there is no such patient."""
 
     async def identifiers(self, token: str) -> tuple[tuple[str, str], ...]:
-        """All (system, value) of the patient with this one."""
+        """Return all (system, value) identifiers of the patient who has the given one, written `SYSTEM|VALUE`."""
 
     async def chart(self, pid: bytes) -> Chart:
-        """What decides about a patient now."""
+        """Return the state that currently decides access to a patient's records."""

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NOT_FOUND
-from p2pledger.gateway.r4 import finds
+from p2pledger.gateway.r4 import supports_search
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.references import comma_lists, target_of
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream
@@ -90,24 +90,24 @@ class UpstreamPatients:
         while True:
             wanted = {one for entry in entries for one in (*entry.replaces, *entry.replaced_by)}
             if wanted <= read or len(read) >= _RECORDS_MAX:
-                found = next(iter(await self._enrolled(entries, {} if replies is None else replies)), None)
+                found = next(iter(await self._enrol_cached(entries, {} if replies is None else replies)), None)
                 wanted = set() if found is None else set(found.merged)  # Their links may have been removed.
             if wanted <= read or len(read) >= _RECORDS_MAX:
                 return found
             entries += await self._entries(sorted(wanted - read))
             read |= wanted
 
-    async def _enrolled(self, entries: Sequence[PatientEntry], replies: Replies) -> Sequence[EnrolledPatient]:
+    async def _enrol_cached(self, entries: Sequence[PatientEntry], replies: Replies) -> Sequence[EnrolledPatient]:
         if (key := tuple(entries)) not in replies:
             replies[key] = await self.custodian.enrol_patients(self.system, entries, self.wait_s)
         return replies[key] or ()
 
-    async def enrol_namesakes(self, identifiers: Sequence[tuple[str, str]]) -> None:
+    async def enrol_by_identifiers(self, identifiers: Sequence[tuple[str, str]]) -> None:
         """Enrol the server's patients who have one of these identifiers, before a client writes it into a Patient.
 
         The first Patient that is seen with an identifier gets the identity that an admission has created for it.
         """
-        if not identifiers or not finds(await self.upstream.stated(), "Patient", "identifier"):
+        if not identifiers or not supports_search(await self.upstream.capabilities(), "Patient", "identifier"):
             return
         for tokens in comma_lists(f"{_escaped(system)}|{_escaped(value)}" for system, value in identifiers):
             page = await self.upstream.first_page(("Patient",), [("identifier", tokens)])

@@ -1,4 +1,4 @@
-"""Looks up staff, patients and the state that decides access to a chart, by asking the vault service.
+"""Look up staff, patients and the state that decides access to a chart, by asking the custodian service.
 
 The gateway faces the network and has none of the organisation's keys. It checks once a minute that a caller is still on
 the staff list. While the custodian service is down, the last reply counts for up to a day.
@@ -21,12 +21,12 @@ from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import DENIED, NOT_ENROLLED
 from p2pledger.gateway.labels.handles import CompartmentHandles
-from p2pledger.gateway.people.cached_directory import ANSWER_S
+from p2pledger.gateway.people.cached_directory import REPLY_TIMEOUT_S
 from p2pledger.gateway.people.enrolment import Replies, UpstreamPatients, is_fhir_id
 from p2pledger.gateway.people.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.policies import ChartPolicies
-from p2pledger.gateway.precheck.requester import Colleague
+from p2pledger.gateway.precheck.requester import Cosigner
 from p2pledger.gateway.single_flight import SingleFlight
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import Consent
@@ -45,14 +45,14 @@ from p2pledger.wallet.keyring import Persona
 
 K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")
-_KEPT_MS = 60_000
-_KEPT, _STAFF_MAX = 10_000, 100_000
+_CACHED_MS = 60_000
+_CACHED_MAX, _STAFF_MAX = 10_000, 100_000
 _SIGNED_FOR_MS = 23 * 3_600_000
-"""A registration may wait for a day, as accesses do; clocks differ."""
+"""How long a signed registration stays valid. As for accesses, the chain allows a day, but clocks differ."""
 _NOBODY = bytes(16)
 """No patient has this pid."""
-_TRUSTED = ("auditor", "clerk")
-"""These roles see logs and consents without a decision of the chain, so an earlier reply never counts for them."""
+_PRIVILEGED_ROLES = ("auditor", "clerk")
+"""These roles see logs and consents without a decision by the chain, so a stale reply is never used for them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,23 +62,23 @@ class Practitioner:
     keys: Persona
     reader: Reader
     is_waiting: bool = False
-    """The chain does not know them yet, for it does not decide just now."""
+    """Whether the person's registration has yet to reach the chain, because the chain is unavailable."""
 
 
-class _Kept(Generic[K, V]):
-    """Answers that are good for a while."""
+class _ExpiringCache(Generic[K, V]):
+    """A cache in which each value has its own expiry time, and concurrent misses share one lookup."""
 
     def __init__(self) -> None:
-        self._found = LRUCache[K, tuple[int, V]](_KEPT)
+        self._values = LRUCache[K, tuple[int, V]](_CACHED_MAX)
         self._flights = SingleFlight()
 
     async def get(self, key: K, now_ms: int, ask: Callable[[], Awaitable[tuple[int, V]]]) -> V:
-        """What was answered before, or is now; `ask` says until when that is good."""
-        until_ms, value = self._found.get(key, (0, None))
+        """Return the cached value, or else call `ask`, which returns the expiry time and the value."""
+        until_ms, value = self._values.get(key, (0, None))
         if until_ms > now_ms and value is not None:
             return value
         until_ms, found = await self._flights.run(key, ask)
-        self._found[key] = until_ms, found
+        self._values[key] = until_ms, found
         return found
 
 
@@ -87,7 +87,7 @@ def _kind(caller: Bearer) -> StaffKind:
 
 
 class MemberDirectory:
-    """Of one gateway."""
+    """The `PeopleDirectory` of a member's gateway, which caches the custodian service's replies briefly."""
 
     def __init__(
         self,
@@ -99,7 +99,7 @@ class MemberDirectory:
         people: str,
         enrolment: UpstreamPatients | None = None,
     ) -> None:
-        """Take one of the organisation's account keys, and in `people` the system of the upstream server's ids."""
+        """Start with any of the organisation's account keys. `people` is the identifier system of our FHIR ids."""
         self.custodian, self.ledger, self.enrolment = custodian, ledger, enrolment
         self._organisation_key, self._staff_keys, self.handles, self.people = (
             organisation_key,
@@ -107,20 +107,20 @@ class MemberDirectory:
             handles,
             people,
         )
-        self._staff: _Kept[str, Practitioner] = _Kept()
+        self._staff: _ExpiringCache[str, Practitioner] = _ExpiringCache()
         self._enrolments = LRUCache[str, EnrolledReply](_STAFF_MAX)
         self._groups = LRUCache[bytes, tuple[bytes, ...]](_STAFF_MAX)
-        self._patients: _Kept[tuple[bytes, str, str], tuple[bytes | None]] = _Kept()
-        self._ordinary: _Kept[tuple[bytes, str, int, int], ChartIndex] = _Kept()
+        self._patients: _ExpiringCache[tuple[bytes, str, str], tuple[bytes | None]] = _ExpiringCache()
+        self._ordinary: _ExpiringCache[tuple[bytes, str, int, int], ChartIndex] = _ExpiringCache()
 
     # Staff
 
     async def member(self, caller: Bearer) -> Practitioner:
-        """Who a caller is on the chain, entered there at the first request. Raises NOT_ENROLLED, Unavailable."""
-        if caller.subject == GATEWAY:  # that line of the staff list is the gateways' own
+        """Return a caller's identity on the chain, registering it on first use. Raises NOT_ENROLLED or Unavailable."""
+        if caller.subject == GATEWAY:  # That subject is reserved for the gateways themselves.
             raise RequestError(NOT_ENROLLED)
         now_ms = self.ledger.time.now_ms()
-        return await self._staff.get(caller.subject, now_ms, lambda: self._entered(caller))
+        return await self._staff.get(caller.subject, now_ms, lambda: self._look_up_member(caller))
 
     async def reader(self, caller: Bearer) -> Practitioner:
         """Return the caller's keys for reading vaults. Raise DENIED for patients, whose keys the gateway never has."""
@@ -128,12 +128,12 @@ class MemberDirectory:
             raise RequestError(DENIED)
         return await self.member(caller)
 
-    async def _entered(self, caller: Bearer) -> tuple[int, Practitioner]:
+    async def _look_up_member(self, caller: Bearer) -> tuple[int, Practitioner]:
         """Ask the custodian service about a caller. Return when to ask again, and who the caller is on the chain."""
         named, now_ms = (caller.issuer, caller.subject), self.ledger.time.now_ms()
         keys = self._staff_keys.of(*named)
         try:
-            found = await self._confirmed(caller.subject, keys, now_ms) or await self.enrol(
+            found = await self._recheck(caller.subject, keys, now_ms) or await self.enrol(
                 keys, caller.subject, self._staff_keys.attestation(*named), _kind(caller)
             )
         except Rejected as error:
@@ -144,7 +144,7 @@ class MemberDirectory:
         self._enrolments[caller.subject] = found
         groups = () if found.is_waiting else await self._personal_groups(keys)
         reader = Reader(keys.did, keys.organisation, (found.role,), groups, may_break_glass=found.may_break_glass)
-        return min(found.until_ms, now_ms + _KEPT_MS), Practitioner(keys, reader, found.is_waiting)
+        return min(found.until_ms, now_ms + _CACHED_MS), Practitioner(keys, reader, found.is_waiting)
 
     async def _personal_groups(self, keys: Persona) -> tuple[bytes, ...]:
         """Return the group by which consents and blocks name this person. It never changes, so it is fetched once.
@@ -152,20 +152,20 @@ class MemberDirectory:
         While it cannot be fetched, the precheck works without it. The chain still decides with it.
         """
         if not self._groups.get(keys.did):
-            with trio.move_on_after(ANSWER_S), suppress(P2PLedgerError):
+            with trio.move_on_after(REPLY_TIMEOUT_S), suppress(P2PLedgerError):
                 described = await self.custodian.reader(keys.account)
                 self._groups[keys.did] = personal_among(described.groups, keys.organisation)
         return self._groups.get(keys.did, ())
 
-    async def _confirmed(self, subject: str, keys: Persona, now_ms: int) -> EnrolledReply | None:
+    async def _recheck(self, subject: str, keys: Persona, now_ms: int) -> EnrolledReply | None:
         """Check that somebody who was enrolled earlier is still on the staff list. Raise Rejected(E_ROLE) if not.
 
         Return the earlier reply if the custodian service cannot answer, or None if the person must be enrolled anew.
         """
         earlier = self._enrolments.get(subject)
-        if earlier is None or earlier.until_ms <= now_ms or earlier.role in _TRUSTED:
+        if earlier is None or earlier.until_ms <= now_ms or earlier.role in _PRIVILEGED_ROLES:
             return None
-        with trio.move_on_after(ANSWER_S):
+        with trio.move_on_after(REPLY_TIMEOUT_S):
             try:
                 found = await self.custodian.enrolled(subject)
                 return found if found.did == keys.did else None
@@ -177,7 +177,7 @@ class MemberDirectory:
     async def enrol(
         self, keys: Persona, subject: str, attestation: bytes, kind: StaffKind = "practitioner"
     ) -> EnrolledReply:
-        """Raises Rejected(E_ROLE) for whom the staff list does not have."""
+        """Register a person on the chain. Raises Rejected(E_ROLE) if they are not on the staff list."""
         expires_ms = self.ledger.time.now_ms() + _SIGNED_FOR_MS
         chain = self.ledger.founding.chain
         return await self.custodian.enrol(
@@ -185,25 +185,30 @@ class MemberDirectory:
         )
 
     async def organisation_key(self) -> AccountKey:
-        """The organisation's present key, which signs as well: it may be replaced while the gateway runs."""
-        with suppress(P2PLedgerError):  # then the last one that we know has to do
+        """Return the organisation's current account key, which may be rotated while the gateway runs."""
+        with suppress(P2PLedgerError):  # Fall back on the last known key.
             data = await self.ledger.current(state_keys.organisation(self.custodian.organisation))
             if data is not None:
                 self._organisation_key = decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX).account
         return self._organisation_key
 
-    def colleague(self, subject: str) -> Colleague:
-        """Return the co-signer for emergency access, which is the organisation itself."""
+    def cosigner(self, subject: str) -> Cosigner:
+        """Return the cosigner for emergency access, which is the organisation itself."""
 
-        async def sign(draft: Draft, slip: AccessStatement | None) -> Draft:
-            return await self.custodian.cosign_emergency(subject, draft, None if slip is None else slip.dump())
+        async def sign(draft: Draft, statement: AccessStatement | None) -> Draft:
+            return await self.custodian.cosign_emergency(
+                subject, draft, None if statement is None else statement.dump()
+            )
 
-        return Colleague(self.organisation_key, sign)
+        return Cosigner(self.organisation_key, sign)
 
     # Patients
 
     async def pid(self, patient: str) -> bytes | None:
-        """Return the pid for one of our FHIR ids, enrolling the patient at first sight. None if there is nobody."""
+        """Return the pid for one of our FHIR ids, enrolling the patient at first sight.
+
+        None if there is no such patient.
+        """
         known = await self.pid_at(self.custodian.organisation, self.people, patient)
         if known is not None or self.enrolment is None:
             return known
@@ -216,14 +221,14 @@ class MemberDirectory:
         return () if enrolled is None else enrolled.merged
 
     async def pid_at(self, organisation: bytes, system: str, patient: str) -> bytes | None:
-        """Of a patient whom this custodian knows by an id of this system."""
+        """Return the pid at a custodian of the patient with this identifier, or None if there is no such patient."""
         now_ms = self.ledger.time.now_ms()
 
         async def ask() -> tuple[int, tuple[bytes | None]]:
             found = await self.custodian.person(system, patient)
             if found is None or found[0] != organisation:
                 return now_ms, (None,)  # This is not cached, because the patient may be enrolled at any moment.
-            return now_ms + _KEPT_MS, (found[1],)
+            return now_ms + _CACHED_MS, (found[1],)
 
         return (await self._patients.get((organisation, system, patient), now_ms, ask))[0]
 
@@ -241,7 +246,7 @@ class MemberDirectory:
 
     async def chart(self, pid: bytes) -> Chart:
         """Return the state that currently decides access to a patient, according to the organisation's node."""
-        return deciding(await self.custodian.chart(pid), self.ledger, self.custodian)
+        return chart_from_reply(await self.custodian.chart(pid), self.ledger, self.custodian)
 
     async def chart_of(self, patient: str) -> tuple[bytes | None, Chart]:
         """Return `pid` and `chart` in one request, unless the patient has to be enrolled first."""
@@ -249,7 +254,7 @@ class MemberDirectory:
         if found.pid is None and self.enrolment is not None and is_fhir_id(patient):
             await self.enrolment.enrol(patient)
             found = await self.custodian.chart_of(self.people, patient)
-        return found.pid, deciding(found, self.ledger, self.custodian)
+        return found.pid, chart_from_reply(found, self.ledger, self.custodian)
 
     async def index(
         self,
@@ -262,21 +267,21 @@ class MemberDirectory:
         return await self.handles.index(pid, items, consents, labels)
 
     async def ordinary(self, pid: bytes, resource_type: str) -> ChartIndex:
-        """One ordinary record, as every chart might have."""
-        now = datetime.now(UTC)  # it is of this month, and its handles never change
+        """Return the index of an imaginary record of this type, without labels, such as any chart might have."""
+        now = datetime.now(UTC)  # The record is dated this month, and its handles never change.
 
         async def ask() -> tuple[int, ChartIndex]:
             return FOREVER_MS, await self.handles.of_type(pid, resource_type)
 
         return await self._ordinary.get((pid, resource_type, now.year, now.month), self.ledger.time.now_ms(), ask)
 
-    async def index_nothing(self, resource_type: str) -> None:
-        """Send the vault service as many requests as `index` would, so a missing record looks like a hidden one."""
+    async def index_dummy_record(self, resource_type: str) -> None:
+        """Make as many requests as `index` would, so that a missing record looks like a hidden one."""
         await self.handles.of_type(_NOBODY, resource_type)
 
 
-def deciding(found: DescribedChart, ledger: LedgerClient, custodian: CustodianClient) -> Chart:
-    """Return the state that currently decides access to a patient, from the vault service's answer."""
+def chart_from_reply(found: DescribedChart, ledger: LedgerClient, custodian: CustodianClient) -> Chart:
+    """Build the state that decides access to a patient from the custodian service's reply."""
     policy = ledger.epochs.charters.newest.parameters.default_policy
     setting = EvaluationContext(policy, ledger.time.now_ms())
     held, policies = found.held, None

@@ -6,14 +6,14 @@ from datetime import UTC, datetime
 
 from p2pledger.gateway.config import GatewayConfig, RoleLimitsSection
 from p2pledger.health.vocabulary import Role
-from p2pledger.http.auth.role_limits import EVERYTHING, RoleLimits
+from p2pledger.http.auth.role_limits import NO_LIMITS, RoleLimits
 
-_BY_ROLE: Mapping[Role, RoleLimitsSection] = {
+_DEFAULTS: Mapping[Role, RoleLimitsSection] = {
     "claims": RoleLimitsSection(
         types=("Patient", "Coverage", "Claim", "ExplanationOfBenefit", "Organization"), purposes=("HPAYMT",)
     )
 }
-"""Where the settings do not say otherwise."""
+"""The default limits, for roles that the settings do not mention."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,16 +28,16 @@ class RoleLimitTable:
         return RoleLimitTable(config.services, config.roles)
 
     def for_reader(self, subject: str, roles: Collection[Role], now_ms: int) -> RoleLimits:
-        """Of a program by its name; of a person by the one role that the staff list gives."""
-        known = {**_BY_ROLE, **self.roles}
+        """Return a program's limits by its name, or a person's by their role on the staff list."""
+        known = {**_DEFAULTS, **self.roles}
         found = self.services.get(subject) or next((known[role] for role in roles if role in known), None)
         if found is None:
-            return EVERYTHING
-        return RoleLimits(frozenset(found.types), _month_before(found.months, now_ms), found.purposes)
+            return NO_LIMITS
+        return RoleLimits(frozenset(found.types), _first_month(found.months, now_ms), found.purposes)
 
 
-def _month_before(months: int, now_ms: int) -> int:
-    """The first of so many months up to now; 0 for 0."""
+def _first_month(months: int, now_ms: int) -> int:
+    """Return the first of the last `months` months, the current one included, as YYYYMM. Return 0 for 0."""
     if not months:
         return 0
     now = datetime.fromtimestamp(now_ms / 1000, UTC)

@@ -18,7 +18,7 @@ GATEWAY = staff_list.GATEWAY
 
 
 class StaffKeys:
-    """Who somebody is on the chain."""
+    """Derives each staff member's id and keys, and the gateway's own encryption keys, from `staff.secret`."""
 
     def __init__(self, secret: bytes, organisation: bytes) -> None:
         assert len(secret) == SECRET_BYTES, "staff.secret has 32 bytes"
@@ -29,23 +29,23 @@ class StaffKeys:
 
     @staticmethod
     def load(path: Path, organisation: bytes) -> "StaffKeys":
-        """Raises ConfigError as `load_seed` does."""
+        """Read the secret from a file. Raises ConfigError as `load_seed` does."""
         return StaffKeys(load_seed(path), organisation)
 
     def of(self, issuer: str, subject: str) -> Persona:
-        """The same at every gateway that has the secret."""
+        """Return a person's id and keys, which are the same at every gateway that has the secret."""
         return Wallet(self._derived("wallet", issuer, subject)).at(self._organisation)
 
     def attestation(self, issuer: str, subject: str) -> bytes:
-        """Return the commitment to a staff member that the chain stores. This secret and the two names open it."""
+        """Return the commitment to a staff member that the chain stores. The secret and the two names reproduce it."""
         return self._derived("attestation", issuer, subject)
 
     def cursor_key(self) -> bytes:
-        """Seals places in long answers."""
+        """Return the key that encrypts the cursors in paging links."""
         return self._derived("cursor")
 
     def offer_key(self) -> bytes:
-        """Return the key that seals what this organisation offers to other organisations' readers."""
+        """Return the key that encrypts the notes in offers to other members' gateways."""
         return self._derived("offer")
 
     def details_key(self) -> bytes:
@@ -57,5 +57,5 @@ class StaffKeys:
 
 
 def create_secret(path: Path) -> None:
-    """A new secret; raises InvalidInput where the file exists."""
+    """Write a new random secret to a file. Raises InvalidInput if the file exists."""
     write_new(path, secrets.token_hex(SECRET_BYTES).encode() + b"\n", 0o600)

@@ -1,7 +1,8 @@
 """Predict which records the chain will let a reader see, and build the access requests for them.
 
-The contract's own `decide` judges the requests that `records.request_search` tries. Records that are allowed together
-go into one request, so usually only one is sent. The prediction grants nothing: only the chain's decision does.
+The contract's own `decide` evaluates the requests that `records.request_search` tries. Records that are allowed
+together go into one request, so usually only one is sent. The prediction grants nothing: only the chain's decision
+does.
 """
 
 from collections.abc import Sequence
@@ -37,15 +38,15 @@ from p2pledger.wallet.consents import ConsentCard
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One access to ask the chain for."""
+    """A signed access request, and what the gateway expects the chain to decide."""
 
     operation: AccessRequest
     places: frozenset[int]
-    """Which records it is about, by their places in the index."""
+    """The positions in the index of the records that it covers."""
     should_allow: bool
     """Whether the chain should allow it."""
-    slip: AccessStatement | None = None
-    """What opens the reason for it."""
+    statement: AccessStatement | None = None
+    """For emergency access, the statement that discloses the reason behind the request's commitment."""
     is_early: bool = False
     """Whether the chain would refuse it, because the patient's enrolment has to be sent first."""
     governed_by: "Chart | None" = None
@@ -83,7 +84,7 @@ class Trial:
 
 @dataclass(frozen=True, slots=True)
 class Chart:
-    """What decides about one patient's records."""
+    """The state that decides access to one patient's records: consents, cards, merges and policies."""
 
     chain: ChainId
     consents: Sequence[Consent]
@@ -98,10 +99,10 @@ class Chart:
     """Whether the chain has yet to confirm the patient's enrolment."""
 
     policies: ChartPolicies | None = None
-    """None if no policy or condition applies. Otherwise only a chart from `judged` knows what they refuse."""
+    """None if no policy or condition applies. What policies refuse is known only after `with_policies`."""
 
-    async def judged(self, requester: Requester, index: ChartIndex) -> "Chart":
-        """Return this chart with what policies refuse of these records. Raises NO_LEDGER."""
+    async def with_policies(self, requester: Requester, index: ChartIndex) -> "Chart":
+        """Return a copy of this chart that knows which of these records the policies refuse. Raises NO_LEDGER."""
         chart = self
         while (known := chart.policies) is not None and requester.purpose != "BTG":
             # How many of the records the answer will have is not known yet, so limits on that are left to the chain.
@@ -126,26 +127,26 @@ class Chart:
         return bool(probes) and all(one.code for one in await self.check(requester, probes))
 
     async def check(self, requester: Requester, requests: Sequence[AccessRequest]) -> Sequence[PolicyCheck]:
-        """Have the organisation's node judge these requests, if policies apply to them. Raises NO_LEDGER."""
+        """Have the organisation's node evaluate these requests, if policies apply to them. Raises NO_LEDGER."""
         if self.policies is None or requester.purpose == "BTG" or not requests:
             return [PolicyCheck(Code.OK, needs_quorum=False)] * len(requests)
         reader = None if requester.is_waiting or self.is_waiting else requester.guest_key or requester.keys.account
         return await self.policies.check(reader, [(one, self.case_of(requester, one)) for one in requests])
 
     def case_of(self, requester: Requester, request: AccessRequest) -> Case:
-        """Return what distinguishes a request for policies."""
+        """Return the properties of a request that policies can tell apart: its consent, and whether it has labels."""
         return self.decide(requester, request).consent_id, bool(request.labels)
 
     def is_open_to(self, requester: Requester, ordinary: ChartIndex) -> bool:
-        """Whether there may be anything to see. Depends on reader, patient and purpose, and on no record.
+        """Return whether the reader could be allowed anything. This depends on no record of the patient.
 
-        `ordinary` has one ordinary record, as every chart might.
+        `ordinary` is the index of an imaginary record without labels, such as any chart might have.
         """
-        return any(self._says_something(requester, ordinary, card) for card in (None, *self.cards))
+        return any(self._may_allow_anything(requester, ordinary, card) for card in (None, *self.cards))
 
-    def _says_something(self, requester: Requester, ordinary: ChartIndex, card: ConsentCard | None) -> bool:
+    def _may_allow_anything(self, requester: Requester, ordinary: ChartIndex, card: ConsentCard | None) -> bool:
         request = _unsigned(requester, ordinary, RequestVariant(card))
-        if requester.purpose == "BTG":  # for which no consent is needed
+        if requester.purpose == "BTG":  # Breaking the glass needs no consent.
             return self._allows(requester, request)
         if self._is_objected_to(requester, ordinary, card):
             return False
@@ -177,14 +178,17 @@ class Chart:
         return [one for one in held.candidates if paper_counts or not held.is_paper(one)]
 
     def plan(self, requester: Requester, index: ChartIndex) -> list[Request]:
-        """Requests for all that is allowed; where nothing is, one that will be denied, for the patient's log."""
+        """Return signed requests for all allowed records.
+
+        If there are none, return one request, so that its denial is logged.
+        """
         return [
-            self._signed(requester, index, one)
-            for one in self.trials(requester, index) or [self._denied(requester, index)]
+            self._sign(requester, index, one)
+            for one in self.trials(requester, index) or [self._denied_trial(requester, index)]
         ]
 
     def predict(self, requester: Requester, index: ChartIndex) -> frozenset[int]:
-        """Return the places of the records that the chain should allow."""
+        """Return the positions of the records that the chain should allow."""
         return frozenset[int]().union(*(one.places for one in self.trials(requester, index)))
 
     def trials(self, requester: Requester, index: ChartIndex) -> list[Trial]:
@@ -204,13 +208,13 @@ class Chart:
         groups = RequestSearch(index, requester.purpose, variants(self.cards), named).run(is_allowed)
         return [allowed[group.places] for group in groups]
 
-    def _denied(self, requester: Requester, index: ChartIndex) -> Trial:
+    def _denied_trial(self, requester: Requester, index: ChartIndex) -> Trial:
         if self.policies is not None and (by_consents := replace(self, policies=None).trials(requester, index)):
             return by_consents[0]  # The log then names the policy, and not a missing consent.
         variant = RequestVariant(None)
         return Trial(_unsigned(requester, index, variant), frozenset(range(len(index.entries))), variant)
 
-    def _signed(self, requester: Requester, index: ChartIndex, trial: Trial) -> Request:
+    def _sign(self, requester: Requester, index: ChartIndex, trial: Trial) -> Request:
         operation, ticket = ask_for(
             requester.keys,
             self.chain,
@@ -222,9 +226,11 @@ class Chart:
             declared=trial.variant.declared,
             access_id=gateway_access_id(),
         )
-        slip = slip_of(ticket, requester.reason, with_records=False)  # which have names for this answer only
+        statement = statement_of(ticket, requester.reason, with_records=False)  # The records' refs are temporary.
         governed_by = None if self.policies is None else self
-        return Request(operation, trial.places, self._allows(requester, operation), slip, self.is_waiting, governed_by)
+        return Request(
+            operation, trial.places, self._allows(requester, operation), statement, self.is_waiting, governed_by
+        )
 
     def _allows(self, requester: Requester, operation: AccessRequest) -> bool:
         return self.decide(requester, operation).code is Code.OK
@@ -247,7 +253,7 @@ def _unsigned(requester: Requester, index: ChartIndex, variant: RequestVariant) 
 
 
 def _within(terms: ConsentGrant, request: AccessRequest) -> AccessRequest:
-    """Return the request for what a consent describes, instead of for its own records."""
+    """Return a copy of the request that asks for exactly what a consent covers."""
     return structs.replace(
         request,
         basis=terms.consent_id,
@@ -260,7 +266,7 @@ def _within(terms: ConsentGrant, request: AccessRequest) -> AccessRequest:
     )
 
 
-def slip_of(ticket: Ticket, reason: bytes | None, *, with_records: bool = True) -> AccessStatement | None:
-    """What opens the reason that somebody gives for an access, and the list of its records."""
+def statement_of(ticket: Ticket, reason: bytes | None, *, with_records: bool = True) -> AccessStatement | None:
+    """Return the statement that discloses an access's reason and records, or None if it has no reason."""
     records = ticket.scope if with_records else ()
     return None if reason is None else AccessStatement(ticket.access_id, ticket.salt, records, reason.decode())

@@ -1,6 +1,6 @@
 """Ask the organisation's node what policies and conditions say, before the gateway acts on a patient's consents.
 
-The gateway runs no policy itself. The node runs the chain's own judge on its last state, with or without a quorum.
+The gateway runs no policy itself. The node runs the chain's own evaluator on its last state, with or without a quorum.
 Patients to whom no policy applies have no `ChartPolicies`, and cost no request.
 """
 
@@ -18,7 +18,7 @@ from p2pledger.primitives.ids import AccountKey
 
 @dataclass(frozen=True, slots=True)
 class ChartPolicies:
-    """What applies to a patient beyond the consents, and what is known about it for one answer."""
+    """The policies and conditions that apply to a patient, and their results so far in one request."""
 
     ask: Callable[[AccountKey, Sequence[AccessRequest]], Awaitable[Sequence[PolicyCheck]]]
     conditional: frozenset[bytes]
@@ -27,14 +27,14 @@ class ChartPolicies:
     """Whether every consortium-wide policy lets accesses go on during an outage."""
     refused: frozenset[Case] = frozenset()
     leased: frozenset[Case] = frozenset()
-    """The cases of the reader's confirmed leases. They were admitted when they were opened."""
+    """The cases of the reader's confirmed leases, which the policies allowed when the leases were opened."""
 
     async def check(
         self, reader: AccountKey | None, requests: Sequence[tuple[AccessRequest, Case]]
     ) -> Sequence[PolicyCheck]:
-        """Return the node's judgement of requests that the consents allow. `reader` is None until it is registered.
+        """Have the node evaluate requests that the consents allow. `reader` is None until the reader is registered.
 
-        If the node cannot judge, raise NO_LEDGER unless the requests may go on without it.
+        If the node cannot be asked, raise NO_LEDGER, unless the policies let such requests proceed during an outage.
         """
         if reader is not None:
             try:

@@ -1,4 +1,4 @@
-"""The reader for whom the gateway asks the chain."""
+"""Describe the reader on whose behalf the gateway asks the chain for access."""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -7,38 +7,38 @@ from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.health.consent.purposes import Purpose
-from p2pledger.http.auth.role_limits import EVERYTHING, RoleLimits
+from p2pledger.http.auth.role_limits import NO_LIMITS, RoleLimits
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.wallet.keyring import Persona
 
 
 @dataclass(frozen=True, slots=True)
-class Colleague:
-    """Who signs a request as well."""
+class Cosigner:
+    """The second signer that a request needs in order to break the glass."""
 
     account: Callable[[], Awaitable[AccountKey]]
     sign: Callable[[Draft, AccessStatement | None], Awaitable[Draft]]
-    """And keeps what opens the reason."""
+    """Cosigns a draft, and stores the statement that discloses its reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class Requester:
-    """Somebody who wants to read, and what for."""
+    """A reader who requests access, with the purpose of use."""
 
     keys: Persona
     reader: Reader
-    """What the chain knows of them."""
+    """The reader's roles and groups, as the chain has them."""
     purpose: Purpose
     not_after_ms: int
     reason: bytes | None = None
-    """For breaking the glass."""
-    colleague: Colleague | None = None
-    role_limits: RoleLimits = EVERYTHING
-    """What they may ask for at all."""
+    """The written reason for breaking the glass."""
+    cosigner: Cosigner | None = None
+    role_limits: RoleLimits = NO_LIMITS
+    """The limits on what the reader's role may request, whatever the consents allow."""
     is_waiting: bool = False
-    """The chain would not know who asks, and must be told first."""
+    """Whether the reader's registration has yet to reach the chain, which would refuse their requests until then."""
     caller: Bearer | None = None
-    """Who signed in. The journal notes it, so that an access can be signed again after a long outage."""
+    """The token's bearer. The journal records it, so that an access can be signed again after a long outage."""
     guest_key: AccountKey | None = None
-    """The real key of another organisation's reader, whose persona only has a placeholder."""
+    """The real account key of another member's reader, for whom `keys` holds only placeholders."""

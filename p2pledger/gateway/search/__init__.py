@@ -1,1 +1,1 @@
-"""FHIR search: R4's parameters, evaluating them on records, includes, subsets of elements, and stable pages."""
+"""Implement FHIR search: R4's parameters, matching and sorting records, subsets of elements, and stable pages."""

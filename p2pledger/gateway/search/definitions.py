@@ -1,4 +1,4 @@
-"""The search parameters and top-level elements that FHIR R4 defines for the types that the gateway serves.
+"""Load the search parameters and top-level elements that FHIR R4 defines for the types that the gateway serves.
 
 The two tables beside this module are generated from HL7's definitions (4.0.1, CC0-1.0) by `tests.search_definitions`.
 """
@@ -23,7 +23,7 @@ class SearchParameter:
     """One search parameter of one resource type."""
 
     kind: str
-    """Its FHIR type, such as `token` or `date`."""
+    """The parameter's FHIR type, such as `token` or `date`."""
     paths: tuple[str, ...]
     """The JSON elements that it looks at. Empty if its definition needs more of FHIRPath than navigation."""
     target: str | None
@@ -72,7 +72,7 @@ def _parameters() -> dict[str, dict[str, SearchParameter]]:
 
 
 PARAMETERS: Mapping[str, Mapping[str, SearchParameter]] = _parameters()
-"""By resource type and parameter name."""
+"""The search parameters, by resource type and parameter name."""
 ELEMENTS: Mapping[str, TypeElements] = {
     resource_type: TypeElements(*(frozenset(cell.split()) for cell in cells))
     for resource_type, *cells in _rows("elements.tsv")

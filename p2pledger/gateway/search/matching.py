@@ -50,7 +50,7 @@ class LocalSearch:
 
     filters: tuple[Callable[[_Resource], bool], ...]
     sort_keys: tuple[tuple[SearchParameter, bool], ...]
-    """Each with whether it is descending."""
+    """The parameters to sort by, each with whether the order is descending."""
 
     @staticmethod
     def of(resource_type: str, parameters: Sequence[tuple[str, str]]) -> "LocalSearch":
@@ -84,7 +84,7 @@ def codes_in(resource: _Resource, name: str) -> list[str]:
 
 
 def required_codes(resource_type: str, name: str, value: str) -> list[str]:
-    """Return codes of which every match of a filter has one, or none if the filter does not require any."""
+    """Return the codes of which a record needs at least one to match a filter. Empty if none is required."""
     tokens = [_split(one, "|") for one in _split(value, ",")]
     is_plain = _parameter(resource_type, name).kind == "token" and all(len(one) <= 2 and one[-1] for one in tokens)
     return [_unescaped(one[-1]) for one in tokens] if is_plain else []

@@ -20,16 +20,16 @@ class Result(Protocol):
 
     @property
     def key(self) -> str:
-        """What identifies it among the results. Every key begins with the record's type and a slash."""
+        """The key that identifies the record among the results. It begins with the record's type and a slash."""
 
     @property
     def item(self) -> ExtractedResource:
-        """Its content."""
+        """The record's content."""
 
 
 @dataclass(frozen=True, slots=True)
 class Slice:
-    """One page of the results that a reader may see."""
+    """Selects one page out of the results that a reader may see."""
 
     start: int = 0
     count: int | None = None

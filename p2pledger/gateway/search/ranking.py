@@ -18,7 +18,7 @@ from p2pledger.primitives.errors import InvalidInput
 
 T = TypeVar("T")
 Rank: TypeAlias = tuple[str, ...]
-"""One text for each sort key, which is empty if the record has no value. Texts compare as the values do."""
+"""One string for each sort key, empty if the record has no value. The strings compare as the values do."""
 _MS_MAX = 10**15
 """Every FHIR date is nearer to 1970 than this."""
 _TEXT_MAX = 128
@@ -26,14 +26,14 @@ _TEXT_MAX = 128
 
 @dataclass(frozen=True, slots=True)
 class Ranking:
-    """One order, and the ranks of the results of one source."""
+    """A sort order, together with the ranks of one source's results."""
 
     sort: str = ""
     """The value of `_sort`. Empty for clinical order: the Patient, then the newest first, then undated records."""
     keys: tuple[tuple[SearchParameter, bool], ...] = ()
     """The parameters in `sort`, each with whether it is descending."""
     ranks: dict[str, Rank] = field(default_factory=dict)
-    """By the names in `Visible.order`. The source fills this in."""
+    """The rank of each result, by its key in `Page.order`. The source fills this in."""
 
     @staticmethod
     def of(resource_type: str, sort: str) -> "Ranking | None":

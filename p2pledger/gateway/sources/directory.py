@@ -13,12 +13,12 @@ from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
 from p2pledger.gateway.disclosure.prediction import LOOKUP_FAILED
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, STRANGERS
+from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.labels.lookup import Labeller
-from p2pledger.gateway.r4 import finds
+from p2pledger.gateway.r4 import supports_search
 from p2pledger.gateway.search.paging import Parameters
 from p2pledger.gateway.search.references import comma_lists, name_of, referred_to
-from p2pledger.gateway.upstream.charts import still_there
+from p2pledger.gateway.upstream.charts import read_if_exists
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream, UpstreamResult
 from p2pledger.http.errors import RequestError
 
@@ -55,15 +55,15 @@ class DirectoryRecords:
         """Search the directory."""
         found = await self.upstream.find((resource_type,), parameters)
         if any(item.resource_type != resource_type for item in found.items):
-            raise RequestError(STRANGERS)
+            raise RequestError(WRONG_PATIENT)
         return await self.split_by_label(found)
 
     async def read(self, *path: str) -> DirectoryResults:
         """Read a record or one of its versions. An old version also has the labels of the current one."""
         item = await self.upstream.read(*path)
         if item.resource_type != path[0]:
-            raise RequestError(STRANGERS)
-        current = await still_there(self.upstream, "/".join(path[:2])) if len(path) > 2 else []
+            raise RequestError(WRONG_PATIENT)
+        current = await read_if_exists(self.upstream, "/".join(path[:2])) if len(path) > 2 else []
         found = await self.split_by_label(UpstreamResult([item, *current]))
         if found.warnings:
             raise RequestError(NO_UPSTREAM, "the labelling program has failed")
@@ -96,10 +96,10 @@ class DirectoryRecords:
 
     async def prescriptions(self, item: ExtractedResource) -> list[ExtractedResource]:
         """Return some records that refer to a Medication, if the server can search for them without a patient."""
-        found, stated = list[ExtractedResource](), await self.upstream.stated()
+        found, stated = list[ExtractedResource](), await self.upstream.capabilities()
         for kind in _PRESCRIPTIONS if item.resource_type == "Medication" else ():
             try:
-                if finds(stated, kind, "medication"):
+                if supports_search(stated, kind, "medication"):
                     found += (await self.upstream.first_page((kind,), [("medication", name_of(item))])).items
             except RequestError as failure:
                 if failure.fault not in (NOT_FOUND, FORBIDDEN_UPSTREAM, SEARCH_REFUSED):

@@ -13,7 +13,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry
 from p2pledger.gateway.errors import fault_of
 from p2pledger.gateway.export_terms import ExportCriteria
-from p2pledger.http.memory import apart
+from p2pledger.http.memory import separate_account
 
 T = TypeVar("T")
 NO_PATIENT = ""
@@ -69,14 +69,14 @@ class ExportTask:
         """Run a step with its own memory budget, and retry it after a temporary failure."""
         for _ in range(_ATTEMPTS - 1):
             try:
-                with apart():
+                with separate_account():
                     return await step()
             except Exception as error:
                 fault = fault_of(error)
                 if fault.status not in self.retried_statuses or fault.retry_s is None:
                     raise
             await trio.sleep(min(fault.retry_s, _WAIT_MAX_S))
-        with apart():
+        with separate_account():
             return await step()
 
 

@@ -31,8 +31,8 @@ class Failover:
     """The failover replica of one custodian."""
 
     custodian: bytes
-    stand_in: VaultAddress
-    patience_s: float
+    replica: VaultAddress
+    timeout_s: float
     """How long to wait for the custodian's own answer."""
     silent_until_s: float = float("-inf")
     """Until this time, requests skip the custodian and go straight to the replica."""
@@ -60,13 +60,13 @@ class FailoverLinks(VaultConnectionPool):
             return await self._ask_custodian(address, request, kind, reader)
         if failover.silent_until_s <= trio.current_time():
             try:
-                with trio.fail_after(failover.patience_s):
+                with trio.fail_after(failover.timeout_s):
                     return await self._ask_custodian(address, request, kind, reader)
             except (Unavailable, PeerFault, trio.TooSlowError):
                 failover.silent_until_s = trio.current_time() + _SKIP_CUSTODIAN_S
                 _log.warning("vault_silent", vault=address.name)
         try:
-            found = await super().ask(failover.stand_in, AskStandIn(failover.custodian, request), kind, reader)
+            found = await super().ask(failover.replica, AskStandIn(failover.custodian, request), kind, reader)
         except (Unavailable, PeerFault, Rejected) as error:
             if isinstance(error, Rejected) and error.code is not Code.E_FORMAT:  # An older vault replies E_FORMAT.
                 raise

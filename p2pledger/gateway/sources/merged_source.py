@@ -13,7 +13,7 @@ from p2pledger.gateway.disclosure.break_glass import is_refusal
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.errors import OURS, TOO_SLOW, fault_of
+from p2pledger.gateway.errors import INTERNAL_ERROR, TOO_SLOW, fault_of
 from p2pledger.gateway.federation.aliases import Aliases
 from p2pledger.gateway.search.paging import Slice
 from p2pledger.gateway.search.ranking import Rank
@@ -75,7 +75,7 @@ class ChartSource:
     """The base URL at which the custodian serves its records, unless they are in a vault."""
     aliases: Aliases | None = None
     """None for our own source, whose ids stay as they are."""
-    patience_s: float = math.inf
+    timeout_s: float = math.inf
 
     def merged_name(self, name: str) -> str:
         """Return the name in the merged order for a name in this source's order. Both begin with the type."""
@@ -102,13 +102,13 @@ class ChartSource:
                 return SourceAnswer(self)
             parameters = translated
         try:
-            with trio.fail_after(self.patience_s):
+            with trio.fail_after(self.timeout_s):
                 shown = await self.records.search(search.query, types, search.patient, parameters, part)
         except trio.TooSlowError:
             return self._failed(TOO_SLOW)
         except (RequestError, P2PLedgerError, ExceptionGroup) as error:
             fault = fault_of(error)
-            if fault is OURS:
+            if fault is INTERNAL_ERROR:
                 raise
             # Only a source's own RequestError says that consent is lacking. A used-up quota, for example, is a failure.
             return self._failed(

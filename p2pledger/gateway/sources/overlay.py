@@ -19,14 +19,14 @@ from p2pledger.gateway.disclosure.gate import Opened, Page
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
 from p2pledger.gateway.disclosure.prediction import Prediction
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.errors import NEEDS_PATIENT, NOT_FOUND, STRANGERS
+from p2pledger.gateway.errors import NEEDS_PATIENT, NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.gateway.r4 import DIRECTORY, finds
+from p2pledger.gateway.r4 import DIRECTORY, supports_search
 from p2pledger.gateway.search.paging import PAGE, WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of, referred_to
 from p2pledger.gateway.sources.directory import DirectoryRecords, DirectoryResults
 from p2pledger.gateway.sources.locator import Location, Locator
-from p2pledger.gateway.upstream.charts import ChartRecord, in_charts, in_search_order, patient_records, still_there
+from p2pledger.gateway.upstream.charts import ChartRecord, in_charts, in_search_order, patient_records, read_if_exists
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream, UpstreamResult
 from p2pledger.gateway.upstream.files import FileRecords, FileSearch
 from p2pledger.http.errors import RequestError
@@ -91,7 +91,7 @@ class OverlayReader:
                 await self.authoriser.not_found(requester, kind)
             raise
         if item.resource_type != kind:
-            raise RequestError(STRANGERS)
+            raise RequestError(WRONG_PATIENT)
         return await (self._file(query, requester, item) if kind == "Binary" else self._read(query, requester, [item]))
 
     async def history(self, query: RecordQuery, *path: str) -> Page:
@@ -134,7 +134,7 @@ class OverlayReader:
     async def _file(self, query: RecordQuery, requester: Requester | None, binary: ExtractedResource) -> Page:
         """Return a Binary if the consents allow every record that points to it, and log an access to those."""
         location = self.locator.find(query, name_of(binary))
-        likely = [] if location is None else await still_there(self.upstream, location.referrer)
+        likely = [] if location is None else await read_if_exists(self.upstream, location.referrer)
         search = FileSearch(self.upstream, binary, self.authoriser.labeller.listed_max)
         found = await search.records(likely, query.caller.patient, partial(self.authoriser.merged, query, requester))
         if found is None or not query.is_about(found.patient) or not _covers_file(query, binary, found):
@@ -162,7 +162,7 @@ class OverlayReader:
         """Resolve an identifier with both the patient index and the upstream server, if that supports the search."""
         people = self.authoriser.directory
         ids = {value for system, value in await people.identifiers(identifier) if system == people.people}
-        if finds(await self.upstream.stated(), "Patient", "identifier"):
+        if supports_search(await self.upstream.capabilities(), "Patient", "identifier"):
             found = (await self.upstream.find(("Patient",), [("identifier", identifier)])).items
             ids |= {str(one.resource.get("id")) for one in found if _has_identifier(one, identifier)}
         return ids.pop() if len(ids) == 1 else None
@@ -266,7 +266,7 @@ class OverlayReader:
             raise RequestError(NEEDS_PATIENT)  # Breaking the glass is for one patient, not for everybody who matches.
         found = await self.upstream.find((resource_type,), parameters)
         if any(item.resource_type != resource_type for item in found.items):
-            raise RequestError(STRANGERS)
+            raise RequestError(WRONG_PATIENT)
         charts, warnings = dict[str, Prediction](), list(found.warnings)
         for patient, own in _by_patient(await in_charts(self.upstream, found.items)).items():
             eligible = await self._eligible(query, requester, own)
@@ -360,7 +360,7 @@ class OverlayReader:
         patient.
         """
         location, target = self.locator.find(query, name_of(item)), (item.resource_type, item.resource.get("id"))
-        found = [] if location is None else await still_there(self.upstream, location.referrer)
+        found = [] if location is None else await read_if_exists(self.upstream, location.referrer)
         found += await self.directory.prescriptions(item)
         found = [one for one in found if target in referred_to(one, self.upstream.base)]
         charts = _by_patient(await in_charts(self.upstream, found))

@@ -17,7 +17,7 @@ from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, STRANGERS
+from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.export_terms import OUTCOMES
 from p2pledger.gateway.r4 import DIRECTORY, OVERLAY
 from p2pledger.gateway.search.definitions import patient_filter, values_at
@@ -26,7 +26,7 @@ from p2pledger.gateway.search.paging import WHOLE
 from p2pledger.gateway.search.references import comma_lists, name_of, referred_to, target_of
 from p2pledger.gateway.sources.export_source import NO_PATIENT, Cohort, ExportLine, ExportTask
 from p2pledger.gateway.sources.overlay import MERGED_NOT_COVERED, OverlayReader
-from p2pledger.gateway.upstream.charts import still_there
+from p2pledger.gateway.upstream.charts import read_if_exists
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, UpstreamResult
 from p2pledger.http.errors import Fault, RequestError
 
@@ -181,7 +181,7 @@ class OverlayExport:
         """Return the task's chart or directory types, without those that the upstream server does not have."""
         listed = []
         with suppress(RequestError):  # Without a CapabilityStatement, try every type.
-            listed = [*values_at(await self._upstream.stated(), ["rest", "resource", "type"])]
+            listed = [*values_at(await self._upstream.capabilities(), ["rest", "resource", "type"])]
         return [name for name in task.types if OVERLAY.types[name].source == source and (name in listed or not listed)]
 
     async def _fetch(
@@ -212,7 +212,7 @@ class OverlayExport:
                 task.note_search_time(int(search_range(page.searched_at)[0]))
         while page is not None:
             if any(item.resource_type != resource_type for item in page.items):
-                raise RequestError(STRANGERS)
+                raise RequestError(WRONG_PATIENT)
             await handle_page(page)
             page = await task.attempt(partial(self._upstream.next_page, page))
 
@@ -231,7 +231,7 @@ class OverlayExport:
             return [False] * len(lines)
         names = [line.version or name_of(item) for line, item in zip(lines, items, strict=True)]
         if lines[0].kind in DIRECTORY:  # Each is as visible as the record that refers to it.
-            items = [item for name in dict.fromkeys(names) for item in await still_there(self._upstream, name)]
+            items = [item for name in dict.fromkeys(names) for item in await read_if_exists(self._upstream, name)]
         shown = await self._records.preview(query, patient, items)
         if shown.warnings:  # A lookup has failed, so the reader should try again instead of getting less.
             raise RequestError(NO_UPSTREAM)

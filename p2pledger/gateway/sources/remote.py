@@ -25,7 +25,7 @@ from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.errors import DENIED, NEEDS_PATIENT, NO_METHOD, NOT_FOUND
 from p2pledger.gateway.federation.discovery import Demographics
-from p2pledger.gateway.federation.exchange import NO_MEMBER, NOT_SUPPORTED, Exchange, OldRelease
+from p2pledger.gateway.federation.exchange import NO_REMOTE_GATEWAY, NOT_SUPPORTED, Exchange, OldRelease
 from p2pledger.gateway.federation.wire import (
     PARAMETERS_MAX,
     TEXT_MAX,
@@ -37,7 +37,7 @@ from p2pledger.gateway.federation.wire import (
     listed_name,
 )
 from p2pledger.gateway.people.member_directory import MemberDirectory
-from p2pledger.gateway.r4 import DIRECTORY, ELSEWHERE, SHARED_TYPES
+from p2pledger.gateway.r4 import DIRECTORY, REMOTE, SHARED_TYPES
 from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of, referred_to
 from p2pledger.gateway.sources.locator import Location, Locator
@@ -229,7 +229,7 @@ class RemoteGatewayReader:
     async def _search_old_release(self, search: _Search) -> Page | None:
         """Fetch all results from a gateway of release 0.2.0, whose own pages could lose or repeat a record."""
         request = search.request
-        types = tuple(one for one in request.types if one in ELSEWHERE.types)
+        types = tuple(one for one in request.types if one in REMOTE.types)
         names_patient = any(THE_PATIENT in value for _, value in request.parameters)
         if not types or names_patient or (request.parameters and len(types) > 1):
             raise RequestError(NOT_SUPPORTED)
@@ -269,7 +269,7 @@ class RemoteGatewayReader:
         ranking, (records, warnings) = search.part.ranking, self._granted(search, reply)
         if ranking is not None:
             if any(len(rank) != ranking.width for _, rank in reply.listing):
-                raise RequestError(NO_MEMBER)
+                raise RequestError(NO_REMOTE_GATEWAY)
             ranking.ranks.update(reply.listing)
 
         async def open_page(wanted: Sequence[Unopened], counted: Sequence[Unopened]) -> Opened:
@@ -310,9 +310,9 @@ def _records(encoded: Sequence[bytes], resource_types: Collection[str]) -> tuple
     try:
         seen = [one for data in encoded for one in read([data.decode()])]
     except (InvalidInput, UnicodeDecodeError) as error:
-        raise RequestError(NO_MEMBER) from error
+        raise RequestError(NO_REMOTE_GATEWAY) from error
     kept = [one for one in seen if not (isinstance(one, LeftOut) and one.reason == REMARK)]
     items = [one for one in kept if isinstance(one, ExtractedResource) and one.resource_type in resource_types]
     if len(items) < len(kept):
-        raise RequestError(NO_MEMBER)
+        raise RequestError(NO_REMOTE_GATEWAY)
     return items, [_INCOMPLETE] if len(kept) < len(seen) else []

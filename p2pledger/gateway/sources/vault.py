@@ -65,7 +65,7 @@ class VaultCustodian:
     name: str
     people: str
     """The system under which our identifier table lists this custodian's patient ids."""
-    patience_s: float = math.inf
+    timeout_s: float = math.inf
     """How long to wait for this custodian. After that, the answer is sent without its records and with a warning."""
     failover: Failover | None = None
     is_foreign: bool = False
@@ -261,7 +261,7 @@ class VaultReader:
 
         async def at(vault: VaultCustodian, pid: bytes | None) -> None:
             try:
-                with trio.fail_after(vault.patience_s):
+                with trio.fail_after(vault.timeout_s):
                     if pid is not None:
                         found[vault.name] = await self.sessions.records(
                             requester, vault.custodian, (patient, pid), query.now_ms

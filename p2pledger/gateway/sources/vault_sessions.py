@@ -19,7 +19,7 @@ from p2pledger.fhir.compartments import RELATED_CLASSES
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.leases.lease import NO_VERDICT
 from p2pledger.gateway.disclosure.ledgers import Ledgers
-from p2pledger.gateway.precheck.chart import Request, slip_of
+from p2pledger.gateway.precheck.chart import Request, statement_of
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.sources.vault_batches import ReleaseBatches
 from p2pledger.health.records.commitments import RecordRef
@@ -206,8 +206,8 @@ class VaultSessions:
                 declared=part.declared,
                 by_name=part.by_name,
             )
-            statement = slip_of(ticket, requester.reason)
-            requests.append(Request(operation, frozenset({len(requests)}), should_allow=True, slip=statement))
+            statement = statement_of(ticket, requester.reason)
+            requests.append(Request(operation, frozenset({len(requests)}), should_allow=True, statement=statement))
             is_limited = _may_limit_classes(requester, part)
             records.append([Readable(record, ticket, custodian, is_limited) for record in part.records])
         if not requests:
@@ -215,7 +215,7 @@ class VaultSessions:
             operation, ticket = ask_for(
                 requester.keys, self._chain, index, requester.purpose, requester.not_after_ms, reason=requester.reason
             )
-            requests.append(Request(operation, frozenset(), False, slip_of(ticket, requester.reason)))
+            requests.append(Request(operation, frozenset(), False, statement_of(ticket, requester.reason)))
         decided = await self._decisions.decide(requester, requests, may_wait=False)
         return tuple(record for place in sorted(decided.places) for record in records[place])
 
@@ -261,4 +261,4 @@ def served_part(requester: Requester, part: RequestableRecords) -> RequestableRe
     have related classes are withheld under any limit on classes.
     """
     withheld = RELATED_CLASSES if _may_limit_classes(requester, part) else {}
-    return part.only(lambda kind, month: kind not in withheld and requester.role_limits.has(kind, month))
+    return part.only(lambda kind, month: kind not in withheld and requester.role_limits.allows(kind, month))

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.errors import NOT_FOUND, STRANGERS
+from p2pledger.gateway.errors import NOT_FOUND, WRONG_PATIENT
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.matching import LocalSearch
@@ -54,9 +54,9 @@ async def patient_records(
     else:
         found = fetched or await upstream.records_of(resource_types, patient, parameters)
         if any(patient not in upstream.owners(item) for item in found.items):
-            raise RequestError(STRANGERS)
+            raise RequestError(WRONG_PATIENT)
     if any(item.resource_type not in resource_types for item in found.items):
-        raise RequestError(STRANGERS)
+        raise RequestError(WRONG_PATIENT)
     return [one for one in await in_charts(upstream, found.items) if one.patient == patient], found.warnings
 
 
@@ -66,7 +66,7 @@ async def in_charts(upstream: Upstream, items: Sequence[ExtractedResource]) -> l
         return [ChartRecord(item, min(owners)) for item in items if len(owners := upstream.owners(item)) == 1]
     targets = [_targets(upstream, item) for item in items]
     known = {_name(item): item for item in items if item.resource_type != "Provenance"}
-    known |= await fetched_by_id(upstream, {name for names in targets for name in names if name and name not in known})
+    known |= await fetch_by_id(upstream, {name for names in targets for name in names if name and name not in known})
     found = []
     for item, names in zip(items, targets, strict=True):
         described = tuple(known[name] for name in names if name in known)
@@ -103,7 +103,7 @@ def _targets(upstream: Upstream, item: ExtractedResource) -> list[Name | None]:
     return found
 
 
-async def fetched_by_id(upstream: Upstream, names: Collection[Name]) -> dict[Name, ExtractedResource]:
+async def fetch_by_id(upstream: Upstream, names: Collection[Name]) -> dict[Name, ExtractedResource]:
     """Return those of these records that the server has and lets the gateway read."""
     ids, found = defaultdict[str, list[str]](list), dict[Name, ExtractedResource]()
     for resource_type, identifier in sorted(names):
@@ -118,8 +118,8 @@ async def fetched_by_id(upstream: Upstream, names: Collection[Name]) -> dict[Nam
     return found
 
 
-async def still_there(upstream: Upstream, name: str) -> list[ExtractedResource]:
-    """Return the record `Type/id` in a list, which is empty if the server no longer has it."""
+async def read_if_exists(upstream: Upstream, name: str) -> list[ExtractedResource]:
+    """Fetch the record `Type/id`. Return it in a list, which is empty if the server no longer has it."""
     try:
         item = await upstream.read(*name.split("/"))
     except RequestError as failure:

@@ -46,10 +46,10 @@ _UNAUTHORISED = "the upstream server refuses the gateway's credentials; check ov
 _PAGE = 500
 _SEARCHES_AT_ONCE = 4
 _SHORT = 256 * 1024
-"""A response of this size is parsed in milliseconds, so it needs no thread."""
+"""A response below this size is parsed in milliseconds, so it needs no thread."""
 _REDIRECTS = (301, 302, 303, 307, 308)
 _REDIRECTS_MAX = 3
-_STATED_S, _SILENT_S = 600.0, 10.0
+_STATEMENT_S, _STATEMENT_RETRY_S = 600.0, 10.0
 _INCOMPLETE = frozenset(
     {"incomplete", "suppressed", "forbidden", "too-costly", "timeout", "transient", "throttled", "exception"}
     | {"not-supported"}
@@ -69,7 +69,7 @@ class UpstreamResult:
 
     items: list[ExtractedResource]
     warnings: tuple[str, ...] = ()
-    """Why records may be missing, in the gateway's own words."""
+    """The reasons why records may be missing. These are our texts, never the server's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +83,7 @@ class ResultPage:
     is_incomplete: bool
     next_url: str | None
     urls: frozenset[str]
-    """The URLs of the pages so far, to notice links that go in a circle."""
+    """The URLs of the pages so far, to detect links that form a cycle."""
     total: int | None = None
     """The number of results on all pages, if the server says."""
     searched_at: str | None = None
@@ -91,7 +91,7 @@ class ResultPage:
 
     @property
     def warnings(self) -> tuple[str, ...]:
-        """Why records may be missing, in the gateway's own words."""
+        """The reasons why records may be missing. These are our texts, never the server's."""
         warning = f"The upstream server reports that its {self.resource_type} results may be incomplete."
         return (warning,) if self.is_incomplete else ()
 
@@ -105,7 +105,7 @@ class _Page:
 
 
 @dataclass(slots=True)
-class _Stated:
+class _CachedStatement:
     """The server's cached CapabilityStatement."""
 
     lock: trio.Lock = field(default_factory=trio.Lock)
@@ -122,20 +122,20 @@ class Upstream:
     base: str
     """The base URL, without a trailing slash."""
     records_max: int
-    _stated: _Stated = field(default_factory=_Stated)
+    _statement: _CachedStatement = field(default_factory=_CachedStatement)
     cache: RecordCache = field(default_factory=RecordCache)
 
-    async def stated(self) -> Mapping[str, Any]:
+    async def capabilities(self) -> Mapping[str, Any]:
         """Return the CapabilityStatement, from the cache while the server is down. Raises NO_UPSTREAM without one."""
-        stated = self._stated
+        stated = self._statement
         if stated.known and trio.current_time() < stated.until_s:
             return stated.known
         async with stated.lock:
             if trio.current_time() >= stated.until_s:
                 try:
-                    stated.known, kept_s = (await self.read("metadata")).resource, _STATED_S
+                    stated.known, kept_s = (await self.read("metadata")).resource, _STATEMENT_S
                 except RequestError:
-                    kept_s = _SILENT_S
+                    kept_s = _STATEMENT_RETRY_S
                 stated.until_s = trio.current_time() + kept_s
         if not stated.known:
             raise RequestError(NO_UPSTREAM)
@@ -143,7 +143,7 @@ class Upstream:
 
     async def read(self, *path: str) -> ExtractedResource:
         """Return a resource, or one version of it. Raises NOT_FOUND if it does not exist or was deleted."""
-        page = await _parsed(await self._get(self._address(path)), self.cache)
+        page = await _parse(await self._get(self._address(path)), self.cache)
         if len(page.items) != 1:
             raise RequestError(NO_UPSTREAM)
         return page.items[0]
@@ -186,7 +186,7 @@ class Upstream:
         return await self._result_page(page.resource_type, url, await self._get_later_page(url), page.urls)
 
     async def _result_page(self, resource_type: str, url: str, data: bytes, earlier: frozenset[str]) -> ResultPage:
-        page = await _parsed(data, self.cache)
+        page = await _parse(data, self.cache)
         if page.end is None:
             raise RequestError(NO_UPSTREAM)
         following, stated = self._next_url(url, page.end), page.end.head.get("total")
@@ -208,7 +208,7 @@ class Upstream:
         found, failures = dict[str, UpstreamResult](), list[RequestError]()
         limit = trio.Semaphore(_SEARCHES_AT_ONCE)
         with suppress(RequestError):  # Without a CapabilityStatement, try every type.
-            listed = [*values_at(await self.stated(), ["rest", "resource", "type"])]
+            listed = [*values_at(await self.capabilities(), ["rest", "resource", "type"])]
             resource_types = [name for name in resource_types if name in listed or not listed]
 
         async def of_type(name: str) -> None:
@@ -234,8 +234,8 @@ class Upstream:
     def owners(self, item: ExtractedResource) -> frozenset[str]:
         """Return the ids of the patients that a record, or anything contained in it, is about.
 
-        A patient who is not named by an id of this server keeps the name that the record uses. A contained resource
-        whose subject has only a display text counts as being about the record's own patient.
+        If the record names a patient by anything but an id on this server, that name is returned unchanged. A contained
+        resource whose subject has only a display text counts as being about the record's own patient.
         """
         return item.derived(_owners, self.base)
 
@@ -257,7 +257,7 @@ class Upstream:
         return there._replace(scheme=ours.scheme, netloc=ours.netloc).geturl()
 
     async def _get_later_page(self, url: str) -> bytes:
-        """Fetch a page after the first. If the server has forgotten the search, that is neither "none" nor "wrong"."""
+        """Fetch a page after the first. An expired search is a failure, not an empty result or a bad request."""
         try:
             return await self._get(url)
         except RequestError as failure:
@@ -302,7 +302,7 @@ def _owners(item: ExtractedResource, base: str) -> frozenset[str]:
     return frozenset(names.split("\n", 1)[0].removeprefix(f"{base}/Patient/") for names in people)
 
 
-async def _parsed(data: bytes, cache: RecordCache) -> _Page:
+async def _parse(data: bytes, cache: RecordCache) -> _Page:
     """Parse a response; a long one in a thread, so that other requests can go on."""
     return _read(data, cache) if len(data) < _SHORT else await trio.to_thread.run_sync(_read, data, cache)
 

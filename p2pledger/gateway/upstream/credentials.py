@@ -40,9 +40,9 @@ _FILE_S = 5.0
 _EARLY_S = 60.0
 """A token is renewed this long before it expires, or halfway through its life if that is later."""
 _LIFETIME_S = 300.0
-"""Assumed if the token endpoint does not say."""
+"""The lifetime that is assumed for a token if the token endpoint does not give one."""
 _ASSERTION_S = 240
-"""SMART allows at most five minutes, and clocks differ."""
+"""The lifetime of a client assertion. SMART allows at most five minutes, and clocks differ."""
 _ASSERTION_TYPE = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
 _HEADER_VALUE = re.compile(r"[ -~]+")
 _ERROR_CODE = re.compile(r"[a-z_]{1,40}")
@@ -243,8 +243,10 @@ def _granted(status: int, body: bytes) -> tuple[str, float]:
         answer = {}
     if status != 200:
         code = str(answer.get("error", ""))  # The description beside it may repeat the secret.
-        said = f" ({code})" if _ERROR_CODE.fullmatch(code) else ""
-        raise RequestError(NO_UPSTREAM, f"the token endpoint answered with status {status}{said}; check overlay.oauth")
+        detail = f" ({code})" if _ERROR_CODE.fullmatch(code) else ""
+        raise RequestError(
+            NO_UPSTREAM, f"the token endpoint answered with status {status}{detail}; check overlay.oauth"
+        )
     token = answer.get("access_token")
     if not isinstance(token, str) or not _HEADER_VALUE.fullmatch(token):
         raise RequestError(

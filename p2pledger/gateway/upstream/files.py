@@ -14,13 +14,13 @@ import trio
 from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NOT_FOUND
-from p2pledger.gateway.r4 import OVERLAY, finds
+from p2pledger.gateway.r4 import OVERLAY, supports_search
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.references import binaries_in, name_of, target_of
-from p2pledger.gateway.upstream.charts import still_there
+from p2pledger.gateway.upstream.charts import read_if_exists
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, Upstream
 from p2pledger.http.errors import Fault, RequestError
-from p2pledger.http.memory import apart
+from p2pledger.http.memory import separate_account
 
 _REPORTS = frozenset({"DocumentReference", "DiagnosticReport", "Media"})
 """The types that usually have files. No file is served unless the gateway may search them."""
@@ -44,7 +44,7 @@ class FileRecords:
 
     patient: str
     items: Sequence[ExtractedResource]
-    """Each has the file's own security labels added."""
+    """The records, each with the file's own security labels added."""
     failure: RequestError | None = None
 
     def require_complete(self) -> None:
@@ -55,7 +55,7 @@ class FileRecords:
 
 @dataclass(frozen=True, slots=True)
 class FileSearch:
-    """The search for the records that point to one file. All methods raise RequestError."""
+    """Searches for the records that point to one file. All methods raise RequestError."""
 
     upstream: Upstream
     binary: ExtractedResource
@@ -77,7 +77,7 @@ class FileSearch:
         if context is not None and (governing is None or governing[0] not in OVERLAY.chart_types):
             return None
         named = {governing[1]} if governing is not None and governing[0] == "Patient" else set[str]()
-        required = [] if governing is None or named else await still_there(self.upstream, "/".join(governing))
+        required = [] if governing is None or named else await read_if_exists(self.upstream, "/".join(governing))
         if governing is not None and not named and not required:
             return None
         known = [*required, *await self._documents()]
@@ -106,7 +106,7 @@ class FileSearch:
 
     async def _documents(self) -> list[ExtractedResource]:
         """Return the DocumentReferences of any patient that have the file's URL, if the server can search for it."""
-        if not finds(await self.upstream.stated(), "DocumentReference", "location"):
+        if not supports_search(await self.upstream.capabilities(), "DocumentReference", "location"):
             return []
         urls = f"Binary/{self._id},{self.upstream.base}/Binary/{self._id}"
         try:
@@ -119,7 +119,7 @@ class FileSearch:
 
     async def _in_charts(self, patients: Sequence[str]) -> tuple[list[ExtractedResource], RequestError | None]:
         """Return the records under these ids that point to the file, and the first failure of a search."""
-        offered = OVERLAY.in_front_of(await self.upstream.stated())
+        offered = OVERLAY.in_front_of(await self.upstream.capabilities())
         kinds = [kind for kind in offered.chart_types if kind not in ("Group", "Provenance")]
         found, failures = list[ExtractedResource](), list[RequestError]()
         waiting = iter([(kind, patient) for patient in patients for kind in kinds])
@@ -143,14 +143,14 @@ class FileSearch:
     async def _list(self, kind: str, patient: str, found: list[ExtractedResource]) -> None:
         """Add a patient's records of one type that point to the file. Only one page is in memory at a time."""
         left = math.inf if kind in _WITH_ATTACHMENTS else self.listed_max
-        with apart():
+        with separate_account():
             page: ResultPage | None = await self.upstream.first_page((kind,), [patient_filter(kind, patient)])
         while page is not None:
             found += [one for one in page.items if b"Binary" in one.data and self._points_here(one)]
             if page.is_incomplete:
                 raise RequestError(_UNCHECKED, f"the upstream server reports that its {kind} results are incomplete")
             left -= len(page.items)
-            with apart():
+            with separate_account():
                 page = await self.upstream.next_page(page) if left > 0 else None
 
 

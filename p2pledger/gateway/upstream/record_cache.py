@@ -29,11 +29,11 @@ T = TypeVar("T")
 RESPONSE_BYTES_MAX = 256 * 1024 * 1024
 CACHE_BYTES = 16 * 1024 * 1024
 _RECORD_BYTES_MIN = 512
-"""What a shorter record counts as, because its derived values take room too."""
+"""The least size that a record counts as, because its derived values take memory too."""
 
 
 class RecordCache:
-    """The records that were seen last, up to a total size as sent. Several threads may use it at once."""
+    """Caches the most recently parsed records, up to a total size as sent. It is thread-safe."""
 
     def __init__(self, bytes_max: int = CACHE_BYTES) -> None:
         self._records = _SharedCache[tuple[ExtractedResource, bool]](bytes_max)
@@ -42,7 +42,10 @@ class RecordCache:
         """The items of whole pages, and their number of matches. Label lookups get the same lists again and again."""
 
     def read(self, data: bytes) -> list[FileItem]:
-        """Return what `spans.read` finds in a response, or raise as it does. `around` has at least `_context`."""
+        """Parse a response with the results and errors of `spans.read`.
+
+        Each record's `around` has at least `_context`.
+        """
         if (seen := self._plain_bundle(data)) is not None:
             return seen
         key = b"whole" + sha256(data).digest()
@@ -92,7 +95,7 @@ def _context(head: Resource) -> Resource:
 
 
 class _SharedCache(Generic[T]):
-    """A cache that several threads may use, bounded by the total size of its values."""
+    """A thread-safe cache that is bounded by the total size of its values."""
 
     def __init__(self, bytes_max: int) -> None:
         self._known, self._lock = LRUCache[bytes, tuple[T, int]](bytes_max, itemgetter(1)), Lock()

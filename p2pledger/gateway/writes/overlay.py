@@ -29,16 +29,25 @@ from p2pledger.gateway.disclosure.trail import Change, LogEntry
 from p2pledger.gateway.errors import DENIED, NO_METHOD, NO_SCOPE, NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.r4 import OVERLAY, Interface
-from p2pledger.gateway.requests import NOBODY, name_in, parse, require, unsupported
+from p2pledger.gateway.requests import NOBODY, parse, require, unsupported, valid_id
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.paging import WHOLE
 from p2pledger.gateway.search.references import addresses_in, binaries_in, name_of
 from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.upstream.charts import ChartRecord
 from p2pledger.gateway.upstream.client import Upstream, upstream_fault
-from p2pledger.gateway.writes.overlay_patients import PatientWriting, without_id
+from p2pledger.gateway.writes.overlay_patients import PatientWriter, without_id
 from p2pledger.gateway.writes.sent_bundles import MALFORMED_BUNDLE, EntryRequest, SentBundle, SentEntry
-from p2pledger.gateway.writes.stored import CHANGED, ETAG, MALFORMED, REFERS, Stored, meta_version, parsed, version_read
+from p2pledger.gateway.writes.stored import (
+    BAD_REFERENCE,
+    ETAG,
+    MALFORMED,
+    VERSION_CONFLICT,
+    Stored,
+    meta_version,
+    parse_resource,
+    version_read,
+)
 from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.client import post
 from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
@@ -46,10 +55,10 @@ from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
 _REFERENCES_MAX = 16
 _REFERENCES_OF_BUNDLE_MAX = 64
 _IDENTIFIERS_MAX = 4
-"""Each reference by identifier costs a search."""
+"""The most references by identifier in one record, because each costs a search."""
 _TEMPORARY = "urn"
 """Stands for the type of a `urn:` reference. Unless it names an entry of the same transaction, it is refused."""
-_MADE = re.compile(r"/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
+_LOCATION = re.compile(r"/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
 _REFERENCE = re.compile(r"(?:^|/)([A-Z][A-Za-z]+)/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
 _ONE_PATIENT = Fault(422, "invalid", "A record must be about exactly one patient, and an update cannot change who.")
 _REFUSED = Fault(422, "invalid", "The upstream server has rejected this resource.")
@@ -59,12 +68,12 @@ _UNREADABLE = Fault(
     "forbidden",
     "If-None-Exist needs a search scope and a consent that let you read this record. Nothing was stored.",
 )
-_TOLD = {400: _REFUSED, 422: _REFUSED, 409: CHANGED, 412: CHANGED, 405: NO_METHOD, 501: NO_METHOD}
+_FAULTS = {400: _REFUSED, 422: _REFUSED, 409: VERSION_CONFLICT, 412: VERSION_CONFLICT, 405: NO_METHOD, 501: NO_METHOD}
 """The gateway's answers to upstream statuses. The server's own texts may mention other records."""
 
 
 @dataclass(frozen=True, slots=True)
-class OverlayWriting:
+class OverlayWriter:
     """Creates and updates records on the upstream server. All methods raise RequestError."""
 
     upstream: Upstream
@@ -73,25 +82,25 @@ class OverlayWriting:
     base: str
     """The gateway's public base URL."""
     _creating: WeakValueDictionary[str, trio.Lock] = field(default_factory=WeakValueDictionary)
-    """By patient, so that a retry that overlaps the first attempt does not create a second record."""
+    """A lock for each patient, so that a retry that overlaps the first attempt does not create a second record."""
 
     @property
-    def _patients(self) -> PatientWriting:
-        return PatientWriting(self.upstream, self.directory)
+    def _patients(self) -> PatientWriter:
+        return PatientWriter(self.upstream, self.directory)
 
     async def offered(self, interface: Interface) -> Interface:
         """Return the part of the interface that the upstream server supports; all of it while that is unknown."""
         with suppress(RequestError):
-            return interface.in_front_of(await self.upstream.stated())
+            return interface.in_front_of(await self.upstream.capabilities())
         return interface
 
     async def can_transact(self) -> bool:
         """Return whether the upstream server supports transactions. Raises NO_UPSTREAM."""
-        return "transaction" in OVERLAY.in_front_of(await self.upstream.stated()).bundles
+        return "transaction" in OVERLAY.in_front_of(await self.upstream.capabilities()).bundles
 
     async def create(self, query: RecordQuery, resource_type: str, data: bytes) -> Stored:
         item = self._parsed(data, resource_type)
-        await self._require_visible(query, await self._referred(query, "c", item), _REFERENCES_MAX)
+        await self._require_visible(query, await self._check_and_list_references(query, "c", item), _REFERENCES_MAX)
         if resource_type == "Patient":
             return await self._create_patient(query, item)
         return await self._write(query, item, None)
@@ -102,7 +111,7 @@ class OverlayWriting:
         The upstream server would also match hidden records and so reveal them, which is why the gateway searches.
         """
         item = self._parsed(data, resource_type)
-        referred = await self._referred(query, "c", item)
+        referred = await self._check_and_list_references(query, "c", item)
         given = parse_qsl(condition.removeprefix(self.base).lstrip("/").removeprefix(f"{resource_type}?").lstrip("?"))
         if resource_type == "Patient":
             await self._require_visible(query, referred, _REFERENCES_MAX)
@@ -149,7 +158,7 @@ class OverlayWriting:
         ):
             raise RequestError(_UNREADABLE)
         if not caller.is_patient:
-            # The server assigns the id. With the writer's id, the record would get the labels of a stored namesake.
+            # The server assigns the id. With the writer's id, the record would get that stored record's labels.
             new = replace(item, resource={name: value for name, value in item.resource.items() if name != "id"})
             predicted = await self.records.by_consents(
                 query, await self.records.authoriser.requester(query), patient, [new]
@@ -165,11 +174,13 @@ class OverlayWriting:
         if item.resource.get("id") != identifier:
             raise RequestError(MALFORMED)
         if resource_type == "Patient" and match is None and await self._patients.is_free(query, identifier):
-            await self._require_visible(query, await self._referred(query, "c", item), _REFERENCES_MAX)
+            await self._require_visible(query, await self._check_and_list_references(query, "c", item), _REFERENCES_MAX)
             return await self._create_patient(query, item, identifier)
         earlier = (await self.records.read(query, resource_type, identifier)).items[0]
-        await self._require_visible(query, await self._referred(query, "u", item, earlier), _REFERENCES_MAX)
-        tag = self._replaced(earlier, item, match)
+        await self._require_visible(
+            query, await self._check_and_list_references(query, "u", item, earlier), _REFERENCES_MAX
+        )
+        tag = self._etag_to_replace(earlier, item, match)
         stored = await self._write(query, item, tag)
         if resource_type == "Patient":
             await self._patients.enrol(query, identifier, [])  # Its identifiers or links may have changed.
@@ -180,12 +191,12 @@ class OverlayWriting:
         if not await self.can_transact():
             raise RequestError(NO_METHOD)
         entries, named, changes = list[dict[str, object]](), set[tuple[str, str]](), list[Change]()
-        sent = SentBundle.parse(self._translated(data)).entry
+        sent = SentBundle.parse(self._with_upstream_urls(data)).entry
         new = {_temporary_id(one) for one in sent if _creates_patient(one.request)} - {""}
         for entry in sent:
-            request, referred = await self._request(query, entry, new)
+            request, referred = await self._check_entry(query, entry, new)
             named |= referred
-            item = parsed(bytes(entry.resource), request.url.partition("/")[0])
+            item = parse_resource(bytes(entry.resource), request.url.partition("/")[0])
             changes.append(await self._change(item, is_update=request.method == "PUT"))
             url = {"fullUrl": entry.full_url} if entry.full_url else {}
             resource = msgspec.Raw(without_id(bytes(entry.resource))) if _creates_patient(request) else entry.resource
@@ -196,7 +207,7 @@ class OverlayWriting:
         async with query.trail.writing(changes):
             status, body = await post(self.upstream.http, self.upstream.base, self._headers(), bundle, NO_UPSTREAM)
             if status != 200:
-                raise RequestError(_TOLD.get(status, NO_UPSTREAM))
+                raise RequestError(_FAULTS.get(status, NO_UPSTREAM))
             responses = _responses(body, len(entries))
             for change, response in zip(changes, responses, strict=True):
                 change.name = _with_version(response.get("location", change.name), response.get("etag"))
@@ -208,14 +219,14 @@ class OverlayWriting:
         records = defaultdict[str, list[str]](list)
         for entry, change in zip(sent, changes, strict=True):
             if change.pid is None and not _creates_patient(entry.request):
-                (patient,) = self.upstream.owners(parsed(bytes(entry.resource), change.name.partition("/")[0]))
+                (patient,) = self.upstream.owners(parse_resource(bytes(entry.resource), change.name.partition("/")[0]))
                 records[patient].append(change.name)
         for entry, change in zip(sent, changes, strict=True):
             if _creates_patient(entry.request) and "/" in change.name:
                 names = [change.name, *records[_temporary_id(entry)]]
                 await self._patients.enrol(query, change.name.split("/")[1], names)
 
-    async def _request(
+    async def _check_entry(
         self, query: RecordQuery, entry: SentEntry, new_patients: Collection[str]
     ) -> tuple[EntryRequest, set[tuple[str, str]]]:
         """Check one entry, and return its upstream request and the records that it refers to."""
@@ -226,34 +237,38 @@ class OverlayWriting:
         if asked.if_none_match or asked.if_modified_since:
             raise unsupported("ifNoneMatch" if asked.if_none_match else "ifModifiedSince")
         require(OVERLAY, kind, "create" if asked.method == "POST" else "update")
-        item = parsed(bytes(entry.resource), kind)
+        item = parse_resource(bytes(entry.resource), kind)
         if asked.method == "POST":
             if identifier:
                 raise RequestError(MALFORMED_BUNDLE)
-            return EntryRequest("POST", kind), await self._referred(query, "c", item, None, new_patients)
-        if item.resource.get("id") != name_in(identifier):
+            return EntryRequest("POST", kind), await self._check_and_list_references(
+                query, "c", item, None, new_patients
+            )
+        if item.resource.get("id") != valid_id(identifier):
             raise RequestError(MALFORMED)
         earlier = (await self.records.read(query, kind, identifier)).items[0]
-        referred = await self._referred(query, "u", item, earlier)
-        return EntryRequest("PUT", f"{kind}/{identifier}", self._replaced(earlier, item, asked.if_match)), referred
+        referred = await self._check_and_list_references(query, "u", item, earlier)
+        return EntryRequest(
+            "PUT", f"{kind}/{identifier}", self._etag_to_replace(earlier, item, asked.if_match)
+        ), referred
 
-    def _replaced(self, earlier: ExtractedResource, item: ExtractedResource, match: str | None) -> str:
+    def _etag_to_replace(self, earlier: ExtractedResource, item: ExtractedResource, match: str | None) -> str:
         """Return the ETag of the version to replace. Raises RequestError if it is stale or the patient would change."""
         if self.upstream.owners(earlier) != self.upstream.owners(item):
             raise RequestError(_ONE_PATIENT)
         version = version_read(match, item)
         if version is None or version != meta_version(earlier):
-            raise RequestError(CHANGED)
+            raise RequestError(VERSION_CONFLICT)
         return f'W/"{version}"'
 
     def _parsed(self, data: bytes, resource_type: str) -> ExtractedResource:
         """Parse a resource, with the gateway's URLs replaced by the upstream server's."""
-        return parsed(self._translated(data), resource_type)
+        return parse_resource(self._with_upstream_urls(data), resource_type)
 
-    def _translated(self, data: bytes) -> bytes:
+    def _with_upstream_urls(self, data: bytes) -> bytes:
         return data.replace(f'"{self.base}/'.encode(), f'"{self.upstream.base}/'.encode())
 
-    async def _referred(
+    async def _check_and_list_references(
         self,
         query: RecordQuery,
         permission: Permission,
@@ -265,7 +280,7 @@ class OverlayWriting:
 
         `new_patients` has the temporary ids of the patients that the same transaction creates.
         """
-        if not query.caller.scopes.let(permission, item.resource):
+        if not query.caller.scopes.permit(permission, item.resource):
             raise RequestError(NO_SCOPE)
         is_staff = not query.caller.is_patient
         if is_staff:
@@ -302,19 +317,19 @@ class OverlayWriting:
         one.
         """
         if len(named) > _IDENTIFIERS_MAX:
-            raise RequestError(REFERS)
+            raise RequestError(BAD_REFERENCE)
         for kind, name in named:
             types = [one for one in OVERLAY.chart_types if kind in (None, one) and "identifier" in PARAMETERS[one]]
             parameters, found = (("identifier", name),), list[ExtractedResource]()
             with suppress(RequestError):
                 found += (await self.records.search(query, types, patient, parameters, WHOLE)).items if types else ()
             if not any(name in identifiers_of(one.resource) for one in found):
-                raise RequestError(REFERS)
+                raise RequestError(BAD_REFERENCE)
 
-    async def _require_visible(self, query: RecordQuery, named: set[tuple[str, str]], most: int) -> None:
+    async def _require_visible(self, query: RecordQuery, named: set[tuple[str, str]], count_max: int) -> None:
         """Raise REFERS if one of these records is hidden from the caller or does not exist."""
-        if len(named) > most or any(kind == _TEMPORARY for kind, _ in named):
-            raise RequestError(REFERS)
+        if len(named) > count_max or any(kind == _TEMPORARY for kind, _ in named):
+            raise RequestError(BAD_REFERENCE)
         hidden = list[RequestError]()
 
         async def look(resource_type: str, identifier: str) -> None:
@@ -327,7 +342,9 @@ class OverlayWriting:
             for one in sorted(named):
                 nursery.start_soon(look, *one)
         if hidden:
-            raise RequestError(REFERS if all(one.fault in (NOT_FOUND, DENIED) for one in hidden) else hidden[0].fault)
+            raise RequestError(
+                BAD_REFERENCE if all(one.fault in (NOT_FOUND, DENIED) for one in hidden) else hidden[0].fault
+            )
 
     async def _write(self, query: RecordQuery, item: ExtractedResource, replaced: str | None) -> Stored:
         """Create a record, or replace the version with this ETag, and record that in the patient's log."""
@@ -354,13 +371,15 @@ class OverlayWriting:
             async with self.upstream.http.stream(
                 method, url, content=data, headers=self._headers() | headers
             ) as answer:
-                status, told = int(answer.status_code), answer.headers  # The body may mention other records.
+                status, returned = int(answer.status_code), answer.headers  # The body may mention other records.
         except (httpx2.HTTPError, OSError) as error:
             raise RequestError(NO_UPSTREAM) from error
         if status not in (200, 201):
-            raise RequestError(upstream_fault(status, told) if status in (429, 503) else _TOLD.get(status, NO_UPSTREAM))
-        made, tag = _MADE.search(told.get("location", "")), told.get("etag", "")
-        return Stored(None if made is None else made[1], tag if ETAG.fullmatch(tag) else None)
+            raise RequestError(
+                upstream_fault(status, returned) if status in (429, 503) else _FAULTS.get(status, NO_UPSTREAM)
+            )
+        location_match, tag = _LOCATION.search(returned.get("location", "")), returned.get("etag", "")
+        return Stored(None if location_match is None else location_match[1], tag if ETAG.fullmatch(tag) else None)
 
     def _headers(self) -> dict[str, str]:
         return {"Content-Type": FHIR_JSON, "Accept": FHIR_JSON, "Prefer": "return=minimal"}
@@ -371,19 +390,19 @@ def _with_version(name: str, tag: str | None) -> str:
     return versioned(name, found[1]) if found and "/" in name else name
 
 
-def _responses(data: bytes, most: int) -> Sequence[dict[str, str]]:
+def _responses(data: bytes, count_max: int) -> Sequence[dict[str, str]]:
     """Return only the status, location and version of each entry in a transaction-response."""
     try:
         found = [one["response"] for one in json.loads(data)["entry"]]
-        told = [(str(one["status"]), str(one.get("location", "")), str(one.get("etag", ""))) for one in found]
+        returned = [(str(one["status"]), str(one.get("location", "")), str(one.get("etag", ""))) for one in found]
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise RequestError(NO_UPSTREAM) from error
-    if len(told) != most:
+    if len(returned) != count_max:
         raise RequestError(NO_UPSTREAM)
     responses = []
-    for status, location, tag in told:
-        made = _REFERENCE.search(location)
-        where = {} if made is None else {"location": f"{made[1]}/{made[2]}"}
+    for status, location, tag in returned:
+        location_match = _REFERENCE.search(location)
+        where = {} if location_match is None else {"location": f"{location_match[1]}/{location_match[2]}"}
         which = {"etag": tag} if ETAG.fullmatch(tag) else {}
         responses.append({"status": "201 Created" if status.startswith("201") else "200 OK", **where, **which})
     return responses
@@ -427,7 +446,7 @@ def _references(value: Any) -> Iterator[tuple[str, str]]:
         elif isinstance(name, str) and not name.startswith("#"):
             found = _REFERENCE.search(name)
             if found is None or "?" in name or found[1] not in OVERLAY.types:
-                raise RequestError(REFERS)
+                raise RequestError(BAD_REFERENCE)
             if OVERLAY.types[found[1]].source in ("chart", "attachment"):
                 yield found[1], found[2]
         for one in value.values():

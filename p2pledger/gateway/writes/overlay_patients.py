@@ -1,4 +1,4 @@
-"""The additional rules for writing a Patient resource, which says who a patient is and which records are hers."""
+"""Apply the extra rules for writing a Patient resource, which says who a patient is and which records are theirs."""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -40,7 +40,7 @@ _log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
-class PatientWriting:
+class PatientWriter:
     """Checks writes of Patient resources, and enrols new patients."""
 
     upstream: Upstream
@@ -59,10 +59,10 @@ class PatientWriting:
         if enrolment is not None:
             before = () if earlier is None else entry_of(earlier, self.upstream.base).identifiers
             added = [one for one in entry_of(item, self.upstream.base).identifiers if one not in before]
-            await enrolment.enrol_namesakes(added)
+            await enrolment.enrol_by_identifiers(added)
 
     async def _require_decided_links(self, item: ExtractedResource, earlier: ExtractedResource | None) -> None:
-        """Let a write only repeat what the desk has decided.
+        """Refuse a change of merge links, unless it repeats a merge or a separation that is already recorded.
 
         The gateway follows these links. A new one would show a patient somebody else's log, and removing one would lift
         a duplicate's objections.

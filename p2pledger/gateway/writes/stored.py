@@ -1,4 +1,4 @@
-"""What the writers of both modes have in common: their interface, their result, and parsing what a client has sent."""
+"""Define what the writers of both modes share: their interface, their result, and the parsing of request bodies."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -16,8 +16,10 @@ from p2pledger.primitives.text import text_of
 RESOURCE_BYTES_MAX = 16 * 1024 * 1024
 ETAG = re.compile(r'(?:W/)?"([A-Za-z0-9.-]{1,64})"')
 MALFORMED = Fault(400, "invalid", "The body is not a resource with the type and id that the URL names.")
-REFERS = Fault(422, "not-found", "The record refers to something that does not exist or that you may not see.")
-CHANGED = Fault(412, "conflict", "The record may have changed. Read it again, and send its version in If-Match.")
+BAD_REFERENCE = Fault(422, "not-found", "The record refers to something that does not exist or that you may not see.")
+VERSION_CONFLICT = Fault(
+    412, "conflict", "The record may have changed. Read it again, and send its version in If-Match."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,13 +28,13 @@ class Stored:
 
     identifier: str | None
     tag: str | None
-    """Its ETag."""
+    """The ETag of the stored version."""
     is_new: bool = True
     """False if a conditional create found that the record exists."""
     is_created_by_put: bool = False
 
 
-class RecordWriting(Protocol):
+class RecordWriter(Protocol):
     """Creates and updates records. All methods raise RequestError."""
 
     async def offered(self, interface: Interface) -> Interface:
@@ -75,7 +77,7 @@ class ReadOnly:
         raise RequestError(NO_METHOD)
 
 
-def parsed(data: bytes, resource_type: str) -> ExtractedResource:
+def parse_resource(data: bytes, resource_type: str) -> ExtractedResource:
     """Parse one resource of this type. Raises MALFORMED."""
     try:
         found = list(read([text_of(data, "resource", 2 * RESOURCE_BYTES_MAX)]))

@@ -1,4 +1,4 @@
-"""Writes to the vault: single records, new versions, and transaction Bundles, which are stored whole or not at all.
+"""Write to the vault: single records, new versions, and transaction Bundles, which are stored whole or not at all.
 
 A record's id is derived from the request. A repeated request therefore stores nothing twice and gets the same answer,
 and no request can choose the id of an existing record.
@@ -28,7 +28,14 @@ from p2pledger.gateway.search.references import name_of
 from p2pledger.gateway.sources.locator import Location
 from p2pledger.gateway.sources.vault import VaultReader, version_id
 from p2pledger.gateway.writes.sent_bundles import NO_CONDITIONS
-from p2pledger.gateway.writes.stored import CHANGED, MALFORMED, REFERS, Stored, parsed, version_read
+from p2pledger.gateway.writes.stored import (
+    BAD_REFERENCE,
+    MALFORMED,
+    VERSION_CONFLICT,
+    Stored,
+    parse_resource,
+    version_read,
+)
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.errors import Fault, RequestError
@@ -45,36 +52,36 @@ _REFUSED = Fault(422, "invalid", "The vault refused these records. Each must be 
 _NO_VERSIONS = Fault(
     405, "not-supported", "Records cannot be updated until the consortium upgrades to protocol version 2."
 )
-_ELSEWHERE = Fault(403, "forbidden", "Only the organisation that holds this record can change it.")
+_OTHER_CUSTODIAN = Fault(403, "forbidden", "Only the organisation that holds this record can change it.")
 _log = structlog.get_logger()
-_RULES_KEPT_S, _SILENCE_KEPT_S = 60.0, 1.0
+_CACHED_S, _RETRY_S = 60.0, 1.0
 _REFERENCES_MAX = 64
-"""Records that are looked at for one request, because it refers to them."""
-_OVERTAKEN = frozenset({Code.E_STATE, Code.E_NOT_FOUND, Code.E_ERASED})
-"""Why a version is no more the last one."""
+"""The most records that one request may refer to, because each is opened to check that it is visible."""
+_OUTDATED = frozenset({Code.E_STATE, Code.E_NOT_FOUND, Code.E_ERASED})
+"""The codes with which the custodian says that a version is no longer the latest."""
 
 
-class ChainRules:
-    """Whether the chain knows versions of records. It may learn them while the gateway runs, and never forgets them."""
+class VersionSupport:
+    """Caches whether the chain's protocol version has record versions. An upgrade can add them, but not remove them."""
 
     def __init__(self, ledger: LedgerClient) -> None:
         self._ledger, self._lock = ledger, trio.Lock()
-        self._have_versions: bool | None = None
+        self._is_supported: bool | None = None
         self._until_s = float("-inf")
 
-    async def have_versions(self) -> bool:
-        """Raises NO_LEDGER where nobody has said so."""
+    async def is_supported(self) -> bool:
+        """Return whether records can be updated. Raise NO_LEDGER if no node can be asked."""
         async with self._lock:
-            if not self._have_versions and trio.current_time() >= self._until_s:
+            if not self._is_supported and trio.current_time() >= self._until_s:
                 try:
-                    self._have_versions, kept_s = await self._ledger.can(RecordSupersede), _RULES_KEPT_S
+                    self._is_supported, kept_s = await self._ledger.can(RecordSupersede), _CACHED_S
                 except P2PLedgerError as error:
                     _log.warning("rules_unknown", reason=str(error))
-                    self._have_versions, kept_s = None, _SILENCE_KEPT_S
+                    self._is_supported, kept_s = None, _RETRY_S
                 self._until_s = trio.current_time() + kept_s
-        if self._have_versions is None:
+        if self._is_supported is None:
             raise RequestError(NO_LEDGER)
-        return self._have_versions
+        return self._is_supported
 
 
 class _Request(msgspec.Struct):
@@ -95,27 +102,27 @@ class _Transaction(msgspec.Struct, tag_field="resourceType", tag="Bundle"):
 
 
 @dataclass(frozen=True, slots=True)
-class VaultWriting:
-    """All calls raise RequestError, Unavailable and PeerFault."""
+class VaultWriter:
+    """Creates and updates records in our vault. All methods raise RequestError, Unavailable or PeerFault."""
 
     directory: MemberDirectory
     records: VaultReader
-    rules: ChainRules
+    versions: VersionSupport
 
     async def offered(self, interface: Interface) -> Interface:
-        """What of it works now; no updates also while nobody says which rules the chain has."""
+        """Return the interface, without updates unless the chain is known to support record versions."""
         try:
-            return interface if await self.rules.have_versions() else interface.without_updates()
+            return interface if await self.versions.is_supported() else interface.without_updates()
         except RequestError:
             return interface.without_updates()
 
     async def update(
         self, query: RecordQuery, resource_type: str, identifier: str, data: bytes, match: str | None
     ) -> Stored:
-        """The next version of a record, over the one that the caller has read."""
-        if not await self.rules.have_versions():
+        """Store a new version of a record, provided that the caller has read its latest version."""
+        if not await self.versions.is_supported():
             raise RequestError(_NO_VERSIONS)
-        item, name = parsed(data, resource_type), (resource_type, identifier)
+        item, name = parse_resource(data, resource_type), (resource_type, identifier)
         if item.resource.get("id") != identifier:
             raise RequestError(MALFORMED)
         patient = self._owner(query, "u", item)
@@ -126,26 +133,26 @@ class VaultWriting:
             (one, before) for one, before in held if one.custodian.organisation == self.directory.custodian.organisation
         ]
         if not own:
-            raise RequestError(_ELSEWHERE)
+            raise RequestError(_OTHER_CUSTODIAN)
         wanted = version_read(match, item)
         earlier, before = next((pair for pair in own if version_id(pair[0].record.ref) == wanted), (None, item))
         if earlier is None:
-            raise RequestError(CHANGED)
-        await self._require_seen(query, patient, sources(item) - sources(before))
+            raise RequestError(VERSION_CONFLICT)
+        await self._require_visible(query, patient, sources(item) - sources(before))
         pid = earlier.ticket.pid
         change = Change(pid, "update", "/".join(name))
         async with query.trail.writing([change]):
             try:
                 taken = await self.directory.custodian.revise(item.data, (patient, pid), earlier.record.ref)
             except Rejected as error:
-                raise (RequestError(CHANGED) if error.code in _OVERTAKEN else _told(error)) from error
+                raise (RequestError(VERSION_CONFLICT) if error.code in _OUTDATED else _client_error(error)) from error
             change.name = versioned(change.name, version_id(taken.ref))
         return Stored(identifier, f'W/"{version_id(taken.ref)}"')
 
     async def create(self, query: RecordQuery, resource_type: str, data: bytes) -> Stored:
         resource = _read(dict[str, msgspec.Raw], data)
         entry = _Entry(resource, _Request("POST", resource_type))
-        (((_, identifier), tag),) = (await self._take(query, [entry], data)).items()
+        (((_, identifier), tag),) = (await self._ingest(query, [entry], data)).items()
         return Stored(identifier, tag)
 
     async def create_unless_exists(self, query: RecordQuery, resource_type: str, data: bytes, condition: str) -> Stored:
@@ -159,15 +166,15 @@ class VaultWriting:
             raise RequestError(_MALFORMED)
         if any(one.request.if_none_exist for one in sent.entry):
             raise RequestError(NO_CONDITIONS)
-        made = await self._take(query, sent.entry, data)
-        return [{"status": "201 Created", "location": "/".join(name)} for name in made]
+        stored = await self._ingest(query, sent.entry, data)
+        return [{"status": "201 Created", "location": "/".join(name)} for name in stored]
 
-    async def _take(
+    async def _ingest(
         self, query: RecordQuery, entries: Sequence[_Entry], data: bytes
     ) -> dict[tuple[str, str], str | None]:
         """Ingest the entries. Return the type and id of each, with its ETag unless it had been stored before."""
         names = [(one.request.url, sha256(data + number.to_bytes(4))[:16].hex()) for number, one in enumerate(entries)]
-        bundle = _named(entries, names)
+        bundle = _with_new_ids(entries, names)
         try:
             items = extract_bundle(bundle)
         except InvalidInput as error:
@@ -180,14 +187,14 @@ class VaultWriting:
         for item in items:
             named[self._owner(query, "c", item)] |= {one for one in sources(item) if one[1] not in own}
         for patient, referred in named.items():
-            await self._require_seen(query, patient, referred)
+            await self._require_visible(query, patient, referred)
         pids = dict(patients)
         changes = [Change(pids[self._owner(query, "c", item)], "create", name_of(item)) for item in items]
         async with query.trail.writing(changes):
             try:
                 taken = await self.directory.custodian.take_in(bundle, patients)
             except Rejected as error:
-                raise _told(error) from error
+                raise _client_error(error) from error
         for name, item in zip(names, items, strict=True):
             self.records.locator.note(query, "/".join(name), Location(self._owner(query, "c", item)))
         tags = {(one.resource_type, one.resource_id): f'W/"{version_id(one.ref)}"' for one in taken}
@@ -206,25 +213,30 @@ class VaultWriting:
             found[patient] = pid
         return sorted(found.items())
 
-    async def _require_seen(self, query: RecordQuery, patient: str, named: Collection[tuple[str | None, str]]) -> None:
-        """Raises REFERS: a record is as sensitive as what it refers to, so its writer would learn of hidden ones."""
+    async def _require_visible(
+        self, query: RecordQuery, patient: str, named: Collection[tuple[str | None, str]]
+    ) -> None:
+        """Raise BAD_REFERENCE unless the caller may see every record that is referred to.
+
+        A record is as sensitive as what it refers to, so its writer could otherwise learn about hidden records.
+        """
         wanted = {*named}
         if not wanted or query.caller.is_patient:
             return
-        if len(wanted) > _REFERENCES_MAX or any("|" in name for _, name in wanted):  # identifiers are sealed
-            raise RequestError(REFERS)
+        if len(wanted) > _REFERENCES_MAX or any("|" in name for _, name in wanted):  # Identifiers are encrypted.
+            raise RequestError(BAD_REFERENCE)
         held = [one.record for one, _ in await self.records.find_records(query, patient, wanted)]
         seen = {(kind, one.resource_id) for one in held for kind in (None, one.resource_type)}
         if not wanted <= seen:
-            raise RequestError(REFERS)
+            raise RequestError(BAD_REFERENCE)
 
     @staticmethod
     def _owner(query: RecordQuery, permission: Permission, item: ExtractedResource) -> str:
-        """The one patient whom a record is about, of a type and with a scope for it."""
-        kind = VAULT.types.get(item.resource_type)  # a consent among records would open nothing
+        """Return the one patient whom a record is about. Refuse a type that cannot be written, or a missing scope."""
+        kind = VAULT.types.get(item.resource_type)  # A Consent stored as a record would have no effect.
         if kind is None or kind.source != "chart" or "create" not in kind.interactions:
             raise RequestError(_REFUSED)
-        if not query.caller.scopes.let(permission, item.resource):
+        if not query.caller.scopes.permit(permission, item.resource):
             raise RequestError(NO_SCOPE)
         about = (subjects_of(item.resource), *subjects_inside(item.resource))
         owners = {name for subjects in about for name in subjects.names}
@@ -240,15 +252,15 @@ def _read(kind: type[T], data: bytes) -> T:
         raise RequestError(_MALFORMED) from error
 
 
-def _told(error: Rejected) -> Exception:
-    """Without its words, which may be about other records."""
+def _client_error(error: Rejected) -> Exception:
+    """Convert a rejection into an error without its text, which may mention other records."""
     if error.code in (Code.E_FHIR_INVALID, Code.E_FORMAT, Code.E_TOO_LARGE):
         return RequestError(_REFUSED)
     return error
 
 
-def _named(entries: Sequence[_Entry], names: Sequence[tuple[str, str]]) -> bytes:
-    """The records with their new ids, by which they also refer to each other; all else is as it was written."""
+def _with_new_ids(entries: Sequence[_Entry], names: Sequence[tuple[str, str]]) -> bytes:
+    """Return a Bundle of the records with their new ids, also in their references. All other text is unchanged."""
     places = {one.full_url.encode(): "/".join(name).encode() for one, name in zip(entries, names, strict=True)}
     resources = []
     for one, (_, identifier) in zip(entries, names, strict=True):

@@ -1,7 +1,7 @@
 """Fetch the identity provider's discovery document and signing keys, and verify the signatures of its tokens.
 
 The keys are fetched again when a token names an unknown key, but at most every ten seconds, so that tokens with
-invented key ids cannot put load on the provider. `tokens.py` checks what a token says.
+invented key ids cannot put load on the provider. `tokens.py` checks a token's claims.
 """
 
 import json
@@ -22,13 +22,13 @@ _RETRY_S = 10.0
 _REFRESH_S = 3600.0
 _DISCOVERY = "/.well-known/openid-configuration"
 _MALFORMED = (JoseError, ValueError, KeyError, TypeError, AttributeError, RecursionError)
-"""What json and joserfc raise for malformed input."""
+"""The exceptions that json and joserfc raise for malformed input."""
 Fetch: TypeAlias = Callable[[str], Awaitable[bytes]]
 """Returns the body at one of the provider's URLs, or raises RequestError."""
 
 
 class ProviderKeys:
-    """What one identity provider publishes."""
+    """Caches one identity provider's discovery document and signing keys."""
 
     def __init__(self, config: TokensSection, fetch: Fetch, now_s: Callable[[], float]) -> None:
         self._config, self._fetch, self._now_s = config, fetch, now_s
@@ -37,21 +37,21 @@ class ProviderKeys:
         self._registry = jws.JWSRegistry(algorithms=config.algorithms, strict_check_header=False)
         self._registry.max_header_length = TOKEN_CHARACTERS_MAX
         self._keys: list[jwk.Key] = []
-        self._description: Mapping[str, Any] = {}
+        self._discovery: Mapping[str, Any] = {}
         self._fetched_s = float("-inf")
-        self._failure, self._edition = "", 0
+        self._failure, self._generation = "", 0
         self._lock = trio.Lock()
 
-    async def described(self) -> Mapping[str, Any]:
+    async def discovery_document(self) -> Mapping[str, Any]:
         """Return the provider's discovery document. Raise NO_PROVIDER."""
-        if not self._description:
+        if not self._discovery:
             await self._refresh()
-        return self._description
+        return self._discovery
 
     @property
-    def edition(self) -> int | None:
+    def generation(self) -> int | None:
         """A number that changes whenever the keys are fetched; None if it is time to fetch them again."""
-        return self._edition if self._now_s() - self._fetched_s < _REFRESH_S else None
+        return self._generation if self._now_s() - self._fetched_s < _REFRESH_S else None
 
     async def verified_claims(self, token: str) -> dict[str, Any]:
         """Verify a token's signature and return its claims. Raise BAD_TOKEN or NO_PROVIDER."""
@@ -101,8 +101,8 @@ class ProviderKeys:
                 return
             self._fetched_s = self._now_s()
             try:
-                self._description, self._keys = await self._download()
-                self._edition += 1
+                self._discovery, self._keys = await self._download()
+                self._generation += 1
             except RequestError as failure:
                 self._failure = failure.reason
                 raise

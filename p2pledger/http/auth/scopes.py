@@ -1,4 +1,4 @@
-"""SMART scopes, versions 1 and 2, which restrict what a token may request before the chain is asked.
+"""Parse and apply SMART scopes, versions 1 and 2, which restrict what a token may request before the chain is asked.
 
 Version 1 has `user/Observation.read` and `patient/*.*`. Version 2 has `user/Observation.rs`, optionally with a filter
 such as `?category=…`, which then restricts the records shown.
@@ -11,15 +11,15 @@ from typing import Any, Literal, TypeAlias
 from urllib.parse import parse_qsl
 
 from p2pledger.fhir.code_tables import codings
-from p2pledger.http.auth.role_limits import EVERYTHING, RoleLimits
+from p2pledger.http.auth.role_limits import NO_LIMITS, RoleLimits
 
 ScopeContext: TypeAlias = Literal["patient", "user", "system"]
-"""For whom a scope is: the patient whom the token names, a person, a program."""
+"""Whom a scope is for: the patient whom the token names, a user, or a program."""
 Permission: TypeAlias = Literal["c", "r", "u", "d", "s"]
-"""Create; read one by its id; update; delete; search."""
+"""The SMART permissions: create, read by id, update, delete and search."""
 _SCOPE = re.compile(
     r"(?P<who>patient|user|system)(?:[/.-]|%2[fF])(?P<type>\*|all|[A-Z][A-Za-z]+)"
-    r"\.(?P<deeds>read|write|\*|all|c?r?u?d?s?)(?:\?(?P<filter>.+))?"
+    r"\.(?P<permissions>read|write|\*|all|c?r?u?d?s?)(?:\?(?P<filter>.+))?"
 )
 """Entra ID allows no slash in a scope, so it is written as `%2f`, `.` or `-` there, and `*` as `all`."""
 _VERSION_1 = {"read": "rs", "write": "cud", "*": "cruds", "all": "cruds"}
@@ -27,13 +27,13 @@ _VERSION_1 = {"read": "rs", "write": "cud", "*": "cruds", "all": "cruds"}
 
 @dataclass(frozen=True, slots=True)
 class SmartScope:
-    """One scope."""
+    """One SMART scope, such as `user/Observation.rs?category=laboratory`."""
 
     who: str
     type: str
     permissions: str
     conditions: tuple[tuple[str, str], ...] = ()
-    """All of them must hold."""
+    """The scope's filters, as (parameter, value). A record must match all of them."""
 
     @property
     def reads(self) -> bool:
@@ -43,34 +43,34 @@ class SmartScope:
     def covers(self, resource_type: str, permission: Permission) -> bool:
         return self.type in ("*", resource_type) and permission in self.permissions
 
-    def shows(self, resource: Mapping[str, Any]) -> bool:
-        """Whether a resource of its type meets its conditions; one that we cannot judge is not met."""
-        return all(_holds(name, value, resource) for name, value in self.conditions)
+    def matches(self, resource: Mapping[str, Any]) -> bool:
+        """Return whether a resource matches the scope's filters. A filter that we cannot evaluate matches nothing."""
+        return all(_matches_filter(name, value, resource) for name, value in self.conditions)
 
 
 @dataclass(frozen=True, slots=True)
 class Scopes:
-    """All that a token has, and what its bearer may ask for at all."""
+    """All scopes of a token, together with the limits of its bearer's role."""
 
     granted: tuple[SmartScope, ...]
-    role_limits: RoleLimits = EVERYTHING
+    role_limits: RoleLimits = NO_LIMITS
 
     @staticmethod
     def parse(text: str) -> "Scopes":
-        """From the claim `scope`; what is no SMART scope, like `openid`, grants nothing."""
+        """Parse the `scope` claim. Anything that is not a SMART scope, such as `openid`, grants nothing."""
         return Scopes(tuple(_scopes(text.split())))
 
     def of(self, contexts: Collection[ScopeContext]) -> "Scopes":
-        """Those that are for one of these."""
+        """Return only the scopes for these contexts."""
         return replace(self, granted=tuple(one for one in self.granted if one.who in contexts))
 
     def within(self, role_limits: RoleLimits) -> "Scopes":
-        """The same for somebody with this remit."""
+        """Return the same scopes, restricted to these role limits."""
         return replace(self, role_limits=role_limits)
 
     @property
     def has_conditions(self) -> bool:
-        """Whether what a record says decides about it."""
+        """Whether any scope has a filter, so that a record's content decides whether it is covered."""
         return any(one.conditions for one in self.granted)
 
     @property
@@ -89,35 +89,36 @@ class Scopes:
         return self.cover(resource_type, "r") or self.cover(resource_type, "s")
 
     def cover(self, resource_type: str, permission: Permission) -> bool:
-        return self.role_limits.has_type(resource_type) and any(
+        """Return whether a scope and the role's limits allow this permission on the type, ignoring filters."""
+        return self.role_limits.allows_type(resource_type) and any(
             one.covers(resource_type, permission) for one in self.granted
         )
 
     def show(self, resource: Mapping[str, Any]) -> bool:
-        """Whether any of them lets this resource be seen."""
+        """Return whether the scopes and the role's limits let this resource be read or searched."""
         kind = str(resource.get("resourceType"))
         for one in self.granted:
-            if (one.covers(kind, "r") or one.covers(kind, "s")) and (not one.conditions or one.shows(resource)):
-                return self.role_limits.shows(resource)
+            if (one.covers(kind, "r") or one.covers(kind, "s")) and (not one.conditions or one.matches(resource)):
+                return self.role_limits.allows_resource(resource)
         return False
 
-    def let(self, permission: Permission, resource: Mapping[str, Any]) -> bool:
-        """Whether any of them lets this be done with the resource."""
+    def permit(self, permission: Permission, resource: Mapping[str, Any]) -> bool:
+        """Return whether a scope gives this permission on the resource, and the role's limits allow its type."""
         kind = str(resource.get("resourceType"))
         own = (one for one in self.granted if one.covers(kind, permission))
-        return self.role_limits.has_type(kind) and any(one.shows(resource) for one in own)
+        return self.role_limits.allows_type(kind) and any(one.matches(resource) for one in own)
 
 
 def _scopes(texts: Iterable[str]) -> Iterable[SmartScope]:
     for text in texts:
         match = _SCOPE.fullmatch(text)
         if match is not None:
-            permissions = _VERSION_1.get(match["deeds"], match["deeds"])
+            permissions = _VERSION_1.get(match["permissions"], match["permissions"])
             conditions = tuple(parse_qsl(match["filter"] or "", keep_blank_values=True))
             yield SmartScope(match["who"], "*" if match["type"] == "all" else match["type"], permissions, conditions)
 
 
-def _holds(name: str, value: str, resource: Mapping[str, Any]) -> bool:
+def _matches_filter(name: str, value: str, resource: Mapping[str, Any]) -> bool:
     if name not in ("category", "code"):
         return False
     system, separator, code = value.rpartition("|")

@@ -1,4 +1,4 @@
-"""The settings that describe an identity provider."""
+"""Define the settings that describe an identity provider."""
 
 from typing import Annotated, Literal
 

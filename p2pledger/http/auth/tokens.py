@@ -63,12 +63,12 @@ class TokenCheck(Protocol):
     async def caller(self, authorization: str | None) -> Bearer:
         """Return the caller who sent this Authorization header. Raise RequestError."""
 
-    async def described(self) -> Mapping[str, Any]:
+    async def discovery_document(self) -> Mapping[str, Any]:
         """Return the OpenID Connect discovery document, which says how to get a token. Raise RequestError."""
 
 
 class Provider:
-    """The organisation's identity provider."""
+    """Verifies the access tokens of the organisation's identity provider."""
 
     def __init__(
         self,
@@ -78,38 +78,42 @@ class Provider:
         services: Collection[str] = (),
         servers: Collection[str] = (),
     ) -> None:
-        """`services` names the programs that sign in by themselves. `servers` are the base URLs of our own patients."""
+        """Accept the tokens of the provider in `config`.
+
+        `services` names the programs that sign in by themselves. `servers` are the base URLs that a `fhirUser` may
+        have.
+        """
         self._config, self._now_s, self._services = config, now_s, services
         self._servers = {url.rstrip("/") for url in servers}
         self._keys = ProviderKeys(config, fetch, now_s)
         self._accepted = LRUCache[tuple[int | None, bytes], tuple[float, Bearer]](_ACCEPTED_MAX)
-        """When each valid token was checked, by the edition of the provider's keys and the token's hash.
+        """When each valid token was checked, by the generation of the provider's keys and the token's hash.
 
         Until a token expires or the keys are fetched again, another check could only give the same result.
         """
 
-    async def described(self) -> Mapping[str, Any]:
+    async def discovery_document(self) -> Mapping[str, Any]:
         """Return the provider's discovery document. Raise NO_PROVIDER."""
-        return await self._keys.described()
+        return await self._keys.discovery_document()
 
     async def caller(self, authorization: str | None) -> Bearer:
         """Return the caller who sent this Authorization header. Raise NO_TOKEN, BAD_TOKEN or NO_PROVIDER."""
         scheme, _, token = (authorization or "").partition(" ")
         if scheme.lower() != "bearer" or not token:
             raise RequestError(NO_TOKEN, "the request has no Authorization header with a bearer token")
-        edition, digest, now_s = self._keys.edition, sha256(token.encode()).digest(), self._now_s()
-        if (known := self._accepted.get((edition, digest))) and known[0] <= now_s < known[1].ends_s:
+        generation, digest, now_s = self._keys.generation, sha256(token.encode()).digest(), self._now_s()
+        if (known := self._accepted.get((generation, digest))) and known[0] <= now_s < known[1].ends_s:
             return known[1]
         caller = self.caller_of(await self.claims(token.strip()))
-        if edition is not None:
-            self._accepted[edition, digest] = self._now_s(), caller
+        if generation is not None:
+            self._accepted[generation, digest] = self._now_s(), caller
         return caller
 
     async def claims(self, token: str) -> Mapping[str, Any]:
         """Return the claims of a token that is valid here and now. Raise BAD_TOKEN or NO_PROVIDER."""
         claims = await self._keys.verified_claims(token)
         # AD FS signs access tokens under a second issuer name, which its discovery document announces.
-        second = (await self.described()).get("access_token_issuer")
+        second = (await self.discovery_document()).get("access_token_issuer")
         rules = jwt.JWTClaimsRegistry(
             now=int(self._now_s()),
             leeway=_LEEWAY_S,
@@ -211,5 +215,5 @@ def _second_factor(methods: object, signed_in: object) -> float | None:
     return float(signed_in) if isinstance(signed_in, int | float) else None
 
 
-FRESH_S = 300
-"""How long ago the second factor may have been shown."""
+SECOND_FACTOR_MAX_AGE_S = 300
+"""How recently a caller must have used a second factor in order to break the glass."""

@@ -18,7 +18,7 @@ from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.health import state_keys
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity, Organisation
-from p2pledger.http.client import ANSWER_BYTES_MAX
+from p2pledger.http.client import RESPONSE_BYTES_MAX
 from p2pledger.http.portal_wire import (
     PEOPLE_TARGET,
     READER_TARGET,
@@ -115,7 +115,7 @@ class ChartLookup:
         """Keep `full` only where it also holds at the gateway, which reads with its own key and limits for roles."""
         if "full" not in of_device.values():
             return of_device
-        answer = decode(PortalAnswer, await self._send(person, call, READER_TARGET), ANSWER_BYTES_MAX)
+        answer = decode(PortalAnswer, await self._send(person, call, READER_TARGET), RESPONSE_BYTES_MAX)
         there = await self._coverage(replace(call, account=answer.body.hex()), pid) if answer.status == 200 else {}
         return {
             name: "limited" if level == "full" and there.get(name) != "full" else level
@@ -170,7 +170,7 @@ class ChartLookup:
         """Return the identifier system of the gateway's patient ids, or None if there is no gateway."""
         if self.gateway is None:
             return None
-        return decode(PortalAnswer, await self._send(person, call, PEOPLE_TARGET), ANSWER_BYTES_MAX).body.decode()
+        return decode(PortalAnswer, await self._send(person, call, PEOPLE_TARGET), RESPONSE_BYTES_MAX).body.decode()
 
     async def _send(self, person: SignedIn, call: ChartCall, target: str) -> bytes:
         if self.gateway is None:

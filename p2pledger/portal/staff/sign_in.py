@@ -19,7 +19,7 @@ import httpx2
 from p2pledger.custodian.service.staff_list import GATEWAY
 from p2pledger.http import client as http
 from p2pledger.http.auth.settings import TokensSection
-from p2pledger.http.auth.tokens import FRESH_S, Provider
+from p2pledger.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S, Provider
 from p2pledger.http.errors import BAD_TOKEN, NO_PROVIDER, RequestError
 from p2pledger.portal.names import NAME_CHARACTERS_MAX
 from p2pledger.primitives.errors import ConfigError
@@ -63,7 +63,7 @@ class SignedIn:
 
     def has_fresh_factor(self, now_s: float) -> bool:
         """As gateways demand it before the house cosigns broken glass."""
-        return self.second_factor_s is not None and now_s - self.second_factor_s <= FRESH_S
+        return self.second_factor_s is not None and now_s - self.second_factor_s <= SECOND_FACTOR_MAX_AGE_S
 
 
 class CodeFlow:
@@ -86,7 +86,7 @@ class CodeFlow:
             "nonce": self._derived("nonce", cookie),
             "code_challenge": challenge_of(self._derived("verifier", cookie)),
             "code_challenge_method": "S256",
-            "max_age": str(FRESH_S if again else SESSION_S),
+            "max_age": str(SECOND_FACTOR_MAX_AGE_S if again else SESSION_S),
             **({"prompt": "login"} if again else {}),
             **({"login_hint": hint} if hint else {}),
         }
@@ -127,7 +127,7 @@ class CodeFlow:
             raise RequestError(BAD_TOKEN) from error
 
     async def _endpoint(self, name: str) -> str:
-        found = str((await self._provider.described()).get(name))
+        found = str((await self._provider.discovery_document()).get(name))
         if not found.startswith(("https://", self.party.issuer.rstrip("/") + "/")):
             raise RequestError(NO_PROVIDER)
         return found

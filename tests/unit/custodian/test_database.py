@@ -20,7 +20,7 @@ def test_a_second_reader_leaves_the_first_one_its_lock(tmp_path):
     path = tmp_path / "office.db"
     tables = Tables(path, CUSTODIAN)
     tables.put("cards", {bytes([number]): b"card" for number in range(5)})
-    with tables._opened() as store:
+    with tables._connection() as store:
         reading = store.execute("SELECT name FROM entries")
         next(reading)
         assert tables.count("cards") == 5

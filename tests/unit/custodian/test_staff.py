@@ -108,7 +108,7 @@ async def test_a_change_that_the_chain_refuses_stops_no_other(house: House) -> N
 async def test_new_keys_stay_while_the_list_is_gone_through(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever signs in with them meanwhile is not taken for the earlier person again."""
     fresh = {name: Wallet(name.encode().ljust(32)).at(id16("Berg")) for name in ("anna", "bea")}
-    see_to, others = Staff._update_credential, list[str]()
+    update_credential, others = Staff._update_credential, list[str]()
     async with house.open() as office:
         await enrol(house, office, "anna", ANNA)
         await enrol(house, office, "bea", BEA)
@@ -118,7 +118,7 @@ async def test_new_keys_stay_while_the_list_is_gone_through(house: House, monkey
             monkeypatch.undo()
             others.append("bea" if subject == "anna" else "anna")
             await enrol(house, office, others[0], fresh[others[0]])
-            return await see_to(staff, subject, *rest)
+            return await update_credential(staff, subject, *rest)
 
         monkeypatch.setattr(Staff, "_update_credential", and_sign_in)
         await house.office.staff.check()

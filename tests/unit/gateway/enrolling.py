@@ -116,7 +116,9 @@ async def hospital_in(
     """Start a hospital in a consortium whose default policy allows treatment."""
     async with place_in(folder, upstream, rules=rules, parameters={"default_policy": "basic-normal"}) as place:
         assert place.setup is not None
-        monkeypatch.setattr(cached_directory, "ANSWER_S", math.inf)  # Under load, an earlier reply would be used.
+        monkeypatch.setattr(
+            cached_directory, "REPLY_TIMEOUT_S", math.inf
+        )  # Under load, an earlier reply would be used.
         monkeypatch.setattr(clock, "machine_ms", lambda: place.chain.now_ms)
         rows = ["subject,role,until,emergency", "gateway,clerk,,", "dr-weber,physician,,er", "clerk,clerk,,"]
         (place.folder / "staff.csv").write_text("\n".join(rows) + "\n")

@@ -12,11 +12,11 @@ import trio
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
-from p2pledger.gateway.config import checked
+from p2pledger.gateway.config import validate_config
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.serve import public_app
 from p2pledger.gateway.sources.remote import RemoteGateway
-from p2pledger.gateway.wiring import GatewaySetup, Running, opened
+from p2pledger.gateway.wiring import GatewaySetup, RunningGateway, open_gateway
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.wallet.keyring import OrganisationWallet
 from tests.unit.gateway.place import AUDIENCE, Place, open_custodian_client
@@ -31,7 +31,7 @@ class NextDoor:
     place: Place
     folder: Path
     wallet: OrganisationWallet
-    running: Running
+    running: RunningGateway
     url: str
 
     async def get(self, path: str, who: str = "dr-klein", **headers: str) -> httpx2.Response:
@@ -67,7 +67,7 @@ async def next_door(place: Place, base: str | None = None) -> AsyncIterator[Next
         office = await open_custodian_client(
             nursery, home, chain, nodes, folder, account, now_s, office_port, Counter()
         )
-        settings = checked(
+        settings = validate_config(
             {
                 "base": url,
                 "mode": "vault",
@@ -79,7 +79,7 @@ async def next_door(place: Place, base: str | None = None) -> AsyncIterator[Next
         )
         city = RemoteGateway("city", place.home.card.organisation, base or place.url, SYSTEM)
         house = GatewaySetup(folder, settings, home.founding, home.card, nodes, office, remotes=[city], now_s=now_s)
-        async with opened(house) as running:
+        async with open_gateway(house) as running:
             await running.enrolment_tried.wait()
             await served(nursery, public_app(house, running), port)
             yield NextDoor(place, folder, wallet, running, url)

@@ -28,10 +28,10 @@ from p2pledger.demo.r4_server import BASE, R4Server
 from p2pledger.execution.execute import BlockEffects
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.fhir.subjects import ABOUT
-from p2pledger.gateway.config import GatewayConfig, checked
+from p2pledger.gateway.config import GatewayConfig, validate_config
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.serve import public_app
-from p2pledger.gateway.wiring import GatewaySetup, Running, opened
+from p2pledger.gateway.wiring import GatewaySetup, RunningGateway, open_gateway
 from p2pledger.health import queries
 from p2pledger.health.access import log
 from p2pledger.health.access.log import LogLine
@@ -170,7 +170,7 @@ class Place:
     behind: HospitalServer
     issuer: Issuer
     http: httpx2.AsyncClient
-    running: Running
+    running: RunningGateway
     url: str
     told_at: int
     """A port where subscribers may listen; nobody does."""
@@ -264,7 +264,7 @@ class Place:
 
 
 def _settings(base: str, issuer: str, upstream: str, told_at: int, leases: Mapping[str, float]) -> GatewayConfig:
-    return checked(
+    return validate_config(
         {
             "base": base,
             "tokens": {"issuer": issuer, "audience": AUDIENCE},
@@ -327,7 +327,7 @@ async def place_in(
         welcome = frozenset({homes[1].card.organisation})
         house = GatewaySetup(own, settings, home.founding, home.card, nodes, office, welcome=welcome, now_s=now_s)
         (own / "staff.csv").write_text("subject,role,until\ngateway,clerk,\n")
-        async with opened(house) as running:
+        async with open_gateway(house) as running:
             await running.enrolment_tried.wait()  # Otherwise its requests and blocks would mix with the test's.
             node.timeouts.append(running.ledger._patience)
             url = await served(nursery, public_app(house, running), own_port) + house.config.path

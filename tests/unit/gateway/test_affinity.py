@@ -16,14 +16,14 @@ from starlette.routing import Route
 
 from p2pledger.gateway.api.affinity import Affinity, worker_of
 from p2pledger.gateway.api.forwarding import Forwarding
-from p2pledger.gateway.api.handlers import body_of
+from p2pledger.gateway.api.handlers import read_body
 from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import NO_TOKEN, RequestError
-from p2pledger.http.memory import Room
+from p2pledger.http.memory import MemoryBudget
 from p2pledger.http.portal_wire import VERIFIED_CALLER
 
 CALLERS = {worker_of(name, 2): {"Authorization": name} for name in "abcdefgh"}
@@ -44,7 +44,7 @@ async def echo(worker: int, request: Request) -> HttpReply:
     assert request.client is not None
     assert request.scope.get(VERIFIED_CALLER) == (SIGNED if "portal" in request.headers else None)
     seen = f"{worker} {request.client.host} {request.path_params['id']} {request.query_params}"
-    return HttpReply(await body_of(request, 1_000_000), {"Seen": seen})
+    return HttpReply(await read_body(request, 1_000_000), {"Seen": seen})
 
 
 @pytest.fixture
@@ -54,10 +54,10 @@ async def fronts(nursery: trio.Nursery) -> list[httpx2.AsyncClient]:
     provider: Any = SimpleNamespace(caller=caller)
     for number, (entrance, _) in enumerate(entrances):
         forwarding = Forwarding(entrance, [outer.dup() for _, outer in entrances])
-        gate = Middleware(LimitsSection(), CollectorRegistry(), Affinity(number, 2, forwarding, provider).placed)
+        gate = Middleware(LimitsSection(), CollectorRegistry(), Affinity(number, 2, forwarding, provider).wrap)
         paths = "/Patient/{id}", "/$export/{id}", "/Subscription/{id}"
         app = Starlette(routes=[Route(at, gate.wrap(partial(echo, number), at), methods=["POST"]) for at in paths])
-        nursery.start_soon(forwarding.serve, Room(2**24))
+        nursery.start_soon(forwarding.serve, MemoryBudget(2**24))
         found.append(
             httpx2.AsyncClient(transport=httpx2.ASGITransport(partial(with_portal, app)), base_url="http://gateway")
         )

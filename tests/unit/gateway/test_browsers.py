@@ -6,9 +6,9 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from p2pledger.gateway.api.admission import WAITING_OF_ONE_MAX, Admission
+from p2pledger.gateway.api.admission import WAITING_PER_CALLER_MAX, Admission
 from p2pledger.gateway.api.responses.metadata import configuration
-from p2pledger.gateway.config import LimitsSection, checked
+from p2pledger.gateway.config import LimitsSection, validate_config
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import ConfigError
 from tests.unit.gateway.place import Place, observation
@@ -47,9 +47,9 @@ def test_an_origin_that_no_browser_sends_is_refused(origin: str) -> None:
         "ledger": {"nodes": [""], "office": ""},
     }
     settings["tokens"] = {"issuer": "https://login.example", "audience": "fhir"}
-    checked(settings | {"cors_origins": ["*", "http://localhost:3000"]}, "test")
+    validate_config(settings | {"cors_origins": ["*", "http://localhost:3000"]}, "test")
     with pytest.raises(ConfigError, match="as browsers send it"):
-        checked(settings | {"cors_origins": [origin]}, "test")
+        validate_config(settings | {"cors_origins": [origin]}, "test")
 
 
 def test_launch_capabilities_come_from_the_provider_and_the_settings() -> None:
@@ -99,8 +99,8 @@ async def test_requests_wait_for_their_turn_and_delay_no_other_caller(autojump_c
 
 
 async def test_the_wait_and_the_queue_are_bounded(autojump_clock: MockClock) -> None:
-    ends = await finished(Admission(LimitsSection()), [b"ann"] * (8 + WAITING_OF_ONE_MAX + 1), 11)
-    assert ends == [(0, "busy")] + [(10, "busy")] * WAITING_OF_ONE_MAX + [(11, "ok")] * 8
+    ends = await finished(Admission(LimitsSection()), [b"ann"] * (8 + WAITING_PER_CALLER_MAX + 1), 11)
+    assert ends == [(0, "busy")] + [(10, "busy")] * WAITING_PER_CALLER_MAX + [(11, "ok")] * 8
 
 
 async def test_all_callers_together_are_bounded(autojump_clock: MockClock) -> None:

@@ -4,7 +4,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from p2pledger.gateway.people.cached_directory import AGAIN_S, ANSWER_S, KEPT_S, ReplyCache
+from p2pledger.gateway.people.cached_directory import REPLY_LIFETIME_S, REPLY_TIMEOUT_S, SKIP_SERVICE_S, ReplyCache
 from p2pledger.primitives.errors import Unavailable
 
 
@@ -31,11 +31,11 @@ async def test_the_last_word_counts_for_an_hour(autojump_clock: MockClock) -> No
     assert await words.ask("chart", office.say) == 2
     with pytest.raises(Unavailable):
         await words.ask("another", office.say)
-    await trio.sleep(AGAIN_S)
+    await trio.sleep(SKIP_SERVICE_S)
     office.state = "well"
     assert await words.ask("chart", office.say) == 5
     office.state = "gone"
-    await trio.sleep(KEPT_S)
+    await trio.sleep(REPLY_LIFETIME_S)
     with pytest.raises(Unavailable):
         await words.ask("chart", office.say)
 
@@ -46,4 +46,4 @@ async def test_an_office_that_hangs_holds_up_one_question(autojump_clock: MockCl
     await words.ask("chart", office.say)
     office.state, began = "hanging", trio.current_time()
     assert [await words.ask("chart", office.say) for _ in range(5)] == [1] * 5
-    assert trio.current_time() - began == ANSWER_S
+    assert trio.current_time() - began == REPLY_TIMEOUT_S

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 import trio
 
-from p2pledger.gateway.health import check_gateway, findings
+from p2pledger.gateway.health import check_gateway, run_checks
 from p2pledger.gateway.upstream.client import Upstream
 from tests.unit.gateway.place import Place
 
@@ -25,7 +25,10 @@ async def test_check_names_what_is_wrong(place: Place) -> None:
     settings.write_text(settings.read_text().replace("/fhir", "/nothing").replace(house, house.replace("/r4", "/r5")))
     bad = await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False)
     wrong = [row["checked"] for row in json.loads(bad.stdout) if row["says"] != "ok"]
-    assert (bad.returncode, wrong) == (1, ["server behind (overlay.upstream)", "another house (houses.next)"])
+    assert (bad.returncode, wrong) == (
+        1,
+        ["upstream server (overlay.upstream)", "another member's gateway (houses.next)"],
+    )
 
 
 async def test_check_reads_a_chart_and_the_staff_list(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -35,7 +38,7 @@ async def test_check_reads_a_chart_and_the_staff_list(place: Place, monkeypatch:
     found = await check_gateway(place.setup)
     assert "refuses to list Goal records" in found.pop("a whole chart (overlay.test_patient)")
     assert "line 3: the column 'until'" in found.pop("staff list (vault.staff there)")
-    assert {*found.values()} == {*(await findings(place.running)).values()} == {"ok"}
+    assert {*found.values()} == {*(await run_checks(place.running)).values()} == {"ok"}
 
 
 @pytest.mark.parametrize(
@@ -54,8 +57,8 @@ async def test_readiness_needs_more_than_the_public_metadata(
 ) -> None:
     place.behind.put({"resourceType": "Patient", "id": "ann"})
     refuse(monkeypatch, lambda url: None if url.endswith("/metadata") else status)
-    found = await findings(replace(place.running, test_patient=patient))
-    assert says in found["server behind (overlay.upstream)"]
+    found = await run_checks(replace(place.running, test_patient=patient))
+    assert says in found["upstream server (overlay.upstream)"]
 
 
 def refuse(monkeypatch: pytest.MonkeyPatch, status_for: Callable[[str], int | None]) -> None:

@@ -13,6 +13,7 @@ from p2pledger.gateway.operations.export_files import KEPT_S, Bounds, ExportFold
 from p2pledger.gateway.operations.export_jobs import owner_of
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
+from p2pledger.gateway.operations.export_files import LIFETIME_S, ExportFolder, ExportLimits, ExportManifest
 from p2pledger.http.errors import RequestError
 from tests.unit.gateway.place import Place, observation
 
@@ -144,7 +145,7 @@ def test_finished_exports_outlive_a_restart_and_end_after_a_day(tmp_path: Path) 
         later.read("ann", half, "Patient.ndjson")
     with pytest.raises(RequestError):
         later.read("ben", done, "Patient.ndjson")
-    clock.now_s = KEPT_S
+    clock.now_s = LIFETIME_S
     with pytest.raises(RequestError):
         later.read("ann", done, "Patient.ndjson")
     later.sweep()
@@ -153,7 +154,7 @@ def test_finished_exports_outlive_a_restart_and_end_after_a_day(tmp_path: Path) 
 
 def test_exports_are_bounded(tmp_path: Path) -> None:
     """For each person, for everybody, in bytes, and by what the journal needs of the disk."""
-    files = ExportFolder(tmp_path, Days(), Bounds(exports=3, of_one=2, size=1000))
+    files = ExportFolder(tmp_path, Days(), ExportLimits(exports=3, of_one=2, size=1000))
     job, _ = files.begin("ann"), files.begin("ann")
     with pytest.raises(RequestError, match="429"):
         files.begin("ann")
@@ -171,3 +172,4 @@ def test_an_export_has_the_owner_that_release_0_3_0_stored():
     caller = Bearer("https://id", "ann", Scopes.parse("user/*.rs"), None, False, None, 0, False)
     scope = "SmartScope(who='user', type='*', deeds='rs', conditions=())"
     assert json.loads(owner_of(SimpleNamespace(caller=caller))) == ["https://id", "ann", None, [scope]]
+        ExportFolder(tmp_path, Days(), ExportLimits(left_free=2**62)).write("ann", job, "third", b"")

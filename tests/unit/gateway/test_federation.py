@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from p2pledger.gateway.federation.wire import PATH, AskRecords, signed_question
+from p2pledger.gateway.federation.wire import PATH, AskRecords, sign_request
 from p2pledger.gateway.upstream.client import Upstream, UpstreamResult
-from p2pledger.gateway.wiring import Running
+from p2pledger.gateway.wiring import RunningGateway
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Bytes16, Millis
 from p2pledger.wallet.keyring import Persona
@@ -93,7 +93,7 @@ async def test_only_readers_of_welcome_houses_are_answered(place: Place, door: N
     async def ask(reader: Persona, signer: Persona, custodian: Bytes16 = city, ago_ms: int = 0) -> int:
         asked_ms, types = Millis(place.chain.now_ms - ago_ms), ("Observation",)
         question = AskRecords(custodian, reader.account, pid, "TREAT", asked_ms, types, ())
-        data = signed_question(question, signer.signing, place.chain.chain)
+        data = sign_request(question, signer.signing, place.chain.chain)
         return (await place.http.post(place.url + PATH, content=data)).status_code
 
     assert await ask(theirs, theirs) == 200
@@ -103,7 +103,7 @@ async def test_only_readers_of_welcome_houses_are_answered(place: Place, door: N
     assert await ask(theirs, theirs, ago_ms=600_000) == 403
 
 
-async def signed_in(running: Running, place: Place, who: str) -> Persona:
+async def signed_in(running: RunningGateway, place: Place, who: str) -> Persona:
     """One of a house's staff, whom the chain knows from now on."""
     caller = await running.fhir.provider.caller(place.token(who)["Authorization"])
     return (await running.directory.member(caller)).keys

@@ -15,7 +15,7 @@ from p2pledger.gateway.disclosure.grants import Basis, Grant
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry, Origin, Trail
 from p2pledger.gateway.search.paging import Slice
-from p2pledger.http.auth.role_limits import EVERYTHING, RoleLimits
+from p2pledger.http.auth.role_limits import NO_LIMITS, RoleLimits
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
 
@@ -29,7 +29,7 @@ class Queue(list):
         self.extend(details)
 
 
-def query(scope="user/*.rs", limits=EVERYTHING):
+def query(scope="user/*.rs", limits=NO_LIMITS):
     caller = Bearer("https://login", "dr-weber", Scopes.parse(scope).within(limits), None, False, None, 2.0**40)
     return RecordQuery(caller, None, 0, trail=Trail(Origin(Queue(), lambda: 0, "https://fhir", None)))
 

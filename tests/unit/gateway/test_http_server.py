@@ -20,32 +20,32 @@ from starlette.responses import FileResponse, Response
 from starlette.routing import Route
 
 from p2pledger.demo.gateway import served
-from p2pledger.gateway.api.handlers import body_of
+from p2pledger.gateway.api.handlers import read_body
 from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.http import connection, server
-from p2pledger.http.memory import Bounded, Room, hold
+from p2pledger.http.memory import MemoryBudget, MemoryLimit, reserve
 
 MIB = 1024 * 1024
 LONG = b"x" * (32 * MIB)
 """More than the kernel keeps for a client that does not read."""
 
 
-def app(room: Room) -> Bounded:
+def app(budget: MemoryBudget) -> MemoryLimit:
     """It takes a mebibyte, and gives a long answer."""
     gate = Middleware(LimitsSection(), CollectorRegistry())
 
     async def take(request: Request) -> HttpReply:
-        await body_of(request, MIB)
+        await read_body(request, MIB)
         return HttpReply(b"{}")
 
     async def give(request: Request) -> HttpReply:
-        hold(len(LONG))
+        reserve(len(LONG))
         return HttpReply(LONG)
 
     routes = [Route("/", gate.wrap(take, "/"), methods=["POST"]), Route("/", gate.wrap(give, "/"))]
-    return Bounded(Starlette(routes=routes), room)
+    return MemoryLimit(Starlette(routes=routes), budget)
 
 
 def config(**settings: Any) -> Config:
@@ -57,36 +57,36 @@ def config(**settings: Any) -> Config:
     return found
 
 
-async def is_free(room: Room) -> None:
+async def is_free(budget: MemoryBudget) -> None:
     """Wait for it."""
     with trio.fail_after(30):
-        while room.held:
+        while budget.held:
             await trio.sleep(0.01)
 
 
 async def test_whoever_sends_too_much_hears_so() -> None:
     """Also a client that listens only once everything is sent."""
-    room = Room(64 * MIB)
+    budget = MemoryBudget(64 * MIB)
     async with trio.open_nursery() as nursery, httpx2.AsyncClient(timeout=60) as http:
-        url = await served(nursery, app(room))
+        url = await served(nursery, app(budget))
         for _ in range(2):
             answer = await http.post(url, content=LONG)
             assert (answer.status_code, answer.json()["resourceType"]) == (413, "OperationOutcome")
-        await is_free(room)
+        await is_free(budget)
         nursery.cancel_scope.cancel()
 
 
 async def test_a_client_that_takes_nothing_loses_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     """Then what it was to have is free for others, who are told meanwhile that there is no room."""
     monkeypatch.setattr(connection, "STALL_S", 0.5)
-    room = Room(64 * MIB)
+    budget = MemoryBudget(64 * MIB)
     async with trio.open_nursery() as nursery, httpx2.AsyncClient(timeout=60) as http:
-        url = await served(nursery, app(room))
+        url = await served(nursery, app(budget))
         async with await trio.open_tcp_stream("127.0.0.1", int(url.rpartition(":")[2])) as one:
             await one.send_all(b"GET / HTTP/1.1\r\nHost: here\r\n\r\n")
             await one.receive_some(1)
-            assert room.held == len(LONG)
-            await is_free(room)
+            assert budget.held == len(LONG)
+            await is_free(budget)
         monkeypatch.setattr(connection, "STALL_S", 60)
         assert (await http.get(url)).content == LONG
         nursery.cancel_scope.cancel()
@@ -94,15 +94,15 @@ async def test_a_client_that_takes_nothing_loses_its_connection(monkeypatch: pyt
 
 async def test_requests_beyond_the_room_are_turned_away() -> None:
     """429 for one that comes when others have the room; one that would need most of it is too much by itself."""
-    room = Room(64 * MIB)
+    budget = MemoryBudget(64 * MIB)
     async with trio.open_nursery() as nursery, httpx2.AsyncClient(timeout=60) as http:
-        url = await served(nursery, app(room))
-        with room.share():
-            hold(24 * MIB)
-            with room.share():
-                hold(24 * MIB)
+        url = await served(nursery, app(budget))
+        with budget.account():
+            reserve(24 * MIB)
+            with budget.account():
+                reserve(24 * MIB)
                 assert (await http.get(url)).status_code == 429
-        room.size = 48 * MIB
+        budget.size = 48 * MIB
         assert (await http.get(url)).status_code == 400
         nursery.cancel_scope.cancel()
 
@@ -111,7 +111,7 @@ async def test_idle_connections_do_not_keep_others_out(monkeypatch: pytest.Monke
     """Where all are taken, a client waits until an idle one has ended, after seconds."""
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 2)
     async with trio.open_nursery() as nursery, httpx2.AsyncClient(timeout=60) as http:
-        (url,) = await nursery.start(server.serve_at, app(Room(64 * MIB)), config(keep_alive_timeout=0.3))
+        (url,) = await nursery.start(server.serve_at, app(MemoryBudget(64 * MIB)), config(keep_alive_timeout=0.3))
         idle = [await trio.open_tcp_stream("127.0.0.1", int(url.rpartition(":")[2])) for _ in range(2)]
         assert (await http.post(url, content=b"{}")).status_code == 200
         for one in idle:
@@ -152,7 +152,7 @@ async def test_tls_is_spoken_and_nobody_ends_it_for_others(tmp_path: Path) -> No
     settings = config(certfile=str(certificate), keyfile=str(certificate))
     trusting = ssl.create_default_context(cafile=str(certificate))
     async with httpx2.AsyncClient(timeout=60, verify=trusting) as http, trio.open_nursery() as nursery:
-        (url,) = await nursery.start(server.serve_at, app(Room(64 * MIB)), settings)
+        (url,) = await nursery.start(server.serve_at, app(MemoryBudget(64 * MIB)), settings)
         assert url.startswith("https://")
         for said in (b"GET / HTTP/1.1\r\n\r\n", b""):
             async with await trio.open_tcp_stream("127.0.0.1", int(url.rpartition(":")[2])) as one:

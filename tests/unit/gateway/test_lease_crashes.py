@@ -9,7 +9,7 @@ import trio
 
 from p2pledger.audit.leases import check_leases
 from p2pledger.gateway.serve import public_app
-from p2pledger.gateway.wiring import GatewaySetup, opened
+from p2pledger.gateway.wiring import GatewaySetup, open_gateway
 from tests.unit.gateway.lease_steps import STEPS, stop_at
 from tests.unit.gateway.place import DEFAULT_LEASES, Place, observation, place_in
 
@@ -23,7 +23,7 @@ async def test_after_a_crash_at_any_step_the_log_proves_every_record_that_was_sh
             patient = place.patient(name, observation(name))
             place.consent(name)
             shown = await read_until(step, place, setup, name)
-            async with opened(setup) as restarted:
+            async with open_gateway(setup) as restarted:
                 await restarted.details.send()
                 await restarted.lease_closer.close_all()
             leases = check_leases(place.log(name), await place.running.directory.custodian.details(patient.did))
@@ -43,7 +43,7 @@ async def read_until(step: str, place: Place, setup: GatewaySetup, name: str) ->
             await trio.sleep_forever()
 
         stop_at(step, stop, patch.setattr)
-        async with opened(setup) as running:
+        async with open_gateway(setup) as running:
             await running.enrolment_tried.wait()
             async with httpx2.AsyncClient(transport=httpx2.ASGITransport(public_app(setup, running))) as http:
                 for record in (f"Patient/{name}", f"Observation/{name}"):

@@ -32,4 +32,4 @@ async def test_staff_is_enrolled_by_the_key_that_the_house_has_now(tmp_path: Pat
         directory = MemberDirectory(office, AccountKey(BERG.public), house.ledger, keys, marking, "urn:berg:patients")
         persona = keys.of("https://login.berg.example", "dr-weber")
         assert (await directory.enrol(persona, "dr-weber", bytes(32))).did == persona.did
-        assert await directory.colleague("dr-weber").account() == new.public
+        assert await directory.cosigner("dr-weber").account() == new.public

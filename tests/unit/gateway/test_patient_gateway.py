@@ -13,7 +13,7 @@ from p2pledger.cli.services.gateway import own_token
 from p2pledger.client.epochs import Epochs
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.demo.gateway import free_port, served
-from p2pledger.gateway.patient_gateway import OwnCustodian, OwnGateway, opened_own
+from p2pledger.gateway.patient_gateway import PatientCustodian, PatientGatewaySetup, open_patient_gateway
 from p2pledger.http.client import client
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.wallet.keyring import Persona
@@ -52,9 +52,11 @@ async def own(tmp_path: Path) -> AsyncIterator[OwnPlace]:
         client(20) as http,
         trio.open_nursery() as nursery,
     ):
-        berg, epochs = OwnCustodian("Berg", ANN, office.address), Epochs(chain.founding, None)
-        gateway = OwnGateway(token, [berg], ledger.nodes, epochs, tmp_path / "own", lambda: chain.now_ms / 1000)
-        async with opened_own(gateway, f"http://127.0.0.1:{port}") as app:
+        berg, epochs = PatientCustodian("Berg", ANN, office.address), Epochs(chain.founding, None)
+        gateway = PatientGatewaySetup(
+            token, [berg], ledger.nodes, epochs, tmp_path / "own", lambda: chain.now_ms / 1000
+        )
+        async with open_patient_gateway(gateway, f"http://127.0.0.1:{port}") as app:
             yield OwnPlace(house, http, await served(nursery, app, port) + berg.path, token)
         nursery.cancel_scope.cancel()
 

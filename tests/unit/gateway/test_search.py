@@ -7,7 +7,7 @@ from urllib.parse import parse_qsl
 import httpx2
 import pytest
 
-from p2pledger.gateway.r4 import ELSEWHERE, OVERLAY, VAULT, Interface
+from p2pledger.gateway.r4 import OVERLAY, REMOTE, VAULT, Interface
 from p2pledger.gateway.requests import parse
 from p2pledger.gateway.search import page_orders
 from p2pledger.http.errors import RequestError
@@ -63,7 +63,7 @@ async def next_page(place: Place, answer: httpx2.Response) -> httpx2.Response:
         (VAULT, "_id=x"),
         (VAULT, "patient=ann&value-quantity=gt5"),
         (VAULT, "patient=ann&_lastUpdated=gt2020"),
-        (ELSEWHERE, "patient=ann&_sort=-date,code"),
+        (REMOTE, "patient=ann&_sort=-date,code"),
     ],
 )
 def test_a_search_that_cannot_be_honoured_is_refused(interface: Interface, query: str) -> None:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.gateway.config import checked
+from p2pledger.gateway.config import validate_config
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.journal.store import Journal
 from p2pledger.gateway.disclosure.ledgers import Ledgers
@@ -94,4 +94,4 @@ def test_settings_name_types_that_the_gateway_has() -> None:
         "ledger": {"nodes": ["127.0.0.1:1=here"], "office": "127.0.0.1:1=here"},
     }
     with pytest.raises(ConfigError, match="types has 'Claims'"):
-        checked(settings | {"services": {"payer": {"types": ["Claims"]}}}, "test")
+        validate_config(settings | {"services": {"payer": {"types": ["Claims"]}}}, "test")

@@ -53,19 +53,19 @@ async def test_a_subscriber_is_told_of_each_access_and_again_until_it_answers(pl
     assert (made.status_code, made.json()["status"]) == (201, "active")
     address = f"Subscription/{made.json()['id']}"
     async with subscriber.listens(place):
-        await subscription_sender.tell_once()
+        await subscription_sender.notify_once()
         assert subscriber.heard == []
         await place.get("Observation?patient=ann")
         place.chain.tick()
         subscriber.status = 500
-        await subscription_sender.tell_once()
+        await subscription_sender.notify_once()
         assert (await place.get(address, "audit")).json()["status"] == "error"
-        await subscription_sender.tell_once()  # in the pause
+        await subscription_sender.notify_once()  # in the pause
         assert subscriber.heard == [b""]
         place.chain.now_ms += PAUSE_FIRST_MS
         subscriber.status = 200
-        await subscription_sender.tell_once()
-        await subscription_sender.tell_once()
+        await subscription_sender.notify_once()
+        await subscription_sender.notify_once()
         assert subscriber.heard == [b"", b""]
     (place.folder / "subscriptions" / "other.json").write_text("{}")
     (kept,) = SubscriptionFolder(place.folder / "subscriptions").all()
@@ -78,7 +78,7 @@ async def test_a_subscriber_hears_of_consents(place: Place) -> None:
     subscriber = Subscriber()
     async with subscriber.listens(place):
         place.consent("ann")
-        await place.running.subscription_sender.tell_once()
+        await place.running.subscription_sender.notify_once()
     assert subscriber.heard == [b""]
 
 
@@ -92,7 +92,7 @@ async def test_who_may_not_know_is_not_told(place: Place) -> None:
     place.consent("ann")
     subscriber = Subscriber()
     async with subscriber.listens(place):
-        await place.running.subscription_sender.tell_once()
+        await place.running.subscription_sender.notify_once()
     assert (subscriber.heard, (await place.get(f"Subscription/{made}", "audit")).json()["status"]) == ([], "off")
 
 

@@ -159,7 +159,7 @@ async def test_an_accepted_token_is_remembered_only_while_it_is_valid(change: st
     token, other = (
         f"Bearer {jws.serialize_compact({'alg': 'ES256', 'kid': kid}, claims, KEY)}" for kid in ("new", "x")
     )
-    await provider.described()
+    await provider.discovery_document()
     assert await provider.caller(token) is await provider.caller(token)
     clock[0] += 3_600 if change == "hourly refresh" else 100
     if change != "expiry":

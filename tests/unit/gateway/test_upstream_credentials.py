@@ -16,7 +16,7 @@ from joserfc import jwt
 from joserfc.jwk import ECKey, RSAKey
 from trio.testing import MockClock
 
-from p2pledger.gateway.config import checked
+from p2pledger.gateway.config import validate_config
 from p2pledger.gateway.upstream.credentials import upstream_auth
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import ConfigError
@@ -47,7 +47,7 @@ class Servers:
     def client(self, **overlay: Any) -> httpx2.AsyncClient:
         """Return the gateway's client for these settings."""
         others = {"tokens": {"issuer": TOKEN_URL, "audience": "a"}, "ledger": {"nodes": [""], "office": ""}}
-        config = checked({"base": BASE, "overlay": {"upstream": BASE, **overlay}, **others}, "test")
+        config = validate_config({"base": BASE, "overlay": {"upstream": BASE, **overlay}, **others}, "test")
         transport = httpx2.MockTransport(self.answer)
         auth = upstream_auth(self.folder, config.overlay, httpx2.AsyncClient(transport=transport), lambda: NOW_S)
         return httpx2.AsyncClient(transport=transport, auth=auth)

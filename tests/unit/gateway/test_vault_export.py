@@ -14,7 +14,7 @@ from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.labels.handles import CompartmentHandles
 from p2pledger.gateway.operations.export_files import ExportFolder
-from p2pledger.gateway.operations.export_jobs import Exports, Order
+from p2pledger.gateway.operations.export_jobs import ExportOrder, Exports
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.people.staff_keys import StaffKeys
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
@@ -59,7 +59,7 @@ async def test_each_record_of_a_vault_comes_with_its_proof(tmp_path: Path) -> No
         sessions = VaultSessions(chain.chain, ledgers, decisions)
         reading = VaultReader([VaultCustodian(office, "Berg", SYSTEM)], directory, sessions)
         exports = Exports(files, reading, nursery, lambda: chain.now_ms / 1000)
-        order = Order(RecordQuery(DOCTOR, None, chain.now_ms), ("Immunization", "Condition"), ("ann",), "")
+        order = ExportOrder(RecordQuery(DOCTOR, None, chain.now_ms), ("Immunization", "Condition"), ("ann",), "")
         job = await exports.start(order)
         with trio.fail_after(200):
             while (found := await exports.finished(order.owner, job)) is None:

@@ -12,7 +12,7 @@ from wsproto.events import AcceptConnection, BytesMessage, CloseConnection, Even
 
 from p2pledger.client.links import Node
 from p2pledger.demo.gateway import served
-from p2pledger.http.websocket import BUSY, NO_FRAME, NODE_AWAY, UNKNOWN_NODE, BrowserRelay, RelayLimits
+from p2pledger.http.websocket import BUSY, NO_FRAME, NODE_UNREACHABLE, UNKNOWN_NODE, BrowserRelay, RelayLimits
 from p2pledger.network.api import AccountReply, Challenge, GetAccount, Reply, Welcome
 from p2pledger.network.authentication import make_hello
 from p2pledger.network.frame import Tag
@@ -103,7 +103,7 @@ async def test_a_browser_has_a_session_of_its_own_with_the_node() -> None:
 
 
 async def test_one_visitor_cannot_take_all_connections() -> None:
-    async with node_of() as (_, node, _), relaying(BrowserRelay([node], RelayLimits(of_visitor=1))) as where:
+    async with node_of() as (_, node, _), relaying(BrowserRelay([node], RelayLimits(per_visitor=1))) as where:
         async with browser(where, node.key) as first:
             await first.frame(Tag.HELLO)
             async with browser(where, node.key) as second:
@@ -123,13 +123,13 @@ async def test_nothing_but_frames_goes_to_nothing_but_the_named_nodes() -> None:
             async with browser(where, NodeId(bytes(32))) as page:
                 assert await page.closed() == UNKNOWN_NODE
             async with browser(where, other) as page:
-                assert await page.closed() == NODE_AWAY
+                assert await page.closed() == NODE_UNREACHABLE
             async with browser(where, node.key) as page:
                 await page.frame(Tag.HELLO)
                 await page.says(TextMessage("hello"))
                 assert await page.closed() == NO_FRAME
         async with relaying(BrowserRelay([Node(HOST, 1, node.key)])) as where, browser(where, node.key) as page:
-            assert await page.closed() == NODE_AWAY
+            assert await page.closed() == NODE_UNREACHABLE
 
 
 async def test_what_the_node_ends_is_over_for_the_browser() -> None:
@@ -149,10 +149,10 @@ async def test_a_node_that_goes_away_takes_its_sessions_along() -> None:
             opened = browser(where, node.key)
             page = await opened.__aenter__()
             await page.frame(Tag.HELLO)
-        assert await page.closed() in (1000, NODE_AWAY)
+        assert await page.closed() in (1000, NODE_UNREACHABLE)
         await opened.__aexit__(None, None, None)
         async with browser(where, node.key) as page:
-            assert await page.closed() == NODE_AWAY
+            assert await page.closed() == NODE_UNREACHABLE
         nursery.cancel_scope.cancel()
 
 

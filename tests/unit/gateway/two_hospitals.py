@@ -11,11 +11,11 @@ import trio
 
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.r4_server import BASE
-from p2pledger.gateway.config import checked
+from p2pledger.gateway.config import validate_config
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.serve import public_app
 from p2pledger.gateway.sources.remote import RemoteGateway
-from p2pledger.gateway.wiring import GatewaySetup, opened
+from p2pledger.gateway.wiring import GatewaySetup, open_gateway
 from tests.unit.gateway.place import AUDIENCE, HospitalServer, Place, open_custodian_client
 
 NATIONAL = "urn:oid:2.999.1"
@@ -55,9 +55,9 @@ async def lakeside(city: Place, roles: dict[str, Any] | None = None, **remote: A
         }
         other = RemoteGateway("city", city.home.card.organisation, city.url, "", "City", True, (NATIONAL,))
         houses = [replace(other, **remote)]
-        config = checked(settings, "test")
+        config = validate_config(settings, "test")
         setup = GatewaySetup(folder, config, home.founding, home.card, nodes, office, remotes=houses, now_s=now_s)
-        async with opened(setup) as running:
+        async with open_gateway(setup) as running:
             await served(nursery, public_app(setup, running), port)
             changed = {"behind": behind, "running": running, "url": url, "people": {}, "setup": setup}
             yield replace(city, folder=folder, homes=[home, city.home], **changed)

@@ -19,7 +19,7 @@ from p2pledger.demo.issuer import Issuer
 from p2pledger.gateway.api.export import ExportHandler
 from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.api.patient_operations import PatientOperations
-from p2pledger.gateway.api.routes import Fhir
+from p2pledger.gateway.api.routes import FhirApi
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
@@ -38,7 +38,7 @@ from p2pledger.gateway.r4 import VAULT
 from p2pledger.gateway.sources.vault import VaultCustodian, VaultReader
 from p2pledger.gateway.sources.vault_sessions import VaultSessions
 from p2pledger.gateway.urls import BaseUrls
-from p2pledger.gateway.writes.vault import ChainRules, VaultWriting
+from p2pledger.gateway.writes.vault import VaultWriter, VersionSupport
 from p2pledger.http.auth.settings import TokensSection
 from p2pledger.http.auth.tokens import Provider
 from p2pledger.http.client import client
@@ -62,7 +62,7 @@ class VaultPlace:
 
     house: House
     office: CustodianClient
-    writing: VaultWriting
+    writing: VaultWriter
     issuer: Issuer
     http: httpx2.AsyncClient
     url: str
@@ -118,19 +118,19 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
         reading = VaultReader(
             [VaultCustodian(office, "Berg", SYSTEM)], directory, VaultSessions(chain.chain, ledgers, decisions)
         )
-        changes = VaultWriting(directory, reading, ChainRules(ledger))
+        changes = VaultWriter(directory, reading, VersionSupport(ledger))
         urls, details = BaseUrls(base, None), DetailQueue(folder / "journal", keys.details_key(), office)
         exports = Exports(ExportFolder(folder / "exports", now_s), reading, nursery, now_s)
         reads = Reads(VAULT, directory, reading, urls, Cursors(keys.cursor_key()), changes)
         operations = PatientOperations(reads, EmergencySummaries(directory, decisions), "Berg")
-        fhir = Fhir(
+        fhir = FhirApi(
             reads=reads,
             provider=Provider(TokensSection(issuer=issuer.url, audience=_AUDIENCE), fetch, now_s),
             consents=ConsentHandler(directory),
             started="2026-01-01T00:00:00Z",
             now_s=now_s,
             details=details,
-            beside=[operations, ExportHandler(exports, VAULT, urls)],
+            extra_routes=[operations, ExportHandler(exports, VAULT, urls)],
         )
         await served(nursery, fhir.app("/r4", Middleware(LimitsSection(request_s=120), CollectorRegistry())), port)
         yield VaultPlace(house, office, changes, issuer, http, base, details)

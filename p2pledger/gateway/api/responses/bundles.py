@@ -58,12 +58,12 @@ def batch_reply(replies: Sequence[Response]) -> HttpReply:
     return HttpReply(b'{"resourceType":"Bundle","type":"batch-response","entry":[' + entries + b"]}")
 
 
-def _entry(urls: BaseUrls, item: ExtractedResource, beside: bytes) -> bytes:
-    """Return an entry that also has the members of the JSON object `beside`."""
+def _entry(urls: BaseUrls, item: ExtractedResource, extra: bytes) -> bytes:
+    """Return an entry that also has the members of the JSON object `extra`."""
     return b'{"fullUrl":%s,"resource":%s,%s' % (
         item.derived(_full_url, urls.base),
         urls.rewritten(item.data),
-        beside[1:],
+        extra[1:],
     )
 
 
@@ -78,10 +78,10 @@ def _full_url(item: ExtractedResource, base: str) -> bytes:
 def _batch_entry(answer: Response) -> bytes:
     """Return the response entry, with the resource or the OperationOutcome."""
     body, headers = bytes(answer.body), answer.headers
-    said: dict[str, object] = {"status": str(answer.status_code)}
-    said |= {name: headers[name] for name in ("location", "etag") if name in headers}
+    fields: dict[str, object] = {"status": str(answer.status_code)}
+    fields |= {name: headers[name] for name in ("location", "etag") if name in headers}
     is_resource = bool(body) and headers.get("content-type", FHIR_JSON).startswith(FHIR_JSON)
     if answer.status_code >= 400 and is_resource:
-        said["outcome"] = json.loads(body)
-    response = b'"response":' + json.dumps(said).encode()
-    return b"{" + (b'"resource":' + body + b"," if is_resource and "outcome" not in said else b"") + response + b"}"
+        fields["outcome"] = json.loads(body)
+    response = b'"response":' + json.dumps(fields).encode()
+    return b"{" + (b'"resource":' + body + b"," if is_resource and "outcome" not in fields else b"") + response + b"}"

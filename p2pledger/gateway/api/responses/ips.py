@@ -1,7 +1,8 @@
 """Write an International Patient Summary (IPS 2.0) from the records that a reader may see.
 
-The gateway cannot know that a patient has no allergy, problem or medication: a consent may withhold a record, and must
-not be seen to. So every section says that it may be incomplete, and an empty one is `unavailable`, never `nilknown`.
+The gateway cannot know that a patient has no allergy, problem or medication: a consent may withhold a record, and the
+summary must not reveal that. So every section says that it may be incomplete, and an empty one is `unavailable`, never
+`nilknown`.
 """
 
 import re
@@ -31,7 +32,9 @@ COMPOSITION_PROFILE = "http://hl7.org/fhir/uv/ips/StructureDefinition/Compositio
 BUNDLE_PROFILE = "http://hl7.org/fhir/uv/ips/StructureDefinition/Bundle-uv-ips"
 _LOINC = "http://loinc.org"
 _UNAVAILABLE = {"system": "http://terminology.hl7.org/CodeSystem/list-empty-reason", "code": "unavailable"}
-_ABSENT = {"extension": [{"url": "http://hl7.org/fhir/StructureDefinition/data-absent-reason", "valueCode": "unknown"}]}
+_DATA_ABSENT = {
+    "extension": [{"url": "http://hl7.org/fhir/StructureDefinition/data-absent-reason", "valueCode": "unknown"}]
+}
 _NOTICE = "This section has only the records that you may see and that could be retrieved. There may be others."
 _EMPTY = "No information is available. This does not mean that there is nothing to report."
 _NOT_XML = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
@@ -40,7 +43,7 @@ _NOT_XML = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
 def summary_reply(urls: BaseUrls, summary: ReleasedSummary) -> HttpReply:
     """Return a summary as a FHIR document."""
     records = {name_of(one.item): one for one in summary.released.matches}
-    return HttpReply(_Document(summary, records).written(urls), headers_of(summary.released))
+    return HttpReply(_Document(summary, records).encode(urls), headers_of(summary.released))
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,14 +52,14 @@ class _Document:
     records: Mapping[str, GrantedRecord]
     """The released records by `Type/id`, beginning with the Patient if the reader may see it."""
 
-    def written(self, urls: BaseUrls) -> bytes:
+    def encode(self, urls: BaseUrls) -> bytes:
         custodians = {name: one.provenance for name, one in self.records.items() if one.provenance is not None}
         resources = [editable(one) for one in (*(one.item for one in self.records.values()), *custodians.values())]
         if not resources or resources[0]["resourceType"] != "Patient":
             resources.insert(0, {"resourceType": "Patient", "id": self.summary.patient})
         resources[0].setdefault("name", [{"text": "(not available)"}])  # IPS requires a name and a birth date.
         if "birthDate" not in resources[0]:
-            resources[0].setdefault("_birthDate", _ABSENT)
+            resources[0].setdefault("_birthDate", _DATA_ABSENT)
         by_id = {str(one.get("id")): f"{one['resourceType']}/{one.get('id')}" for one in resources}
         for resource in resources:
             _resolve_references(resource, by_id)
@@ -103,7 +106,7 @@ class _Document:
             return {**found, "emptyReason": {"coding": [_UNAVAILABLE], "text": _EMPTY}}
         return {**found, "entry": [{"reference": name} for name in content.names]}
 
-    def _cells(self, item: ExtractedResource, described: ExtractedResource | None) -> tuple[str, ...]:
+    def _cells(self, item: ExtractedResource, provenance: ExtractedResource | None) -> tuple[str, ...]:
         resource = item.resource
         wanted = {local_id(one) for one in references_of(resource)}
         inner = [
@@ -112,7 +115,7 @@ class _Document:
         referenced = (self.records[name].item.resource for name in self.summary.referenced)
         named = [resource, *inner, *(one for one in referenced if one.get("id") in wanted)]
         label = next((text for one in named for text in _labels(one)), f"(unnamed {item.resource_type})")
-        source = self.summary.author if described is None else described.resource["agent"][0]["who"]
+        source = self.summary.author if provenance is None else provenance.resource["agent"][0]["who"]
         return (
             ": ".join([label, *_details(resource)]),
             ", ".join(statuses_of(resource)),

@@ -11,7 +11,7 @@ from typing import Any
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.r4 import Interface
 
-_TAKEN_OVER = (
+_COPIED_FIELDS = (
     "issuer",
     "jwks_uri",
     "authorization_endpoint",
@@ -30,45 +30,56 @@ _CLIENTS = {
     "client_secret_basic": "client-confidential-symmetric",
     "private_key_jwt": "client-confidential-asymmetric",
 }
-"""The kind of client that each way of authenticating at the token endpoint allows."""
-_OF_PROVIDER = ("launch-", "context-", "authorize-", "client-", "sso-", "permission-offline", "permission-online")
-"""The capabilities that depend on the provider alone, by prefix."""
-_OURS = ("permission-v1", "permission-v2", "permission-patient", "permission-user")
+"""The SMART client capability that each authentication method of the token endpoint implies."""
+_PROVIDER_CAPABILITIES = (
+    "launch-",
+    "context-",
+    "authorize-",
+    "client-",
+    "sso-",
+    "permission-offline",
+    "permission-online",
+)
+"""The prefixes of the capabilities that depend only on the identity provider."""
+_GATEWAY_CAPABILITIES = ("permission-v1", "permission-v2", "permission-patient", "permission-user")
 _SERVICES = "http://terminology.hl7.org/CodeSystem/restful-security-service"
 _OAUTH_URIS = "http://fhir-registry.smarthealthit.org/StructureDefinition/oauth-uris"
 
 
-def configuration(described: Mapping[str, Any], declared: Sequence[str] = ()) -> dict[str, Any]:
+def configuration(discovery: Mapping[str, Any], declared: Sequence[str] = ()) -> dict[str, Any]:
     """Build `.well-known/smart-configuration` from the provider's document and the capabilities in the settings."""
-    found = {name: described[name] for name in _TAKEN_OVER if name in described}
+    found = {name: discovery[name] for name in _COPIED_FIELDS if name in discovery}
     found["code_challenge_methods_supported"] = [
-        one for one in described.get("code_challenge_methods_supported", ()) if one != "plain"
+        one for one in discovery.get("code_challenge_methods_supported", ()) if one != "plain"
     ]
-    methods = described.get("token_endpoint_auth_methods_supported", ("client_secret_basic",))
-    found["capabilities"] = [*_OURS, *(said for method, said in _CLIENTS.items() if method in methods)]
-    if "fhirUser" in (*described.get("claims_supported", ()), *described.get("scopes_supported", ())):
+    methods = discovery.get("token_endpoint_auth_methods_supported", ("client_secret_basic",))
+    found["capabilities"] = [
+        *_GATEWAY_CAPABILITIES,
+        *(capability for method, capability in _CLIENTS.items() if method in methods),
+    ]
+    if "fhirUser" in (*discovery.get("claims_supported", ()), *discovery.get("scopes_supported", ())):
         found["capabilities"].append("sso-openid-connect")
-    listed = described.get("capabilities")
-    theirs = [one for one in listed if str(one).startswith(_OF_PROVIDER)] if isinstance(listed, list) else []
+    listed = discovery.get("capabilities")
+    theirs = [one for one in listed if str(one).startswith(_PROVIDER_CAPABILITIES)] if isinstance(listed, list) else []
     found["capabilities"] = [*dict.fromkeys([*found["capabilities"], *theirs, *declared])]
     return found
 
 
-def security(described: Mapping[str, Any], has_cors: bool = False) -> dict[str, Any]:
-    """Build the CapabilityStatement's `security`, where older clients look. `described` may be empty."""
+def security(discovery: Mapping[str, Any], has_cors: bool = False) -> dict[str, Any]:
+    """Build the CapabilityStatement's `security`, where older clients look. `discovery` may be empty."""
     named = {"token": "token_endpoint", "authorize": "authorization_endpoint"}
-    found = [{"url": url, "valueUri": described[name]} for url, name in named.items() if name in described]
+    found = [{"url": url, "valueUri": discovery[name]} for url, name in named.items() if name in discovery]
     extension = {"extension": [{"url": _OAUTH_URIS, "extension": found}]} if found else {}
     return {**extension, "cors": has_cors, "service": [{"coding": [{"system": _SERVICES, "code": "SMART-on-FHIR"}]}]}
 
 
 def capability_reply(
-    interface: Interface, base: str, started: str, described: Mapping[str, Any], *, has_cors: bool
+    interface: Interface, base: str, started: str, discovery: Mapping[str, Any], *, has_cors: bool
 ) -> HttpReply:
-    """Return the CapabilityStatement. `described` is the provider's discovery document, and may be empty."""
-    return HttpReply(interface.capability_statement(base, started, security(described, has_cors)))
+    """Return the CapabilityStatement. `discovery` is the provider's discovery document, and may be empty."""
+    return HttpReply(interface.capability_statement(base, started, security(discovery, has_cors)))
 
 
-def smart_configuration_reply(described: Mapping[str, Any], declared: Sequence[str]) -> HttpReply:
+def smart_configuration_reply(discovery: Mapping[str, Any], declared: Sequence[str]) -> HttpReply:
     """Return the SMART configuration, given the provider's discovery document and the capabilities in the settings."""
-    return HttpReply(json.dumps(configuration(described, declared)).encode(), media_type="application/json")
+    return HttpReply(json.dumps(configuration(discovery, declared)).encode(), media_type="application/json")

@@ -1,4 +1,4 @@
-"""The response that a route returns, and the responses that have no content."""
+"""Define the response type that routes return, and build the responses that contain no records."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field

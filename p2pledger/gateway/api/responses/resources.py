@@ -27,7 +27,7 @@ _NO_SCRIPTS = {"Content-Security-Policy": "sandbox; default-src 'none'"}
 
 def resource_reply(request: Request, urls: BaseUrls, released: Released, elements: Parameters = ()) -> HttpReply:
     """Return a record, with only the elements that were asked for, or 304 if the reader already has this version."""
-    return _unless_known(request, released, urls.rewritten(subset(released.matches[0].item, elements).data))
+    return _conditional_reply(request, released, urls.rewritten(subset(released.matches[0].item, elements).data))
 
 
 def own_resource_reply(urls: BaseUrls, released: Released, status: int = 200) -> HttpReply:
@@ -51,7 +51,7 @@ def emergency_summary_reply(released: Released) -> HttpReply:
     return document_reply(released, FHIR_JSON if is_fhir else "text/plain; charset=utf-8")
 
 
-def _unless_known(request: Request, released: Released, body: bytes) -> HttpReply:
+def _conditional_reply(request: Request, released: Released, body: bytes) -> HttpReply:
     resource, headers = released.matches[0].item.resource, headers_of(released)
     version = next(values_at(resource, ["meta", "versionId"]), None)
     updated = _time(next(values_at(resource, ["meta", "lastUpdated"]), ""))
@@ -80,7 +80,7 @@ def binary_reply(request: Request, urls: BaseUrls, released: Released) -> HttpRe
         content = b64decode(binary.resource["data"])
     except (KeyError, TypeError, ValueError) as error:
         raise RequestError(NO_UPSTREAM) from error
-    stated, reply = str(binary.resource.get("contentType")), _unless_known(request, released, content)
+    stated, reply = str(binary.resource.get("contentType")), _conditional_reply(request, released, content)
     media_type = stated if _MEDIA_TYPE.fullmatch(stated) else "application/octet-stream"
     return HttpReply(reply.body, {**reply.headers, **_NO_SCRIPTS, "Content-Type": media_type}, status=reply.status)
 

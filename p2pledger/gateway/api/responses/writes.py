@@ -28,19 +28,19 @@ class WriteReply:
     is_create: bool
 
     def minimal(self) -> HttpReply:
-        """Return it without a body."""
+        """Return the response without a body."""
         return self._with(b"")
 
     def outcome(self) -> HttpReply:
-        """Return it with an OperationOutcome."""
+        """Return the response with an OperationOutcome as its body."""
         return self._with(_information(_STORED))
 
     def echo(self, sent: bytes) -> HttpReply:
-        """Return it with the resource that the client has sent."""
+        """Return the response with the resource that the client sent as its body."""
         return self._with(_as_sent(sent, self.stored))
 
     def representation(self, released: Released) -> HttpReply:
-        """Return it with the record as it was read back."""
+        """Return the response with the record as it was read back after the write."""
         return self._with(self.urls.rewritten(released.matches[0].item.data))
 
     def _with(self, body: bytes) -> HttpReply:
@@ -58,7 +58,7 @@ def transaction_reply(responses: Sequence[Mapping[str, str]]) -> HttpReply:
 
 
 def waiting_reply() -> HttpReply:
-    """Say that a change waits for the patient's signature."""
+    """Return the 202 response for a change that is waiting for the patient's signature."""
     return HttpReply(_information(_WAITS), status=202)
 
 

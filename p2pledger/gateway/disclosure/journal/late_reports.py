@@ -78,7 +78,7 @@ class LateReports:
             return None
         may_cosign = operation.purpose == "BTG" and reader is not None and reader.may_break_glass
         return replace(
-            _requester(keys, operation), colleague=self.directory.colleague(named.subject) if may_cosign else None
+            _requester(keys, operation), cosigner=self.directory.cosigner(named.subject) if may_cosign else None
         )
 
     async def _registered_reader(self, account: AccountKey) -> JournalledReader | None:
