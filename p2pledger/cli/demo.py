@@ -44,9 +44,9 @@ def demo(profile: ProfileName, keep: bool, folder: Path | None, pages: bool) -> 
     # Accept Ctrl-C only at trio checkpoints. If it arrived while a process was being started, we would lose track of
     # that process and leave it running.
     if pages:
-        from p2pledger.portal.assets_path import require_pages
+        from p2pledger.portal.assets_path import require_portal
 
-        require_pages()  # Check this first. Only the portal needs the web server packages.
+        require_portal()  # Check this first. Only the portal needs the web server packages.
 
         from p2pledger.cli.services.network import describe_proposals
         from p2pledger.demo.front_door import show_pages

@@ -30,10 +30,10 @@ from p2pledger.demo.service import vault_service
 from p2pledger.demo.staff import PATIENT_NUMBER, allow_treatment, key_setting, open_consoles, tables_of
 from p2pledger.execution.governance import Propose
 from p2pledger.execution.proposals import ParametersChange
-from p2pledger.portal.app import pages_app
+from p2pledger.portal.app import portal_app
 from p2pledger.portal.names import read_names
 from p2pledger.portal.network.api import TIMEOUTS, DescribeProposals, NetworkApi
-from p2pledger.portal.servers import PagesReach
+from p2pledger.portal.servers import PortalServers
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.reader import OwnVault, ask_for, read_records
@@ -154,6 +154,6 @@ def _portal(
 ) -> Starlette:
     """Create one hospital's portal, as `portal serve` does."""
     servers = {bytes(stage.organisations[name].organisation): origin for name, origin in origins.items()}
-    reach, cluster = PagesReach([Node(vault.host, vault.port, vault.node)], servers), stage.cluster
+    reach, cluster = PortalServers([Node(vault.host, vault.port, vault.node)], servers), stage.cluster
     names = read_names((stage.folder / "names").read_bytes())
-    return pages_app(cluster.founding, cluster.addresses(), names, further=further, reach=reach, sender=vault.name)
+    return portal_app(cluster.founding, cluster.addresses(), names, further=further, reach=reach, sender=vault.name)

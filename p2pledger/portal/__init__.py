@@ -1,3 +1,4 @@
-"""The server side of the portal, a web application that verifies the ledger in the browser. Its sources are
-in `web/`.
+"""The server side of the portal, a web application that verifies the ledger in the browser.
+
+The browser's sources are in `web/`.
 """

@@ -23,7 +23,7 @@ from p2pledger.portal.compressed import CompressedFiles
 from p2pledger.portal.console import OperatorConsole
 from p2pledger.portal.gateway_client import patients_route
 from p2pledger.portal.names import StaffName
-from p2pledger.portal.servers import PagesReach
+from p2pledger.portal.servers import PortalServers
 from p2pledger.primitives.codec import encode
 
 POLICY = (
@@ -38,13 +38,17 @@ HEADERS = {
     b"cross-origin-opener-policy": b"same-origin",
     b"cache-control": b"no-cache",
 }
-FOR_ANY_PAGE = {"access-control-allow-origin": "*"}
-"""Of answers that the pages of other members may read. No cookie says who asks."""
+ALLOW_ANY_ORIGIN = {"access-control-allow-origin": "*"}
+"""The CORS header for responses that other members' portals may read. These responses depend on no cookie."""
 _CONNECT = "connect-src 'self'"
 
 
-class Guarded:
-    """Nothing from elsewhere runs in a page, and a page sends only to its server and to `sources`."""
+class SecurityHeaders:
+    """ASGI middleware that adds the security headers to every response.
+
+    The content security policy runs no code from other origins, and allows connections only to this server and
+    `sources`.
+    """
 
     def __init__(self, app: ASGIApp, sources: Iterable[str] = ()) -> None:
         self._app = app
@@ -52,17 +56,17 @@ class Guarded:
         self._headers = HEADERS | {b"content-security-policy": policy.encode()}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """As ASGI has it."""
+        """Run the application, and add the headers to its response."""
 
-        async def guarded(message: Message) -> None:
+        async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
                 message["headers"] = [*message["headers"], *self._headers.items()]
             await send(message)
 
-        await self._app(scope, receive, guarded)
+        await self._app(scope, receive, send_with_headers)
 
 
-def pages_app(
+def portal_app(
     founding: VerifiedGenesis,
     nodes: Sequence[Node],
     names: Sequence[StaffName] = (),
@@ -70,21 +74,21 @@ def pages_app(
     visitor: Callable[[HTTPConnection], str] | None = None,
     *,
     further: Sequence[BaseRoute] = (),
-    reach: PagesReach | None = None,
+    reach: PortalServers | None = None,
     sender: str | None = None,
 ) -> Starlette:
-    """Create the portal's web application, which needs the built files (`assets_path.require_pages`).
+    """Create the portal's web application, which needs the built files (`assets_path.require_portal`).
 
     The `further` routes come before the files, under the same content policy. `sender` is the name at the top of every
     page; by default it is the consortium's name.
     """
-    reach = reach or PagesReach()
+    reach = reach or PortalServers()
     named = {f"{one.organisation.hex()}-{one.did.hex()}": one for one in names}
 
     async def name(request: Request) -> Response:
         found = named.get(request.path_params["person"])
-        told = None if found is None else {"name": found.name, "signature": found.signature.hex()}
-        return JSONResponse(told, headers=FOR_ANY_PAGE)
+        body = None if found is None else {"name": found.name, "signature": found.signature.hex()}
+        return JSONResponse(body, headers=ALLOW_ANY_ORIGIN)
 
     ledger = {
         "chain": founding.chain.hex(),
@@ -94,7 +98,7 @@ def pages_app(
         **reach.discovery_document(),
     }
     routes = [
-        Route("/ledger.json", lambda _: JSONResponse(ledger, headers=FOR_ANY_PAGE)),
+        Route("/ledger.json", lambda _: JSONResponse(ledger, headers=ALLOW_ANY_ORIGIN)),
         Route("/names/{person}", name),
         *([] if console is None else [console.route()]),
         *further,
@@ -103,13 +107,13 @@ def pages_app(
         patients_route(reach.gateways, visitor or visitor_of),
         Mount("/", CompressedFiles(directory=ASSETS, html=True)),
     ]
-    return Starlette(routes=routes, middleware=[Middleware(Guarded, tuple(reach.sources()))])
+    return Starlette(routes=routes, middleware=[Middleware(SecurityHeaders, tuple(reach.sources()))])
 
 
-async def serve_pages(
+async def serve_portal(
     app: Starlette, listen: str, task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED
 ) -> None:
-    """Until it is cancelled; the task's value is where it listens."""
+    """Serve the portal until cancelled. `task_status` receives the URLs at which it listens."""
     config = ServerConfig()
     config.bind, config.accesslog, config.errorlog = [listen], None, None
     await serve_at(app, config, task_status=task_status)

@@ -8,8 +8,8 @@ from p2pledger.primitives.errors import ConfigError
 ASSETS = Path(__file__).with_name("assets")
 
 
-def require_pages(assets: Path = ASSETS) -> None:
-    """Raises ConfigError naming what is missing to serve them."""
+def require_portal(assets: Path = ASSETS) -> None:
+    """Raise ConfigError, naming what is missing, unless the portal is built and a web server is installed."""
     if not (assets / "index.html").exists():
         raise ConfigError("the portal is not built: run 'make pages' in a checkout, or install a wheel that has it")
     if not all(map(find_spec, ("anycorn", "httptools", "httpx2", "starlette"))):

@@ -10,10 +10,10 @@ from starlette.types import Scope
 
 
 class CompressedFiles(StaticFiles):
-    """Every browser that can keep keys takes Brotli; others get the plain file."""
+    """Serves the Brotli copy of a file to clients that accept it, as all supported browsers do."""
 
     async def get_response(self, path: str, scope: Scope) -> Response:
-        """Raises HTTPException as Starlette does."""
+        """Return the compressed file if possible, or else the plain one. Raises HTTPException as Starlette does."""
         if "br" in Headers(scope=scope).get("accept-encoding", "").replace(" ", "").split(","):
             with suppress(HTTPException):
                 response = await super().get_response(f"{path}.br", scope)

@@ -12,21 +12,21 @@ from p2pledger.primitives.errors import P2PLedgerError
 
 
 class OperatorConsole:
-    """The secret lasts as long as the process."""
+    """Serves `doctor`'s findings to whoever has the console's secret, which is new for each process."""
 
     def __init__(self, examine: Callable[[], Mapping[str, object]]) -> None:
-        """`examine` blocks, and returns what `p2pledger doctor --output json` prints."""
+        """Generate the secret. `examine` blocks, and returns what `p2pledger doctor --output json` prints."""
         self.secret = secrets.token_urlsafe(24)
         self._examine = examine
         self._one_at_a_time = trio.CapacityLimiter(1)
 
     def route(self) -> Route:
-        """Where the console asks."""
+        """Return the route from which the console fetches the findings."""
         return Route("/doctor.json", self._answer)
 
     async def _answer(self, request: Request) -> Response:
-        shown = request.headers.get("authorization", "")
-        if not secrets.compare_digest(shown.encode(), f"Bearer {self.secret}".encode()):
+        authorization = request.headers.get("authorization", "")
+        if not secrets.compare_digest(authorization.encode(), f"Bearer {self.secret}".encode()):
             return Response(status_code=401, headers={"www-authenticate": "Bearer"})
         try:
             found = await trio.to_thread.run_sync(self._examine, limiter=self._one_at_a_time)

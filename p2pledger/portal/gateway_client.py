@@ -1,4 +1,4 @@
-"""Send the portal's signed reads to a FHIR gateway (`gateway/portal_access.py`), and relay those of patients."""
+"""Send the portal's signed reads to a FHIR gateway (`gateway/api/portal_access.py`), and relay patients' reads."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -12,34 +12,36 @@ from p2pledger.http import client as http
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.portal_wire import PORTAL_PATH, PORTAL_REQUEST_BYTES_MAX, SignedPortalRead, portal_body
 from p2pledger.portal.notices.rate_limit import WindowRateLimiter
-from p2pledger.portal.staff.sign_in import is_safe
+from p2pledger.portal.staff.sign_in import is_secure_url
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
 
 READS_PER_MINUTE = 240
 """The limit per visitor. Opening a chart takes about twenty reads."""
 _RELAYED_MAX = 16
-_ANSWER_S = 90.0
-_SILENT = Fault(503, "transient", "The gateway does not answer.")
+_TIMEOUT_S = 90.0
+_NO_GATEWAY = Fault(503, "transient", "The gateway does not answer.")
 _HEADERS = {"cache-control": "no-store", "access-control-allow-origin": "*"}
-"""Other members' pages may read the answers, which are encrypted to the patient who signed the request."""
+"""Other members' portals may read the responses, which are encrypted to the patient who signed the request."""
 
 
 @dataclass(frozen=True, slots=True)
 class PortalGateway:
-    """An organisation's FHIR gateway."""
+    """A client that sends signed reads to one organisation's FHIR gateway."""
 
     base: str
 
     def __post_init__(self) -> None:
-        if not is_safe(self.base):
+        if not is_secure_url(self.base):
             raise ConfigError(f"--gateway {self.base!r} must be an https URL; http is allowed only for localhost")
 
     async def send(self, signed: SignedPortalRead) -> bytes:
         """Return the gateway's encoded answer. Raises Unavailable if it is down or refuses the signature."""
         try:
-            async with http.client(_ANSWER_S) as client:
-                status, body = await http.post(client, self.base.rstrip("/") + PORTAL_PATH, {}, encode(signed), _SILENT)
+            async with http.client(_TIMEOUT_S) as client:
+                status, body = await http.post(
+                    client, self.base.rstrip("/") + PORTAL_PATH, {}, encode(signed), _NO_GATEWAY
+                )
         except RequestError as error:
             raise Unavailable("the FHIR gateway does not answer; tell your operator") from error
         if status != 200:

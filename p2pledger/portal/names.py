@@ -20,7 +20,7 @@ FILE_BYTES_MAX = 32 * 1024 * 1024
 
 
 def sign_names(employer: SigningKey, organisation: bytes, chain: ChainId, people: Iterable[tuple[bytes, str]]) -> bytes:
-    """The file that `read_names` reads."""
+    """Sign each (did, name) with the employer's key, and return the file that `read_names` parses."""
 
     def signed(did: bytes, name: str) -> StaffName:
         return StaffName(organisation, did, name, employer.sign(name_statement(chain, (organisation, did), name)))
@@ -29,12 +29,12 @@ def sign_names(employer: SigningKey, organisation: bytes, chain: ChainId, people
 
 
 def read_names(data: bytes) -> tuple[StaffName, ...]:
-    """Raises InvalidInput."""
+    """Parse a file of signed names, without verifying the signatures. Raises InvalidInput."""
     return decode(tuple[StaffName, ...], data, FILE_BYTES_MAX)
 
 
 def people_in(table: str) -> Iterator[tuple[bytes, str]]:
-    """The rows `id,name` of a CSV text; raises InvalidInput naming the line, never the person."""
+    """Yield the rows `id,name` of a CSV table. Raises InvalidInput, which names the line but never the person."""
     for line, (person, name) in read_rows(table, "table of names", ("id", "name")):
         where = f"table of names, line {line}"
         if not re.fullmatch("[0-9a-fA-F]{32}", person):

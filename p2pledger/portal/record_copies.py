@@ -9,11 +9,11 @@ from p2pledger.records.version_history import Lineage
 
 FORMAT = "p2pledger/sealed-copy/1"
 COPY_BYTES_MAX = 128 * 1024 * 1024
-"""Of the records in one: a phone holds them in memory, sealed and open."""
+"""The largest total size of a copy's records. A phone holds them in memory, both encrypted and decrypted."""
 
 
 class CopiedBatch(Record, frozen=True):
-    """The manifest and the objects are sealed to the patient."""
+    """One record batch in a copy. Its manifest and its records are encrypted to the patient."""
 
     batch_id: Bytes16
     manifest: bytes
@@ -21,14 +21,17 @@ class CopiedBatch(Record, frozen=True):
 
 
 def sealed_copy(vault: Vault, pid: bytes) -> bytes:
-    """Of the last version of each record. Raises InvalidInput for none or too many, and what the vault raises."""
+    """Return a copy of the latest version of each of a patient's records.
+
+    Raises InvalidInput if there are no records or they are too large. Errors of the vault propagate.
+    """
     manifests = list(vault.chart(pid))
-    lineage, room = Lineage(manifests), COPY_BYTES_MAX
+    lineage, bytes_left = Lineage(manifests), COPY_BYTES_MAX
     batches = []
     for manifest in manifests:
         entries = [entry for entry in manifest.entries if lineage.later(manifest.ref(entry.index)) is None]
-        room -= sum(entry.size for entry in entries)
-        if room < 0:
+        bytes_left -= sum(entry.size for entry in entries)
+        if bytes_left < 0:
             raise InvalidInput(f"the records exceed a copy's limit of {COPY_BYTES_MAX} bytes; use 'record handover'")
         if entries:
             prove = manifest.proofs()

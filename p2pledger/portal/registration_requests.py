@@ -10,25 +10,33 @@ from p2pledger.primitives.codec import Record, decode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import ChainId, Signature
 
-SLIP_CHARACTERS_MAX = 2_048
+REQUEST_CHARACTERS_MAX = 2_048
 
 
-class DeskSlip(Record, frozen=True):
-    """A transaction with its sender's signature. In hexadecimal digits it fits a QR code, and scanners can type it."""
+class BrowserTransaction(Record, frozen=True):
+    """A transaction with its sender's signature, as a browser produces it.
+
+    In hexadecimal it fits into a QR code, and a barcode scanner can enter it as keystrokes.
+    """
 
     signature: Signature
     body: bytes
     operations: bytes
 
 
-def read_slip(text: str, chain: ChainId, organisation: bytes, kind: IdentityKind) -> tuple[Draft, IdentityRegister]:
-    """The draft, if all it does is register somebody of this kind here; raises InvalidInput, Rejected(E_SIG)."""
+def read_registration_request(
+    text: str, chain: ChainId, organisation: bytes, kind: IdentityKind
+) -> tuple[Draft, IdentityRegister]:
+    """Parse a registration request, and return its draft and its operation.
+
+    Raises InvalidInput unless it only registers an identity of this kind at this organisation, or Rejected(E_SIG).
+    """
     try:
-        slip = decode(DeskSlip, bytes.fromhex(text), SLIP_CHARACTERS_MAX // 2)
+        signed = decode(BrowserTransaction, bytes.fromhex(text), REQUEST_CHARACTERS_MAX // 2)
     except (ValueError, InvalidInput) as error:
         raise InvalidInput("the registration code is incomplete or damaged; scan it again") from error
-    sender = Draft(slip.body, slip.operations, {}).body.sender
-    draft = Draft.load(Draft(slip.body, slip.operations, {sender: slip.signature}).dump())  # which checks it
+    sender = Draft(signed.body, signed.operations, {}).body.sender
+    draft = Draft.load(Draft(signed.body, signed.operations, {sender: signed.signature}).dump())  # Loading verifies it.
     match draft.operations:
         case [IdentityRegister() as entry]:
             if (draft.body.chain, entry.organisation) != (chain, organisation):

@@ -15,7 +15,7 @@ import httpx2
 import pytest
 
 from p2pledger.demo.participants import A, B, enter, now_ms
-from p2pledger.portal.notices.preferences import CODES_PER_DAY, GUESSES_MAX, NoticeWish, SignedWish
+from p2pledger.portal.notices.preferences import CODES_PER_DAY, GUESSES_MAX, NoticeRequest, SignedNoticeRequest
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import Domain, signed_bytes
 from p2pledger.primitives.errors import Code
@@ -86,9 +86,9 @@ class Office:
     def signed(self, person: Persona, action: str, text: str = "", pid: bytes | None = None) -> bytes:
         challenge = bytes.fromhex(httpx2.get(f"{self.address}/notices", trust_env=False).json()["challenge"])
         house = self.world.stage.organisations[A].organisation
-        wish = NoticeWish(house, challenge, pid or person.did, action, text, "it")
+        wish = NoticeRequest(house, challenge, pid or person.did, action, text, "it")
         said = signed_bytes(Domain.NOTICE_WISH, self.world.stage.cluster.founding.chain, encode(wish))
-        return encode(SignedWish(wish, person.signing.sign(said)))
+        return encode(SignedNoticeRequest(wish, person.signing.sign(said)))
 
     def post(self, body: bytes) -> httpx2.Response:
         return httpx2.post(f"{self.address}/notices", content=body, trust_env=False, timeout=PATIENCE_S)

@@ -110,7 +110,7 @@ def _run(connection: Connection, server: "MailServer", head: "Letterhead", bundl
 
     from p2pledger.client.feed import open_feed
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.portal.app import serve_pages
+    from p2pledger.portal.app import serve_portal
     from p2pledger.portal.notices.addresses import open_addresses
     from p2pledger.portal.notices.preferences import PreferenceHandler
     from p2pledger.portal.notices.sender import NoticeSender
@@ -125,8 +125,8 @@ def _run(connection: Connection, server: "MailServer", head: "Letterhead", bundl
         )
         sender = NoticeSender(ledger, feed, book, server, head, bundle_s)
         async with trio.open_nursery() as nursery:
-            desk = PreferenceHandler(keys.organisation, ledger, book, server, head, sender.look_at, nursery)
-            (address, *_) = await nursery.start(serve_pages, notices_app(desk), listen)
+            desk = PreferenceHandler(keys.organisation, ledger, book, server, head, sender.schedule_check, nursery)
+            (address, *_) = await nursery.start(serve_portal, notices_app(desk), listen)
             say(f"notices: {address}")
             await sender.run()
 

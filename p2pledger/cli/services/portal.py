@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     import trio
 
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.portal.servers import PagesReach
+    from p2pledger.portal.servers import PortalServers
 
 _FOLDER = click.Path(file_okay=False, path_type=Path)
 _DAY_MS = 24 * 3600 * 1000
@@ -97,16 +97,16 @@ def serve(
     Example:
       p2pledger portal serve --operator
     """
-    from p2pledger.portal.assets_path import require_pages
+    from p2pledger.portal.assets_path import require_portal
 
-    require_pages()
+    require_portal()
 
     import trio
 
     from p2pledger.cli.records.vault import vault_address
     from p2pledger.cli.services.network import network_routes, operator_report
     from p2pledger.http.websocket import forwarded_visitor_of, visitor_of
-    from p2pledger.portal.app import pages_app, serve_pages
+    from p2pledger.portal.app import portal_app, serve_portal
     from p2pledger.portal.console import OperatorConsole
     from p2pledger.portal.names import read_names
     from p2pledger.portal.notices.relay import forwarding_route
@@ -123,11 +123,11 @@ def serve(
         api = network_routes(connection, nodes, watched, certificates) if network else nullcontext(())
         async with api as api_routes, trio.open_nursery() as nursery:
             routes = [*further, *api_routes]
-            app = pages_app(
+            app = portal_app(
                 connection.founding(), nodes, names, console, visitor, reach=reach, further=routes, sender=title
             )
             nursery.start_soon(_cancel_on_sigterm, nursery.cancel_scope)
-            (address, *_) = await nursery.start(serve_pages, app, listen)
+            (address, *_) = await nursery.start(serve_portal, app, listen)
             say(f"patients: {address}/")
             say(f"privacy officers: {address}/?officer")
             if console is not None:
@@ -151,11 +151,11 @@ async def _cancel_on_sigterm(scope: "trio.CancelScope") -> None:
 
 def _reach(
     connection: Connection, vaults: tuple[str, ...], servers: tuple[str, ...], gateways: tuple[str, ...]
-) -> "PagesReach":
+) -> "PortalServers":
     from p2pledger.portal.gateway_client import PortalGateway
-    from p2pledger.portal.servers import PagesReach, origin_of
+    from p2pledger.portal.servers import PortalServers, origin_of
 
-    return PagesReach(
+    return PortalServers(
         [connection.locator().vault(text) for text in vaults],
         {member: origin_of(url) for member, url in _urls(connection, "--server", servers).items()},
         {member: PortalGateway(url) for member, url in _urls(connection, "--gateway", gateways).items()},
@@ -187,12 +187,14 @@ def admit(connection: Connection, slip: TextIO, auditor_days: int | None) -> Non
     Check the person's identity first. Without SLIP, the command reads one line from stdin, as typed by a QR code
     scanner.
     """
-    from p2pledger.portal.registration_requests import SLIP_CHARACTERS_MAX, read_slip
+    from p2pledger.portal.registration_requests import REQUEST_CHARACTERS_MAX, read_registration_request
     from p2pledger.wallet.consents import issue_credential
 
     keys, chain = connection.organisation(), connection.founding().chain
-    text = slip.readline(SLIP_CHARACTERS_MAX)
-    draft, entry = read_slip(text, chain, keys.organisation, "patient" if auditor_days is None else "auditor")
+    text = slip.readline(REQUEST_CHARACTERS_MAX)
+    draft, entry = read_registration_request(
+        text, chain, keys.organisation, "patient" if auditor_days is None else "auditor"
+    )
 
     async def work(ledger: "LedgerClient") -> None:
         await ledger.send(draft.signed(keys.account).transaction().data)

@@ -113,9 +113,9 @@ def serve(
     redirect to BASE/staff/signed-in. The staff list determines who is a practitioner and who is a privacy officer (role
     auditor). Pass every member's node with --node, because decrypting a record needs key shares from most of them.
     """
-    from p2pledger.portal.assets_path import require_pages
+    from p2pledger.portal.assets_path import require_portal
 
-    require_pages()
+    require_portal()
 
     import trio
 
@@ -123,15 +123,15 @@ def serve(
     from p2pledger.http.client import client
     from p2pledger.http.websocket import forwarded_visitor_of
     from p2pledger.node.monitoring.logs import configure_logs
-    from p2pledger.portal.app import pages_app, serve_pages
+    from p2pledger.portal.app import portal_app, serve_portal
     from p2pledger.portal.gateway_client import PortalGateway
     from p2pledger.portal.names import FILE_BYTES_MAX, read_names
     from p2pledger.portal.staff.directory import NamePublisher
     from p2pledger.portal.staff.officer.calls import OfficerCalls
     from p2pledger.portal.staff.routes import staff_routes
-    from p2pledger.portal.staff.sign_in import CodeFlow, RelyingParty, is_safe
+    from p2pledger.portal.staff.sign_in import CodeFlow, RelyingParty, is_secure_url
 
-    if portal is not None and not is_safe(portal):
+    if portal is not None and not is_secure_url(portal):
         raise InvalidInput(f"--portal {portal!r} must be an https URL; http is allowed only for localhost")
     secret = "" if secret_file is None else _read(secret_file, _SECRET_BYTES_MAX, is_private=True).decode().strip()
     party = RelyingParty((base or f"http://{listen}").rstrip("/"), issuer, client_id, secret, subject_claim)
@@ -150,9 +150,9 @@ def serve(
             officers = OfficerCalls(employer, routes.devices, vault, home)
             visitor = forwarded_visitor_of if proxied else None
             further, sender = routes.all(officers.all()), home.card.name
-            app = pages_app(connection.founding(), nodes, names, visitor=visitor, further=further, sender=sender)
+            app = portal_app(connection.founding(), nodes, names, visitor=visitor, further=further, sender=sender)
             nursery.start_soon(routes.charts.prepare)
-            await nursery.start(serve_pages, app, listen)
+            await nursery.start(serve_portal, app, listen)
             say(f"staff: {party.base}/?staff")
             nursery.start_soon(officers.follower.follow)
             nursery.start_soon(NamePublisher(employer, custodians, names).publish_always, routes.devices)

@@ -123,7 +123,7 @@ class Staff:
         for subject, draft in list(self._waiting.items()):
             try:
                 await self._enrol_now(Enrol(subject, draft))
-            except (Refused, Rejected) as error:  # no longer listed, or the draft has expired
+            except (Refused, Rejected) as error:  # The person is no longer listed, or the draft has expired.
                 log.warning("staff_not_entered", code=error.code.name)
             await trio.to_thread.run_sync(self.tables.put, WAITING, {subject.encode(): b""})
             del self._waiting[subject]
@@ -278,7 +278,7 @@ class Staff:
         try:
             await self.ledger().submit(operation)
         except Refused as error:
-            if error.code is not Code.E_STATE:  # somebody has done it by hand
+            if error.code is not Code.E_STATE:  # Somebody has already done it manually.
                 raise
         changed = replace(person, is_suspended=is_suspended)
         await self._save(subject, changed)

@@ -18,7 +18,7 @@ from starlette.routing import Route
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.members import Membership, membership
 from p2pledger.client.timeouts import ClientTimeouts
-from p2pledger.portal.app import FOR_ANY_PAGE
+from p2pledger.portal.app import ALLOW_ANY_ORIGIN
 from p2pledger.portal.network import model
 from p2pledger.portal.network.blocks import fetch_block
 from p2pledger.portal.network.explorer import Explorer, NotFound
@@ -53,7 +53,7 @@ class _Search(_Parameters, frozen=True):
 
 
 class _Cached(Generic[T]):
-    """A value that is fetched by one visitor at a time, and then serves all visitors for a while."""
+    """Caches a value for a fixed time. Concurrent visitors share one fetch."""
 
     def __init__(self, fetch: Callable[[], Awaitable[T]], lasts_s: float) -> None:
         self._fetch, self._lasts_s = fetch, lasts_s
@@ -74,7 +74,7 @@ class _Cached(Generic[T]):
 
 
 class NetworkApi:
-    """The endpoints under /api/v1. With a member's key in `ledger`, they also show transactions and proposals."""
+    """Serves the endpoints under /api/v1. With a member's key in `ledger`, they include transactions and proposals."""
 
     def __init__(
         self,
@@ -115,7 +115,7 @@ class NetworkApi:
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[list[Route]]:
-        """Follow the chain for the duration of the block, and yield the routes for `pages_app`."""
+        """Follow the chain for the duration of the block, and yield the routes for `portal_app`."""
         description = describe(self._endpoints)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._explorer.follow)
@@ -180,9 +180,9 @@ async def _respond(endpoint: Endpoint, request: Request) -> Response:
 
 
 def _json(document: object) -> Response:
-    return Response(msgspec.json.encode(document), headers=FOR_ANY_PAGE, media_type="application/json")
+    return Response(msgspec.json.encode(document), headers=ALLOW_ANY_ORIGIN, media_type="application/json")
 
 
 def _problem(status: HTTPStatus, detail: str) -> Response:
     body = msgspec.json.encode(model.Problem(status.value, status.phrase, detail))
-    return Response(body, status.value, FOR_ANY_PAGE, PROBLEM_TYPE)
+    return Response(body, status.value, ALLOW_ANY_ORIGIN, PROBLEM_TYPE)

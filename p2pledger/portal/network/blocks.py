@@ -31,8 +31,9 @@ _KINDS: Mapping[str, TransactionKind] = {
     "health.trials": "trials",
     "execution": "governance",
 }
-"""Kinds by the module that defines an event; the first match counts. They are coarse on purpose: the time of an
-emergency access or of a death could identify the patient.
+"""The transaction kinds, by the module that defines an event. The first match counts.
+
+The kinds are coarse on purpose: the time of an emergency access or of a death could identify the patient.
 """
 
 

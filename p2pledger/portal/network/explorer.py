@@ -24,14 +24,14 @@ log = structlog.get_logger()
 
 
 class NotFound(Exception):
-    """There is no such block or transaction. Unlike a node's error, the message is fit for the public."""
+    """There is no such block or transaction. Unlike a node's error, the message is safe to show to the public."""
 
 
 class Explorer:
-    """The chain's blocks. Its calls raise NotFound, and whatever `fetch` raises."""
+    """Indexes and looks up the chain's blocks. Its methods raise NotFound, and whatever `fetch` raises."""
 
     def __init__(self, fetch: Callable[[int], Awaitable[BlockDetail]]) -> None:
-        """`fetch` returns the block at a height, or the newest for 0."""
+        """Start with an empty index. `fetch` returns the block at a height, or the newest block for 0."""
         self._fetch = fetch
         self._visitors = trio.CapacityLimiter(2)
         self._cache = LRUCache[int, Block](_CACHED_BLOCKS)

@@ -21,7 +21,7 @@ from p2pledger.vault.connection import VaultAddress, open_vault
 
 
 async def status_of(ledger: LedgerClient, vaults: list[VaultHealth], certificates: list[CertificateHealth]) -> Status:
-    """Survey the nodes as `doctor` does."""
+    """Survey the nodes as `doctor` does, and return the consortium's status."""
     founding = ledger.founding
     found = ConsortiumDiagnosis(await survey_nodes(ledger), founding.names)
     statuses = [status for _, status, _ in found.answers]

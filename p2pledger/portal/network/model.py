@@ -1,4 +1,4 @@
-"""The documents that the network API returns. The OpenAPI description is generated from these types.
+"""Define the documents that the network API returns. The OpenAPI description is generated from these types.
 
 Anybody may read them, so no field can hold a person's id or key, an event's content, an address or a file's path.
 """

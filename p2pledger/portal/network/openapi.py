@@ -19,7 +19,7 @@ _ERRORS = {
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """One GET request. The same types check its parameters and describe them."""
+    """One GET endpoint. Its types both validate the parameters and generate the OpenAPI description."""
 
     name: str
     path: str

@@ -1,4 +1,4 @@
-"""Store the confirmed addresses of patients who want notices, and how far each has been notified of their log."""
+"""Store the confirmed addresses of patients who want notices, and the last log line that each was notified of."""
 
 import sqlite3
 from collections.abc import Iterator
@@ -25,7 +25,7 @@ class Addressee:
 
     address: str = field(repr=False)
     language: str
-    told: int
+    notified_line: int
     """The last line of the access log that no longer needs a notice."""
     mailed_s: float
     """When the last notice was sent, in seconds since the Unix epoch."""
@@ -43,29 +43,29 @@ class AddressBook:
         rows = self._run("SELECT nonce, address, language, told, mailed_s FROM patients WHERE pid = ?", pid)
         if not rows:
             return None
-        nonce, sealed, language, told, mailed_s = rows[0]
+        nonce, sealed, language, line, mailed_s = rows[0]
         try:
-            return Addressee(decrypt(self._key, nonce, sealed, pid).decode(), language, told, mailed_s)
+            return Addressee(decrypt(self._key, nonce, sealed, pid).decode(), language, line, mailed_s)
         except InvalidInput as error:
             raise StoreError(
                 "cannot decrypt the addresses for notices: the file was modified, or belongs to another organisation"
             ) from error
 
     def progress(self) -> dict[bytes, int]:
-        """Return `told` for every patient."""
+        """Return the last line that needs no notice, for every patient."""
         return dict(self._run("SELECT pid, told FROM patients"))
 
-    def add(self, pid: bytes, address: str, language: str, told: int) -> None:
+    def add(self, pid: bytes, address: str, language: str, line: int) -> None:
         """Add a patient, or change their address. A change of address keeps any notice that is still due."""
         self._run(
             "INSERT INTO patients VALUES (?, ?, ?, ?, ?, 0) ON CONFLICT (pid) DO UPDATE "
             "SET nonce = excluded.nonce, address = excluded.address, language = excluded.language",
-            *(pid, *encrypt(self._key, address.encode(), pid), language, told),
+            *(pid, *encrypt(self._key, address.encode(), pid), language, line),
         )
 
-    def advance(self, pid: bytes, told: int, mailed_s: float) -> None:
+    def advance(self, pid: bytes, line: int, mailed_s: float) -> None:
         """Record that a patient has been notified up to a line. Do nothing if they were removed meanwhile."""
-        self._run("UPDATE patients SET told = max(told, ?), mailed_s = ? WHERE pid = ?", told, mailed_s, pid)
+        self._run("UPDATE patients SET told = max(told, ?), mailed_s = ? WHERE pid = ?", line, mailed_s, pid)
 
     def warned_of(self, pid: bytes) -> set[bytes]:
         """Return the recoveries of which a patient has been warned."""

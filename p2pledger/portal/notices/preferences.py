@@ -37,13 +37,16 @@ CODE_DIGITS, CODE_S, GUESSES_MAX = 6, 3600.0, 5
 CODES_PER_DAY = 3
 """The limit per patient and per address, so that nobody can use the hospital to flood somebody's mailbox."""
 CODE_WAIT_S = 20.0
-"""How long a request waits for the mail server to accept a code. It must be well below the relay's `ANSWER_S`."""
+"""How long a request waits for the mail server to accept a code.
+
+It must be well below the relay's `REPLY_TIMEOUT_S`.
+"""
 _DAY_S = 86_400.0
 
 Problem = Literal["address", "code", "often"]
 
 
-class NoticeWish(Record, frozen=True):
+class NoticeRequest(Record, frozen=True):
     """A patient's request. `begin` sends a code to the address in `text`; `confirm` has that code in `text`."""
 
     organisation: Bytes16
@@ -54,10 +57,10 @@ class NoticeWish(Record, frozen=True):
     language: Annotated[str, Meta(max_length=8)]
 
 
-class SignedWish(Record, frozen=True):
+class SignedNoticeRequest(Record, frozen=True):
     """A request with the patient's signature, as the browser sends it."""
 
-    wish: NoticeWish
+    request: NoticeRequest
     signature: Signature
 
 
@@ -88,14 +91,14 @@ class _Unconfirmed:
 
 @dataclass(eq=False)
 class PreferenceHandler:
-    """Handles the requests of one organisation's patients."""
+    """Handles patients' requests to show, turn on or turn off their notices at one organisation."""
 
     organisation: bytes
     ledger: LedgerClient
     book: AddressBook
     server: MailServer
-    head: Letterhead
-    added: Callable[[bytes], None]
+    letterhead: Letterhead
+    on_confirmed: Callable[[bytes], None]
     """Called with the pid of each patient who confirms an address."""
     nursery: trio.Nursery
     """Runs the tasks that send codes, which outlive their requests when the mail server is slow."""
@@ -115,34 +118,34 @@ class PreferenceHandler:
         Raises InvalidInput if it is malformed, and Refused with E_NONCE (unknown or expired challenge), E_NOT_OWNER or
         E_FROZEN. Errors from the nodes and the mail server propagate.
         """
-        wish = await self._checked(decode(SignedWish, data, NOTICE_REQUEST_BYTES_MAX))
+        request = await self._authenticate(decode(SignedNoticeRequest, data, NOTICE_REQUEST_BYTES_MAX))
         now, problem = trio.current_time(), None
         self._unconfirmed = {pid: one for pid, one in self._unconfirmed.items() if one.until > now}
-        if wish.action == "begin":
-            problem = await self._begin(wish)
-        elif wish.action == "confirm":
-            problem = await self._confirm(wish)
-        elif wish.action == "end":
-            self._unconfirmed.pop(wish.pid, None)
-            self.book.remove(wish.pid)
-        known, waiting = self.book.get(wish.pid), self._unconfirmed.get(wish.pid)
+        if request.action == "begin":
+            problem = await self._begin(request)
+        elif request.action == "confirm":
+            problem = await self._confirm(request)
+        elif request.action == "end":
+            self._unconfirmed.pop(request.pid, None)
+            self.book.remove(request.pid)
+        known, waiting = self.book.get(request.pid), self._unconfirmed.get(request.pid)
         return NoticeState(known.address if known else None, waiting.address if waiting else None, problem)
 
-    async def _checked(self, signed: SignedWish) -> NoticeWish:
+    async def _authenticate(self, signed: SignedNoticeRequest) -> NoticeRequest:
         """Authenticate a request.
 
         An unknown pid and a wrong key get the same refusal, so that an outsider cannot learn who is a patient here.
         """
-        wish = signed.wish
-        if self._challenges.pop(wish.challenge, float("-inf")) < trio.current_time():
+        request = signed.request
+        if self._challenges.pop(request.challenge, float("-inf")) < trio.current_time():
             raise Refused(Code.E_NONCE)
-        key = await self._key_of(wish.pid)
-        said = signed_bytes(Domain.NOTICE_WISH, self.ledger.founding.chain, encode(wish))
-        if key is None or wish.organisation != self.organisation or not verify(key, said, signed.signature):
+        key = await self._key_of(request.pid)
+        message = signed_bytes(Domain.NOTICE_WISH, self.ledger.founding.chain, encode(request))
+        if key is None or request.organisation != self.organisation or not verify(key, message, signed.signature):
             raise Refused(Code.E_NOT_OWNER)
-        if await self._is_frozen(wish.pid):  # Somebody who has stolen the key must not be able to turn notices off.
+        if await self._is_frozen(request.pid):  # Somebody who has stolen the key must not be able to turn notices off.
             raise Refused(Code.E_FROZEN)
-        return wish
+        return request
 
     async def _key_of(self, pid: bytes) -> bytes | None:
         """Return the signing key of one of our patients, or None if they are unknown, suspended or revoked."""
@@ -159,17 +162,17 @@ class PreferenceHandler:
             return False
         return decode(Guardianship, data, limits.STATE_VALUE_BYTES_MAX).frozen_at(self.ledger.time.now_ms())
 
-    async def _begin(self, wish: NoticeWish) -> Problem | None:
-        address, now = wish.text, trio.current_time()
+    async def _begin(self, request: NoticeRequest) -> Problem | None:
+        address, now = request.text, trio.current_time()
         if not is_mail_address(address):
             return "address"
         mailbox = hash(address.lower())  # Keep only a hash, so that a deleted address does not stay in memory.
-        if not self._codes.take(wish.pid, now) or not self._codes.take(mailbox, now):
+        if not self._codes.take(request.pid, now) or not self._codes.take(mailbox, now):
             return "often"
-        language = wish.language if wish.language in LANGUAGES else "en"
+        language = request.language if request.language in LANGUAGES else "en"
         code = f"{secrets.randbelow(10**CODE_DIGITS):0{CODE_DIGITS}}"
         pending = _Unconfirmed(address, language, code, now + CODE_S)
-        self.nursery.start_soon(self._send_code, wish.pid, mailbox, pending)
+        self.nursery.start_soon(self._send_code, request.pid, mailbox, pending)
         with trio.move_on_after(CODE_WAIT_S):
             await pending.attempted.wait()
         if isinstance(pending.error, RecipientRefused):
@@ -177,13 +180,13 @@ class PreferenceHandler:
         if pending.error is not None:
             raise pending.error
         # If the server is only slow, the code is on its way and must be valid when it arrives.
-        self._unconfirmed[wish.pid] = pending
+        self._unconfirmed[request.pid] = pending
         return None
 
     async def _send_code(self, pid: bytes, mailbox: int, pending: _Unconfirmed) -> None:
         """Send a confirmation code, and record in `pending` how that went."""
         try:
-            await self.server.send(self.head.code(pending.address, pending.language, pending.code))
+            await self.server.send(self.letterhead.code(pending.address, pending.language, pending.code))
         except DeliveryUnconfirmed as error:
             _log.warning("code_unconfirmed", cause=str(error))
         except Unavailable as error:
@@ -191,23 +194,23 @@ class PreferenceHandler:
             if isinstance(error, RecipientRefused):
                 _log.warning("code_refused", cause=str(error))
             else:
-                self._codes.give_back(pid)
-                self._codes.give_back(mailbox)
+                self._codes.refund(pid)
+                self._codes.refund(mailbox)
             if self._unconfirmed.get(pid) is pending:  # The request has already been answered.
                 del self._unconfirmed[pid]
                 _log.warning("code_not_sent", cause=str(error))
         pending.attempted.set()
 
-    async def _confirm(self, wish: NoticeWish) -> Problem | None:
-        length = await log_length(self.ledger, wish.pid)
-        waiting = self._unconfirmed.pop(wish.pid, None)
+    async def _confirm(self, request: NoticeRequest) -> Problem | None:
+        length = await log_length(self.ledger, request.pid)
+        waiting = self._unconfirmed.pop(request.pid, None)
         if waiting is None:
             return "code"
-        if not secrets.compare_digest("".join(wish.text.split()).encode(), waiting.code.encode()):
+        if not secrets.compare_digest("".join(request.text.split()).encode(), waiting.code.encode()):
             waiting.guesses += 1
             if waiting.guesses < GUESSES_MAX:
-                self._unconfirmed[wish.pid] = waiting
+                self._unconfirmed[request.pid] = waiting
             return "code"
-        self.book.add(wish.pid, waiting.address, waiting.language, length)
-        self.added(wish.pid)
+        self.book.add(request.pid, waiting.address, waiting.language, length)
+        self.on_confirmed(request.pid)
         return None

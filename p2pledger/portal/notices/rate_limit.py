@@ -1,9 +1,9 @@
-"""A rate limiter with fixed windows. It reads no clock; the caller passes the time."""
+"""Limit rates with fixed windows. This module reads no clock; the caller passes the time."""
 
 from collections import OrderedDict
 from collections.abc import Hashable
 
-REMEMBERED_MAX = 100_000
+KEYS_MAX = 100_000
 
 
 class WindowRateLimiter:
@@ -15,20 +15,20 @@ class WindowRateLimiter:
         self._used: OrderedDict[Hashable, tuple[float, int]] = OrderedDict()
         """Each key's period start and number of uses, oldest period first."""
 
-    def take(self, who: Hashable, now_s: float) -> bool:
+    def take(self, key: Hashable, now_s: float) -> bool:
         """Count one use and return True, or return False if the limit has been reached."""
         while self._used and next(iter(self._used.values()))[0] + self._period_s <= now_s:
             self._used.popitem(last=False)
-        since_s, times = self._used.get(who, (now_s, 0))
+        since_s, times = self._used.get(key, (now_s, 0))
         if times >= self._times:
             return False
-        self._used[who] = since_s, times + 1
-        if len(self._used) > REMEMBERED_MAX:
+        self._used[key] = since_s, times + 1
+        if len(self._used) > KEYS_MAX:
             self._used.popitem(last=False)
         return True
 
-    def give_back(self, who: Hashable) -> None:
+    def refund(self, key: Hashable) -> None:
         """Refund a use, because the action did not happen."""
-        if who in self._used:
-            since_s, times = self._used[who]
-            self._used[who] = since_s, max(0, times - 1)
+        if key in self._used:
+            since_s, times = self._used[key]
+            self._used[key] = since_s, max(0, times - 1)

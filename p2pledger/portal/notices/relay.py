@@ -16,13 +16,13 @@ from p2pledger.portal.notices.rate_limit import WindowRateLimiter
 from p2pledger.primitives.errors import ConfigError
 
 PATH = "/notices"
-PRIVATE = {"cache-control": "no-store"}
+NO_STORE = {"cache-control": "no-store"}
 REQUESTS_PER_MINUTE = 30
 """The limit per visitor. Turning notices on takes seven requests."""
-BODY_S, ANSWER_S = 10.0, 45.0
+BODY_S, REPLY_TIMEOUT_S = 10.0, 45.0
 
 
-async def short_body(request: Request) -> bytes:
+async def read_short_body(request: Request) -> bytes:
     """Read a request's body. Raise HTTPException if it is too large, too slow or cut off."""
     body = b""
     try:
@@ -44,18 +44,18 @@ def forwarding_route(service: str, visitor: Callable[[HTTPConnection], str]) -> 
     `service` is the URL that `portal notices serve` prints, or that of an HTTPS proxy in front of it.
     """
     _require_private(service)
-    allowance, tls = WindowRateLimiter(REQUESTS_PER_MINUTE, 60.0), httpx2.create_ssl_context()
+    limiter, tls = WindowRateLimiter(REQUESTS_PER_MINUTE, 60.0), httpx2.create_ssl_context()
 
     async def forward(request: Request) -> Response:
-        if not allowance.take(visitor(request), trio.current_time()):
+        if not limiter.take(visitor(request), trio.current_time()):
             return Response(status_code=429, headers={"retry-after": "60"})
-        body = await short_body(request)
+        body = await read_short_body(request)
         try:
-            async with httpx2.AsyncClient(verify=tls, trust_env=False, timeout=ANSWER_S) as client:
+            async with httpx2.AsyncClient(verify=tls, trust_env=False, timeout=REPLY_TIMEOUT_S) as client:
                 answer = await client.request(request.method, service.rstrip("/") + PATH, content=body)
         except httpx2.HTTPError:
             return Response(status_code=503)
-        return Response(answer.content, answer.status_code, PRIVATE, "application/json")
+        return Response(answer.content, answer.status_code, NO_STORE, "application/json")
 
     return Route(PATH, forward, methods=["GET", "POST"])
 

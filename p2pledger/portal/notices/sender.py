@@ -34,7 +34,7 @@ from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
 _log = structlog.get_logger()
 SWEEP_S = 3600.0
 """How often all logs are checked, in case the feed missed an event."""
-RETRY_FIRST_S, RETRY_MOST_S = 1.0, 60.0
+RETRY_FIRST_S, RETRY_MAX_S = 1.0, 60.0
 REFUSED_RETRY_S = 900.0
 """How long to wait before retrying a notice that the mail server refused or did not confirm.
 
@@ -46,8 +46,8 @@ AccessFeed = Callable[[Cursor], AbstractAsyncContextManager[AsyncIterator[Notice
 
 async def log_length(ledger: LedgerClient, pid: bytes) -> int:
     """Return the number of lines in a patient's access log, according to the node and without a proof."""
-    head = await ledger.current(state_keys.log_head(pid))
-    return 0 if head is None else decode_head(head).count
+    letterhead = await ledger.current(state_keys.log_head(pid))
+    return 0 if letterhead is None else decode_head(letterhead).count
 
 
 async def pending_recoveries(ledger: LedgerClient, pid: bytes) -> set[bytes]:
@@ -74,20 +74,20 @@ class _Due:
 
 @dataclass(eq=False)
 class NoticeSender:
-    """Reports the first access at once, and all others within `bundle_s` in one more notice after that time."""
+    """Sends a notice for the first access at once, and bundles those of the next `bundle_s` into one more notice."""
 
     ledger: LedgerClient
     feed: AccessFeed
     book: AddressBook
     server: MailServer
-    head: Letterhead
+    letterhead: Letterhead
     bundle_s: float
     _due: dict[bytes, _Due] = field(default_factory=dict)
     _woken: trio.Event = field(default_factory=trio.Event)
     _unconfirmed: set[bytes] = field(default_factory=set)
     """The patients whose last notice the mail server received but never confirmed."""
 
-    def look_at(self, pid: bytes, line: int = 0) -> None:
+    def schedule_check(self, pid: bytes, line: int = 0) -> None:
         """Schedule a check of whether this patient is due a notice."""
         waiting = self._due.get(pid, _Due(not_before=trio.current_time()))
         self._due[pid] = _Due(max(line, waiting.line), waiting.not_before, waiting.is_urgent)
@@ -115,16 +115,16 @@ class NoticeSender:
         The feed's starting point is fixed before the logs are checked, so no access can fall between the two.
         """
         start = Cursor(Height((await self.ledger.status()).executed + 1), 0)
-        for pid, told in self.book.progress().items():
+        for pid, notified_line in self.book.progress().items():
             if await self._unwarned(pid):
                 self.warn(pid)
-            elif await log_length(self.ledger, pid) > told:
-                self.look_at(pid)
+            elif await log_length(self.ledger, pid) > notified_line:
+                self.schedule_check(pid)
         with trio.move_on_after(SWEEP_S):
             async with self.feed(start) as notices:
                 async for notice in notices:
                     if isinstance(notice.event, AccessDecided) and self.book.get(notice.event.pid) is not None:
-                        self.look_at(notice.event.pid, notice.event.sequence)
+                        self.schedule_check(notice.event.pid, notice.event.sequence)
                     elif isinstance(notice.event, RecoveryOffered | RecoveryStarted):
                         self.warn(notice.event.pid)
 
@@ -146,9 +146,9 @@ class NoticeSender:
             except FAULTS as error:
                 _log.warning("notice_delayed", cause=str(error), waiting=len(self._due) + 1)
                 await trio.sleep(wait_s)
-                again_s, wait_s = 0.0, min(2 * wait_s, RETRY_MOST_S)
+                again_s, wait_s = 0.0, min(2 * wait_s, RETRY_MAX_S)
             if again_s is not None:
-                self.look_at(pid, due.line)
+                self.schedule_check(pid, due.line)
                 if not self._due[pid].is_urgent:
                     self._due[pid].not_before = trio.current_time() + again_s
 
@@ -169,7 +169,7 @@ class NoticeSender:
         """Send one warning for each recovery. These are never bundled, because the time to object is limited."""
         for recovery in await self._unwarned(pid) if self.book.get(pid) else ():
             if (known := self.book.get(pid)) is not None:
-                is_confirmed = await self._send(pid, self.head.warning(known.address, known.language))
+                is_confirmed = await self._send(pid, self.letterhead.warning(known.address, known.language))
                 self.book.add_warning(pid, recovery)
                 if is_confirmed:
                     _log.info("notice_sent")
@@ -182,25 +182,25 @@ class NoticeSender:
         if 0 <= (since_s := time() - known.mailed_s) < self.bundle_s:
             return self.bundle_s - since_s
         length = await log_length(self.ledger, pid)
-        is_news = await self._have_others_asked(pid, known.told, length)
+        needs_notice = await self._has_foreign_access(pid, known.notified_line, length)
         if self.book.get(pid) != known:  # The patient changed or removed the address while we queried the node.
             return 0.0
-        if is_news:
-            is_confirmed = await self._send(pid, self.head.notice(known.address, known.language))
+        if needs_notice:
+            is_confirmed = await self._send(pid, self.letterhead.notice(known.address, known.language))
             self.book.advance(pid, length, time())
             if is_confirmed:
                 _log.info("notice_sent")
-        elif length > known.told:
+        elif length > known.notified_line:
             self.book.advance(pid, length, known.mailed_s)
         return None if length >= line else 5 * RETRY_FIRST_S
 
-    async def _send(self, pid: bytes, letter: OutgoingMail) -> bool:
+    async def _send(self, pid: bytes, mail: OutgoingMail) -> bool:
         """Send a notice, and return whether the server confirmed it. Raise Unavailable if it should be retried.
 
         An unconfirmed notice is retried only once, so that a server that never replies in time cannot flood a mailbox.
         """
         try:
-            await self.server.send(letter)
+            await self.server.send(mail)
         except DeliveryUnconfirmed as error:
             if pid not in self._unconfirmed:
                 self._unconfirmed.add(pid)
@@ -211,9 +211,9 @@ class NoticeSender:
         self._unconfirmed.discard(pid)
         return True
 
-    async def _have_others_asked(self, pid: bytes, told: int, length: int) -> bool:
-        """Check if any new line is somebody else's request. Own reads and the ends of leases need no notice."""
-        for sequence in range(told + 1, length + 1):
+    async def _has_foreign_access(self, pid: bytes, notified_line: int, length: int) -> bool:
+        """Return whether any new line is somebody else's request. Own reads and the ends of leases need no notice."""
+        for sequence in range(notified_line + 1, length + 1):
             line = await self.ledger.current(state_keys.log_line(pid, sequence))
             if line is None or not ((entry := decode_line(line)).basis == "owner" or is_close(entry)):
                 return True

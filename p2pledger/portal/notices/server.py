@@ -1,4 +1,4 @@
-"""The notice service's HTTP interface, which the portal calls. GET returns a challenge; POST takes a signed request."""
+"""Serve the notice service's HTTP interface to the portal. GET returns a challenge, and POST takes a signed request."""
 
 from dataclasses import asdict
 
@@ -10,13 +10,13 @@ from starlette.routing import Route
 
 from p2pledger.client.requests import FAULTS
 from p2pledger.portal.notices.preferences import PreferenceHandler
-from p2pledger.portal.notices.relay import PATH, PRIVATE, short_body
+from p2pledger.portal.notices.relay import NO_STORE, PATH, read_short_body
 from p2pledger.primitives.errors import InvalidInput, Refused, Rejected
 
 _log = structlog.get_logger()
 
 
-def notices_app(desk: PreferenceHandler) -> Starlette:
+def notices_app(handler: PreferenceHandler) -> Starlette:
     """Return the ASGI application.
 
     The handler limits codes per patient and per address. Limits per visitor are in `relay`, which can tell visitors
@@ -24,13 +24,13 @@ def notices_app(desk: PreferenceHandler) -> Starlette:
     """
 
     async def offer(_: Request) -> Response:
-        told = {"organisation": desk.organisation.hex(), "challenge": desk.challenge().hex()}
-        return JSONResponse(told, headers=PRIVATE)
+        fields = {"organisation": handler.organisation.hex(), "challenge": handler.challenge().hex()}
+        return JSONResponse(fields, headers=NO_STORE)
 
     async def take(request: Request) -> Response:
-        body = await short_body(request)
+        body = await read_short_body(request)
         try:
-            return JSONResponse(asdict(await desk.answer(body)), headers=PRIVATE)
+            return JSONResponse(asdict(await handler.answer(body)), headers=NO_STORE)
         except Refused as error:
             return JSONResponse({"code": int(error.code)}, 403)
         except FAULTS as error:

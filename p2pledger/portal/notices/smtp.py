@@ -23,9 +23,9 @@ Security = Literal["starttls", "tls", "none"]
 
 ADDRESS_CHARACTERS_MAX = 254
 """The limit in RFC 5321."""
-SILENCE_S = 300.0
+REPLY_TIMEOUT_S = 300.0
 """How long to wait for the greeting and for the reply to a command (RFC 5321, section 4.5.3.2)."""
-ACCEPTANCE_S = 600.0
+ACCEPT_TIMEOUT_S = 600.0
 """How long to wait for the server to accept a message. Giving up earlier causes duplicates (section 4.5.3.2.6)."""
 QUIT_S = 2.0
 """How long to wait for the reply to QUIT. The message is already accepted, so the reply does not matter."""
@@ -45,7 +45,7 @@ class DeliveryUnconfirmed(Unavailable):
 
 
 def is_mail_address(text: str) -> bool:
-    """Check for a single, plain ASCII address. `=?` is refused, as an encoded word could hide another address."""
+    """Return whether this is one plain ASCII address. `=?` is refused, as an encoded word could hide another."""
     return len(text) <= ADDRESS_CHARACTERS_MAX and "=?" not in text and _ADDRESS.fullmatch(text) is not None
 
 
@@ -53,7 +53,7 @@ def is_mail_address(text: str) -> bool:
 class OutgoingMail:
     """A plain-text e-mail for one recipient."""
 
-    reader: str = field(repr=False)
+    recipient: str = field(repr=False)
     language: str
     subject: str
     text: str = field(repr=False)
@@ -82,23 +82,23 @@ class MailServer:
         except OSError as error:
             raise ConfigError(f"{self.authorities} cannot be read as certificates: {error.strerror}") from error
 
-    async def send(self, letter: OutgoingMail) -> None:
+    async def send(self, mail: OutgoingMail) -> None:
         """Send an e-mail and wait until the server accepts it, for as long as SMTP allows.
 
         Raises RecipientRefused, DeliveryUnconfirmed or Unavailable. If the call is cancelled, the e-mail may still be
         sent.
         """
         # The thread can wait for minutes, so it must neither delay a shutdown nor use up trio's shared thread pool.
-        await trio.to_thread.run_sync(self._send, letter, abandon_on_cancel=True, limiter=trio.CapacityLimiter(1))
+        await trio.to_thread.run_sync(self._send, mail, abandon_on_cancel=True, limiter=trio.CapacityLimiter(1))
 
-    def _send(self, letter: OutgoingMail) -> None:
+    def _send(self, mail: OutgoingMail) -> None:
         try:
-            with closing(self._connected()) as server:
+            with closing(self._connect()) as server:
                 if self.security == "starttls":
                     server.starttls(context=self._tls())
                 if self.login is not None:
                     server.login(*self.login)
-                self._transfer(server, letter)
+                self._transfer(server, mail)
                 with suppress(OSError):
                     _set_timeout(server, QUIT_S)
                     server.quit()
@@ -107,32 +107,32 @@ class MailServer:
         except OSError as error:
             raise Unavailable(f"mail server {self.address}: {_cause(error)}") from None
 
-    def _transfer(self, server: smtplib.SMTP, letter: OutgoingMail) -> None:
+    def _transfer(self, server: smtplib.SMTP, mail: OutgoingMail) -> None:
         """Run the mail transaction step by step, because its last step has its own timeout."""
         server.ehlo_or_helo_if_needed()
         code, reply = server.mail(self.sender)
         if code != _OK:
             raise smtplib.SMTPSenderRefused(code, reply, self.sender)
-        code, _ = server.rcpt(letter.reader)
+        code, _ = server.rcpt(mail.recipient)
         if code not in (_OK, _WILL_FORWARD):
             raise RecipientRefused(f"the mail server refused the recipient with code {code}")
-        _set_timeout(server, ACCEPTANCE_S)
+        _set_timeout(server, ACCEPT_TIMEOUT_S)
         try:
-            code, reply = server.data(self._message(letter).as_bytes())
+            code, reply = server.data(self._message(mail).as_bytes())
         except smtplib.SMTPServerDisconnected as error:
             if _is_timeout(error):
                 raise DeliveryUnconfirmed(
-                    f"mail server {self.address} did not confirm a message within {ACCEPTANCE_S:g} s"
+                    f"mail server {self.address} did not confirm a message within {ACCEPT_TIMEOUT_S:g} s"
                 ) from None
             raise
         if code != _OK:
             raise smtplib.SMTPDataError(code, reply)
 
-    def _connected(self) -> smtplib.SMTP:
+    def _connect(self) -> smtplib.SMTP:
         host, port = self.address
         if self.security == "tls":
-            return smtplib.SMTP_SSL(host, port, self._domain, timeout=SILENCE_S, context=self._tls())
-        return smtplib.SMTP(host, port, self._domain, timeout=SILENCE_S)
+            return smtplib.SMTP_SSL(host, port, self._domain, timeout=REPLY_TIMEOUT_S, context=self._tls())
+        return smtplib.SMTP(host, port, self._domain, timeout=REPLY_TIMEOUT_S)
 
     def _tls(self) -> ssl.SSLContext:
         return ssl.create_default_context(cafile=self.authorities)
@@ -141,16 +141,16 @@ class MailServer:
     def _domain(self) -> str:
         return self.sender.rpartition("@")[2]
 
-    def _message(self, letter: OutgoingMail) -> EmailMessage:
+    def _message(self, mail: OutgoingMail) -> EmailMessage:
         message = EmailMessage(SMTP.clone(cte_type="7bit"))
         message["From"] = self.sender
-        message["To"] = letter.reader
-        message["Subject"] = letter.subject
+        message["To"] = mail.recipient
+        message["Subject"] = mail.subject
         message["Date"] = formatdate(usegmt=True)
         message["Message-ID"] = make_msgid(domain=self._domain)
         message["Auto-Submitted"] = "auto-generated"
-        message.set_content(letter.text)
-        message["Content-Language"] = letter.language
+        message.set_content(mail.text)
+        message["Content-Language"] = mail.language
         return message
 
 
@@ -160,7 +160,7 @@ def _set_timeout(server: smtplib.SMTP, timeout_s: float) -> None:
 
 
 def _is_timeout(error: OSError) -> bool:
-    """Check for a timeout, which smtplib reports as a lost connection."""
+    """Return whether the error is a timeout, which smtplib reports as a lost connection."""
     return isinstance(error, TimeoutError) or isinstance(error.__context__, TimeoutError)
 
 

@@ -1,3 +1,4 @@
-"""The server for one organisation's staff consoles. It holds the organisation's keys, so it runs apart from
-the portal.
+"""The server for one organisation's staff consoles.
+
+It holds the organisation's keys, so it runs separately from the patient portal.
 """

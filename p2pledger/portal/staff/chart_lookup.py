@@ -47,7 +47,7 @@ _SIGNED_FOR_MS = 5 * 60_000
 
 
 class ChartCall(msgspec.Struct, frozen=True):
-    """The device from which a practitioner asks, and why."""
+    """The fields of every request about a chart: the key of the practitioner's device, the purpose and the reason."""
 
     account: Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
     purpose: Purpose
@@ -72,9 +72,9 @@ class GatewayCall(ChartCall, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class ChartLookup:
-    """The lookups of one staff server. They raise InvalidInput, Unavailable and StoreError."""
+    """Finds patients and reads from the gateway. Its methods raise InvalidInput, Unavailable and StoreError."""
 
-    asking: RecordRequests
+    requests: RecordRequests
     names: PatientNames
     gateway: PortalGateway | None
 
@@ -85,17 +85,17 @@ class ChartLookup:
 
     async def find(self, person: SignedIn, call: FindCall) -> dict[str, Any]:
         """Return the patient who has this number or id, or else the vault's patients who match this name."""
-        await self.asking.require_entitled(person, call.key, call.purpose, call.reason)
+        await self.requests.require_entitled(person, call.key, call.purpose, call.reason)
         system = await self._gateway_system(person, call)
         try:
-            patient = await self.asking.employer.patient(call.text)
+            patient = await self.requests.employer.patient(call.text)
         except Rejected as error:
             if error.code is not Code.E_NOT_FOUND:
                 raise
             found = await self._by_name(call)
-            await self._record(person, call, [bytes.fromhex(one["key"]) for one in found["matches"]])
+            await self._log_search(person, call, [bytes.fromhex(one["key"]) for one in found["matches"]])
             return {"exact": None, "gatewaySystem": system, **found}
-        await self._record(person, call, [patient.did])
+        await self._log_search(person, call, [patient.did])
         exact = await self._locate(patient, call, system)
         if exact["fhirId"] is not None:
             exact["coverage"] = await self._coverage_at_gateway(person, call, patient.did, exact["coverage"])
@@ -103,40 +103,43 @@ class ChartLookup:
 
     async def read(self, person: SignedIn, call: GatewayCall) -> bytes:
         """Return the gateway's encoded `PortalAnswer`. The gateway applies the consents and logs the access."""
-        await self.asking.require_entitled(person, call.key, call.purpose, call.reason)
+        await self.requests.require_entitled(person, call.key, call.purpose, call.reason)
         return await self._send(person, call, call.target)
 
-    async def _record(self, person: SignedIn, call: FindCall, pids: list[bytes]) -> None:
-        await SearchLog(self.asking.employer).add(person, call.text, pids, is_emergency=call.purpose == "BTG")
+    async def _log_search(self, person: SignedIn, call: FindCall, pids: list[bytes]) -> None:
+        await SearchLog(self.requests.employer).add(person, call.text, pids, is_emergency=call.purpose == "BTG")
 
     async def _coverage_at_gateway(
-        self, person: SignedIn, call: ChartCall, pid: bytes, of_device: dict[str, Coverage]
+        self, person: SignedIn, call: ChartCall, pid: bytes, device_coverage: dict[str, Coverage]
     ) -> dict[str, Coverage]:
-        """Keep `full` only where it also holds at the gateway, which reads with its own key and limits for roles."""
-        if "full" not in of_device.values():
-            return of_device
+        """Lower the device's coverage where the gateway, which has its own key and role limits, would show less."""
+        if "full" not in device_coverage.values():
+            return device_coverage
         answer = decode(PortalAnswer, await self._send(person, call, READER_TARGET), RESPONSE_BYTES_MAX)
         there = await self._coverage(replace(call, account=answer.body.hex()), pid) if answer.status == 200 else {}
         return {
             name: "limited" if level == "full" and there.get(name) != "full" else level
-            for name, level in of_device.items()
+            for name, level in device_coverage.items()
         }
 
     async def _locate(self, patient: Identity, call: FindCall, system: str | None) -> dict[str, Any]:
-        """Say where a patient's chart is. Our own patients are also named, if the reader may see any of the chart."""
+        """Return where a patient's chart is.
+
+        For our own patients, add the name if the reader may see any of the chart.
+        """
         pid = patient.did
         found: dict[str, Any] = {"pid": pid.hex(), "number": None, "patient": None, "fhirId": None, "coverage": {}}
         found["hospital"] = await self._name_of(patient.organisation)
-        if patient.organisation == self.asking.employer.wallet().organisation:
+        if patient.organisation == self.requests.employer.wallet().organisation:
             found["coverage"] = await self._coverage(call, pid)
             found["fhirId"] = None if system is None else await self._identifier(system, pid)
             if _covers_any(found["coverage"]):
-                found["number"] = await self._identifier(self.asking.employer.people, pid)
+                found["number"] = await self._identifier(self.requests.employer.people, pid)
                 found["patient"] = await self.names.describe(pid)
         return found
 
     async def _by_name(self, call: FindCall) -> dict[str, Any]:
-        """List only patients whose chart the reader could open, so that a search does not reveal who else is one."""
+        """Search by name. List only patients whose chart the reader could open, so that no others are revealed."""
         wanted, matches = search_words(call.text), list[dict[str, Any]]()
         if len("".join(wanted).encode()) < _SEARCH_LETTERS_MIN:
             return {"matches": [], "isComplete": True}
@@ -145,23 +148,23 @@ class ChartLookup:
             if len(matches) == MATCHES_MAX:
                 return {"matches": matches, "isComplete": False}
             if _covers_any(await self._coverage(call, pid)) and (patient := await self.names.describe(pid, wanted)):
-                number = await self._identifier(self.asking.employer.people, pid)
+                number = await self._identifier(self.requests.employer.people, pid)
                 matches.append({"key": pid.hex(), "number": number, "patient": patient})
         return {"matches": matches, "isComplete": candidates.is_complete and len(candidates.pids) <= _CANDIDATES_MAX}
 
     async def _name_of(self, organisation: bytes) -> str:
-        data = await self.asking.employer.ledger().current(state_keys.organisation(organisation))
+        data = await self.requests.employer.ledger().current(state_keys.organisation(organisation))
         return organisation.hex() if data is None else decode(Organisation, data, STATE_VALUE_BYTES_MAX).name
 
     async def _coverage(self, call: ChartCall, pid: bytes) -> dict[str, Coverage]:
-        employer = self.asking.employer
+        employer = self.requests.employer
         wallet, cards = employer.wallet(), Cards(employer.tables, employer.ledger)
         query = CoverageQuery(employer.ledger(), wallet.custodian, cards, call.key, wallet.organisation, call.purpose)
         return await query.of(pid)
 
     async def _identifier(self, system: str, pid: bytes) -> str | None:
         """Return a patient's identifier in a system, unless it has since been given to somebody else."""
-        table = PeopleTable(self.asking.employer.tables)
+        table = PeopleTable(self.requests.employer.tables)
         value = await trio.to_thread.run_sync(table.name, system, pid)
         owner = None if value is None else await trio.to_thread.run_sync(table.find, system, value)
         return value if owner is not None and owner.pid == pid else None
@@ -175,7 +178,7 @@ class ChartLookup:
     async def _send(self, person: SignedIn, call: ChartCall, target: str) -> bytes:
         if self.gateway is None:
             raise InvalidInput("this server has no FHIR gateway; your operator names it in --gateway")
-        wallet, ledger = self.asking.employer.wallet(), self.asking.employer.ledger()
+        wallet, ledger = self.requests.employer.wallet(), self.requests.employer.ledger()
         factor_s = None if person.second_factor_s is None else int(person.second_factor_s)
         staff = PortalStaff(person.subject, call.purpose, call.reason, factor_s)
         read = PortalRead(Bytes16(wallet.organisation), target, ledger.time.now_ms() + _SIGNED_FOR_MS, staff)

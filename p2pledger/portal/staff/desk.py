@@ -1,4 +1,4 @@
-"""The registration desk's console: find a patient, and give her a code with which she claims or recovers her record.
+"""Serve the registration desk's console: find a patient, and issue a code for claiming or recovering their record.
 
 The chain names the clerk who checked the patient's identity, and the clerk's key is in the browser. So this server
 drafts and signs the transaction that issues a code, the browser cosigns it, and this server sends it.
@@ -19,7 +19,7 @@ from p2pledger.custodian.service.patient_desk import PatientDesk
 from p2pledger.custodian.service.patient_index import Identifier, PeopleTable, Person
 from p2pledger.health import state_keys
 from p2pledger.health.enrolment.desk_recovery import RecoveryOffer
-from p2pledger.portal.registration_requests import read_slip
+from p2pledger.portal.registration_requests import read_registration_request
 from p2pledger.portal.staff.devices import StaffDevice
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.primitives.codec import Record
@@ -37,10 +37,10 @@ _PID_DIGITS = 32
 
 
 class DeskPatient(msgspec.Struct, frozen=True, rename="camel"):
-    """What a clerk sees of a patient number. It contains nothing clinical."""
+    """The details that a clerk sees for a patient number. They contain nothing clinical."""
 
     state: Literal["unknown", "unclaimed", "claimed"]
-    """`unclaimed` also if only a merged duplicate is unclaimed."""
+    """The state of the patient's record. It is also `unclaimed` if only a merged duplicate is unclaimed."""
     has_codes: bool
     """Whether the chain's protocol version has claim codes."""
     may_recover: bool = False
@@ -59,7 +59,7 @@ class DraftedCodes(msgspec.Struct, frozen=True, rename="camel"):
 
 @dataclass(frozen=True, slots=True)
 class DeskConsole:
-    """One organisation's desk. Every call may raise InvalidInput, Rejected, Refused, Unavailable or StoreError."""
+    """The registration desk's operations. They may raise InvalidInput, Rejected, Refused, Unavailable or StoreError."""
 
     employer: Employer
     vault: Vault
@@ -84,10 +84,12 @@ class DeskConsole:
         """Enrol a patient whom the identifier table does not have yet."""
         await self._desk().registry.enrol([self._identifier(number)])
 
-    async def admit(self, number: str, slip: str) -> None:
-        """Register the key that a new patient's phone shows, and file it under her number."""
+    async def admit(self, number: str, registration: str) -> None:
+        """Register the key that a new patient's phone shows, and enter it in the identifier table under her number."""
         ledger, wallet, people = self.employer.ledger(), self.employer.wallet(), PeopleTable(self.employer.tables)
-        draft, entry = read_slip(slip.strip(), ledger.founding.chain, wallet.organisation, "patient")
+        draft, entry = read_registration_request(
+            registration.strip(), ledger.founding.chain, wallet.organisation, "patient"
+        )
         identifier = self._identifier(number)
         if await trio.to_thread.run_sync(people.find, *identifier) is not None:
             raise InvalidInput("this number already has a record; give the patient a code for it instead")

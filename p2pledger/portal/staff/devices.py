@@ -1,5 +1,4 @@
-"""Manage staff devices. A device requests access, an operator approves it, and an operator or the staff list revokes
-it.
+"""Manage staff devices. A device requests access, an operator approves it, and an operator or the staff list ends it.
 
 Each device is a separate identity on the chain, because giving an existing identity another key needs a second
 organisation as a witness. Devices have their own table, because a person's key at the gateways is yet another identity.
@@ -25,7 +24,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.consent.evaluator import CLINICAL_ROLES
 from p2pledger.health.identity.stolen_keys import KeyRevoke
 from p2pledger.health.vocabulary import IdentityKind, Role
-from p2pledger.portal.registration_requests import read_slip
+from p2pledger.portal.registration_requests import read_registration_request
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.primitives.codec import Record, decode, encode
@@ -34,14 +33,14 @@ from p2pledger.primitives.ids import AccountKey, Bytes16
 
 TABLE = "devices"
 APPROVED_MAX = 8
-"""Of one person at a time."""
+"""The most approved devices that one person may have at a time."""
 SHIFT_MS = 12 * 3600 * 1000
 
 log = structlog.get_logger()
 
 
 class StaffDevice(Record, frozen=True):
-    """One browser of one person."""
+    """One browser of one member of staff, with its own key and identity on the chain."""
 
     subject: str
     name: str
@@ -49,12 +48,12 @@ class StaffDevice(Record, frozen=True):
     did: Bytes16
     account: AccountKey
     asked_ms: int
-    slip: str
-    """Its registration, for the house to cosign."""
+    registration: str
+    """The device's registration request, which the organisation cosigns when it approves the device."""
     state: Literal["waiting", "approved", "ended", "shift"] = "waiting"
-    """`shift`: admitted without an operator, for `SHIFT_MS` from `asked_ms`."""
+    """`shift` means that the device was admitted without an operator, for `SHIFT_MS` from `asked_ms`."""
     decided_by: str = ""
-    """The operator who did so last; empty: nobody, or the staff list."""
+    """The operator who last approved or ended the device. Empty if nobody has, or if the staff list ended it."""
 
     def works_at(self, now_ms: int) -> bool:
         """Return whether the device is approved, or within its shift."""
@@ -62,18 +61,18 @@ class StaffDevice(Record, frozen=True):
 
 
 def kind_of(role: Role) -> IdentityKind:
-    """What the chain calls somebody with this role."""
+    """Return the kind of identity under which the chain registers somebody with this role."""
     return "auditor" if role == "auditor" else "practitioner"
 
 
 def all_devices(tables: Tables) -> list[StaffDevice]:
-    """RequestError ones too, the newest first. It blocks; raises StoreError."""
+    """Return all devices, including ended ones, newest first. This call blocks, and raises StoreError."""
     found = [one for _, row in tables.all(TABLE) for one in decode(tuple[StaffDevice, ...], row, ROW_BYTES_MAX)]
     return sorted(found, key=lambda one: -one.asked_ms)
 
 
 class StaffDevices:
-    """Those of one house. Its calls raise Rejected, Refused, Unavailable and StoreError."""
+    """Manages one organisation's devices. Its methods raise Rejected, Refused, Unavailable and StoreError."""
 
     def __init__(self, employer: Employer) -> None:
         self._employer = employer
@@ -82,25 +81,25 @@ class StaffDevices:
         """Set, and replaced by a new event, when a device is approved or ended."""
 
     async def all(self) -> list[StaffDevice]:
-        """As `all_devices`."""
+        """Return all devices, including ended ones, newest first."""
         return await trio.to_thread.run_sync(all_devices, self._employer.tables)
 
     async def of(self, subject: str) -> tuple[StaffDevice, ...]:
-        """One person's."""
+        """Return one person's devices."""
         row = await trio.to_thread.run_sync(self._employer.tables.get, TABLE, subject.encode())
         return () if row is None else decode(tuple[StaffDevice, ...], row, ROW_BYTES_MAX)
 
     async def require_approved(self, subject: str, account: bytes, role: Role) -> StaffDevice:
-        """The person's device with this key, if it was approved for this role."""
+        """Return the person's device with this key. Raise Rejected(E_ROLE) unless it is approved for this role."""
         for one in await self.of(subject):
             if (one.account, one.role) == (account, role) and one.works_at(self._employer.ledger().time.now_ms()):
                 return one
         raise Rejected(Code.E_ROLE, "this device is not approved")
 
-    async def ask(self, person: SignedIn, role: Role, slip: str) -> None:
-        """A device waits for approval from now on, in place of the person's last one that waited."""
+    async def request_approval(self, person: SignedIn, role: Role, registration: str) -> None:
+        """Queue a device for approval, replacing any device of this person that is still waiting."""
         ledger, organisation = self._employer.ledger(), self._employer.wallet().organisation
-        _, entry = read_slip(slip, ledger.founding.chain, organisation, kind_of(role))
+        _, entry = read_registration_request(registration, ledger.founding.chain, organisation, kind_of(role))
         async with self._changing:
             decided = [one for one in await self.of(person.subject) if one.state != "waiting"]
             # Registrations are public once they are sent: nobody may claim another's.
@@ -109,8 +108,10 @@ class StaffDevices:
                 raise Rejected(Code.E_DUP, "this key was used before; the device needs a new one")
             if await self._employer.identity(entry.did) is not None:  # The logs would name the wrong person.
                 raise Rejected(Code.E_DUP, "this id is somebody else's; the device needs a new key")
-            new = StaffDevice(person.subject, person.name, role, entry.did, entry.key, ledger.time.now_ms(), slip)
-            await self._keep(person.subject, (*decided, new))
+            new = StaffDevice(
+                person.subject, person.name, role, entry.did, entry.key, ledger.time.now_ms(), registration
+            )
+            await self._save(person.subject, (*decided, new))
 
     async def approve(self, subject: str, account: bytes, operator: str) -> None:
         """Register the device, with the role that the staff list gives its owner."""
@@ -127,7 +128,7 @@ class StaffDevices:
                 raise Rejected(Code.E_TOO_LARGE, f"this person already has {APPROVED_MAX} devices; end one first")
             if device.state == "waiting":
                 await self._register(device)
-            device = replace(device, state="approved", decided_by=operator, slip="")
+            device = replace(device, state="approved", decided_by=operator, registration="")
             await self._change(device)
             await self._update_credential(device, employee)
         log.info("device_approved")
@@ -145,7 +146,7 @@ class StaffDevices:
             if device is None or device.role != employee.role:
                 raise Rejected(Code.E_STATE, "this device is no longer waiting for approval")
             await self._register(device)
-            device = replace(device, state="shift", asked_ms=self._employer.ledger().time.now_ms(), slip="")
+            device = replace(device, state="shift", asked_ms=self._employer.ledger().time.now_ms(), registration="")
             await self._change(device)
             await self._update_credential(device, employee)
         log.warning("device_admitted_for_shift")
@@ -154,7 +155,7 @@ class StaffDevices:
             await self.end(person.subject, oldest.account, "")
 
     async def end(self, subject: str, account: bytes, operator: str) -> None:
-        """Its key signs for nobody from the next block on; one that only waits is turned down."""
+        """Revoke a device's key from the next block on, or reject a device that is still waiting for approval."""
         async with self._changing:
             device = next((one for one in await self.of(subject) if one.account == account), None)
             if device is None:
@@ -163,13 +164,13 @@ class StaffDevices:
                 try:
                     await self._employer.ledger().submit(KeyRevoke(device.did, device.account))
                 except Refused as error:
-                    if error.code is not Code.E_STATE:  # somebody has done it by hand
+                    if error.code is not Code.E_STATE:  # Somebody has already revoked it manually.
                         raise
-            await self._change(replace(device, state="ended", decided_by=operator, slip=""))
+            await self._change(replace(device, state="ended", decided_by=operator, registration=""))
         log.info("device_ended")
 
     async def check_always(self) -> None:
-        """Follow the staff list, soon after it changes."""
+        """Run `check` periodically, so that devices follow changes to the staff list, until cancelled."""
         while True:
             try:
                 await self.check()
@@ -194,8 +195,10 @@ class StaffDevices:
 
     async def _register(self, device: StaffDevice) -> None:
         ledger, wallet = self._employer.ledger(), self._employer.wallet()
-        draft, _ = read_slip(device.slip, ledger.founding.chain, wallet.organisation, kind_of(device.role))
-        with suppress(Rejected):  # it may have arrived at an earlier try
+        draft, _ = read_registration_request(
+            device.registration, ledger.founding.chain, wallet.organisation, kind_of(device.role)
+        )
+        with suppress(Rejected):  # An earlier attempt may already have registered it.
             if (await ledger.send(draft.signed(wallet.account).transaction().data)).code == Code.OK:
                 return
         known = await self._employer.identity(device.did)
@@ -211,9 +214,9 @@ class StaffDevices:
 
     async def _change(self, device: StaffDevice) -> None:
         own = await self.of(device.subject)
-        await self._keep(device.subject, tuple(device if one.account == device.account else one for one in own))
+        await self._save(device.subject, tuple(device if one.account == device.account else one for one in own))
         self.changed.set()
         self.changed = trio.Event()
 
-    async def _keep(self, subject: str, devices: tuple[StaffDevice, ...]) -> None:
+    async def _save(self, subject: str, devices: tuple[StaffDevice, ...]) -> None:
         await trio.to_thread.run_sync(self._employer.tables.put, TABLE, {subject.encode(): encode(devices)})

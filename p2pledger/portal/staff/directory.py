@@ -1,4 +1,4 @@
-"""Know this organisation's staff by name, and publish the signed names to the vaults whose patients they may look up.
+"""Sign the names of this organisation's staff, and publish them to the vaults whose patients they may look up.
 
 A device's name comes from the identity provider, and a gateway user's from the staff list. Names of people who have
 left are kept, because their accesses stay in the logs.
@@ -34,12 +34,12 @@ def subjects_by_id(tables: Tables) -> dict[bytes, str]:
 
 
 class NamePublisher:
-    """Sends each name to each vault once for as long as this process runs."""
+    """Sends each signed name to each vault, once per run of this process."""
 
     def __init__(
         self, employer: Employer, vaults: Mapping[bytes, VaultAddress], given: Sequence[StaffName] = ()
     ) -> None:
-        """`given` are the names from the operator's files, which count for people who have no other."""
+        """Publish to `vaults`. `given` are names from the operator's files, used for people who have no other name."""
         self._employer, self._vaults, self._given = employer, vaults, given
         self._sent = defaultdict[VaultAddress, set[StaffName]](set)
 

@@ -27,12 +27,12 @@ from p2pledger.portal.staff.organisation import Employer
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.records.vault import Vault
 
-PaperForm = Literal["html", "pdf", "csv", "json"]
+DocumentFormat = Literal["html", "pdf", "csv", "json"]
 
 
 @dataclass(frozen=True, slots=True)
 class OfficerDocuments:
-    """Of one house. Its calls raise InvalidInput, ProofError, Unavailable and StoreError."""
+    """Builds the officers' documents. Its methods raise InvalidInput, ProofError, Unavailable and StoreError."""
 
     employer: Employer
     devices: StaffDevices
@@ -40,12 +40,15 @@ class OfficerDocuments:
     font: Path | None = None
     """A TrueType font for PDFs. The built-in font has only Western European letters."""
 
-    async def slips(self, pid: bytes) -> list[AccessStatement]:
-        """What opens the reasons of a patient's emergencies."""
+    async def access_statements(self, pid: bytes) -> list[AccessStatement]:
+        """Return the access statements that disclose the reasons for emergency accesses to a patient."""
         return [AccessStatement.load(text) for text in await EmergencyReasons(self.employer.tables).of(pid)]
 
-    async def accounting(self, text: str, form: PaperForm) -> bytes:
-        """Of one of the house's own patients; `json` is the log with its proofs."""
+    async def accounting(self, text: str, form: DocumentFormat) -> bytes:
+        """Return the accounting of disclosures for one of our own patients.
+
+        The format `json` is the log with its proofs.
+        """
         patient, ledger = await self.employer.patient(text), self.employer.ledger()
         if patient.organisation != self.employer.wallet().organisation:
             raise Rejected(Code.E_ROLE, "another organisation keeps this patient's records, and accounts for them")
@@ -54,9 +57,9 @@ class OfficerDocuments:
         log = await ledger.log(patient.did)
         names = {identifier: name for identifier, (name, _) in (await ledger.organisations()).items()}
         consents = await ledger.consents(patient.did)
-        openings = await self._openings(log)
+        context = await self._log_context(log)
         rows = await trio.to_thread.run_sync(
-            named, log.lines, names, patient.organisation, openings, consents, log.released
+            named, log.lines, names, patient.organisation, context, consents, log.released
         )
         if form == "csv":
             return await trio.to_thread.run_sync(to_csv, rows)
@@ -72,18 +75,18 @@ class OfficerDocuments:
                 "or ask your operator to give this server a TrueType font with --font"
             ) from error
 
-    async def _openings(self, log: VerifiedLog) -> LogContext:
+    async def _log_context(self, log: VerifiedLog) -> LogContext:
         tables = self.employer.tables
-        cards, slips = await Cards(tables, self.employer.ledger).of(log.pid), await self.slips(log.pid)
+        cards, statements = await Cards(tables, self.employer.ledger).of(log.pid), await self.access_statements(log.pid)
         roles = await roles_of(self.employer.ledger(), log.lines)
 
         def collected() -> LogContext:
-            openings = LogContext.of(cards, self.vault.chart(log.pid), slips)
+            context = LogContext.of(cards, self.vault.chart(log.pid), statements)
             names = {
                 one.did: one.name for one in StaffNames(tables).of(filter(None, map(staff_in, log.lines))).values()
             }
             details = by_access(AccessDetails(tables).of(log.pid))
-            return replace(openings, people={**roles, **names, **openings.people}, details=details)
+            return replace(context, people={**roles, **names, **context.people}, details=details)
 
         return await trio.to_thread.run_sync(collected)
 

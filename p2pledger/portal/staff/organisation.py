@@ -24,16 +24,16 @@ from p2pledger.wallet.keyring import Custodian, OrganisationWallet
 
 @dataclass(frozen=True, slots=True)
 class Employer:
-    """One house."""
+    """The organisation that runs the staff consoles, with its node, keys, tables and staff list."""
 
     ledger: Callable[[], LedgerClient]
-    """In the house's name, through its own node."""
+    """Returns a client of the organisation's own node that acts as the organisation."""
     wallet: Callable[[], OrganisationWallet]
-    """Its account key may be replaced at any time."""
+    """Returns the organisation's current keys. The account key may be rotated at any time."""
     tables: Tables
     staff_list: Path
     people: str = ""
-    """The system of patients' numbers in the table of identifiers."""
+    """The identifier system of the patient numbers in the identifier table."""
     _reader: StaffListReader = field(default_factory=StaffListReader)
 
     async def staff(self) -> StaffList:
@@ -46,12 +46,12 @@ class Employer:
         return (await self.staff()).employee(subject, self.ledger().time.now_ms())
 
     async def identity(self, did: bytes) -> Identity | None:
-        """As the house's own node says."""
+        """Return the identity with this did according to the organisation's own node, or None."""
         data = await self.ledger().current(state_keys.identity(did))
         return None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
 
     async def patient(self, text: str) -> Identity:
-        """By number, `SYSTEM|VALUE` or pid. Raises Rejected(E_NOT_FOUND)."""
+        """Look up a patient by number, `SYSTEM|VALUE` or pid. Raises Rejected(E_NOT_FOUND)."""
         system, bar, value = text.strip().rpartition("|")
         person = await trio.to_thread.run_sync(PeopleTable(self.tables).find, system if bar else self.people, value)
         digits = value.replace(" ", "")
@@ -63,5 +63,5 @@ class Employer:
 
 
 def console_key(custodian: Custodian) -> SigningKey:
-    """By which vault services know this house's consoles. It outlasts a rotation of the account key."""
+    """Derive the key with which the consoles authenticate to vault services. Rotating the account key keeps it."""
     return SigningKey(blake2b(b"consoles", key=custodian.handle_key, digest_size=32, person=b"p2pl/console/1").digest())

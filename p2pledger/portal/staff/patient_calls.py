@@ -1,4 +1,7 @@
-"""The HTTP calls for meeting a patient, at the desk and in the consulting room. `routes` authenticates them."""
+"""Handle the calls for meeting a patient at the registration desk or in the consulting room.
+
+`routes` authenticates them.
+"""
 
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
@@ -49,7 +52,7 @@ class _Visit(_FromDevice, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class PatientCalls:
-    """The calls of one server. Each checks the caller's role and device."""
+    """The handlers for the desk and for visits. Each checks the caller's role and device."""
 
     devices: StaffDevices
     desk: DeskConsole

@@ -41,7 +41,7 @@ class NameCandidates:
 
 
 class PatientNames:
-    """The name index of one vault. Its methods raise StoreError."""
+    """An in-memory index of the patients' names in one vault. Its methods raise StoreError."""
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault

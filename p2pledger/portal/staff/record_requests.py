@@ -33,11 +33,11 @@ from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity
 from p2pledger.moved import names_of
 from p2pledger.network.api import Hello
-from p2pledger.portal.registration_requests import DeskSlip
+from p2pledger.portal.registration_requests import BrowserTransaction
 from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
 from p2pledger.portal.staff.organisation import Employer, console_key
 from p2pledger.portal.staff.sign_in import SignedIn
-from p2pledger.portal.staff.vault_client import VaultLine, open_line
+from p2pledger.portal.staff.vault_client import VaultSession, open_vault_session
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import BoxKey, SigningKey
@@ -56,16 +56,16 @@ from p2pledger.wallet.keyring import Persona
 T = TypeVar("T")
 R = TypeVar("R", bound=Answer)
 NO_RECORD = b"p2pl/no-record/1"
-"""The only compartment of a request that finds nothing, by which the logs can say so."""
+"""The only compartment of a request that found no records, so that log viewers can recognise such a request."""
 REASON_CHARACTERS_MAX = 1_000
 _PAUSES_S = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
-"""The custodian's node may be a block behind ours."""
+"""The pauses between retries, because the custodian's node may be a block behind ours."""
 
 log = structlog.get_logger()
 
 
-class FilledForm(Record, frozen=True):
-    """What a practitioner has filled in."""
+class RecordRequestForm(Record, frozen=True):
+    """A practitioner's request for records, as the browser sends it."""
 
     account: AccountKey
     patient: Annotated[str, Meta(min_length=1, max_length=2 * IDENTIFIER_MAX)]
@@ -74,51 +74,51 @@ class FilledForm(Record, frozen=True):
     reason: Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)] | None
 
 
-class BrowserTalk(Protocol):
-    """The other end."""
+class BrowserConnection(Protocol):
+    """The WebSocket connection to the practitioner's browser."""
 
-    async def tell(self, kind: Literal["hello", "listed", "sign", "decided", "sealed"], *fields: object) -> None:
-        """Send one message."""
+    async def send(self, kind: Literal["hello", "listed", "sign", "decided", "sealed"], *fields: object) -> None:
+        """Send one message to the browser."""
 
-    async def hear(self, kind: type[T]) -> T:
-        """The next message; raises InvalidInput."""
+    async def receive(self, kind: type[T]) -> T:
+        """Receive and decode the browser's next message. Raises InvalidInput."""
 
 
 @dataclass(frozen=True, slots=True)
 class RecordRequests:
-    """Of one house."""
+    """Handles the requests of one organisation's practitioners for records in vaults."""
 
     employer: Employer
     devices: StaffDevices
     vaults: Mapping[bytes, VaultAddress]
-    """By custodian."""
+    """The address of each custodian's vault service, by the custodian's id."""
 
-    async def serve(self, person: SignedIn, browser: BrowserTalk) -> None:
-        """One conversation. Raises InvalidInput, Refused, Unavailable, PeerFault and StoreError."""
-        wish = await browser.hear(FilledForm)
-        device = await self.require_entitled(person, wish.account, wish.purpose, wish.reason)
-        patient = await self.employer.patient(wish.patient)
+    async def serve(self, person: SignedIn, browser: BrowserConnection) -> None:
+        """Handle one request from start to end. Raises InvalidInput, Refused, Unavailable, PeerFault and StoreError."""
+        form = await browser.receive(RecordRequestForm)
+        device = await self.require_entitled(person, form.account, form.purpose, form.reason)
+        patient = await self.employer.patient(form.patient)
         # A vault of release 0.2.0 hangs up when it is asked for a page, so its whole list needs a new session.
-        for list_records in (_Asking.page, _Asking.page_of_whole_list):
-            async with self._line_to(patient.organisation) as line:
-                speaker = line.speaker
-                await browser.tell("hello", speaker.server, speaker.challenge.nonce, speaker.nonce)
-                hello = Hello(device.account, speaker.nonce, await browser.hear(Signature))
-                asking = _Asking(self.employer, browser, line, hello, wish, patient)
-                if (page := await list_records(asking)) is not None:
-                    await asking.run(page)
+        for list_records in (_RequestInProgress.page, _RequestInProgress.page_of_whole_list):
+            async with self._connect_to_vault(patient.organisation) as vault:
+                multiplexer = vault.multiplexer
+                await browser.send("hello", multiplexer.server, multiplexer.challenge.nonce, multiplexer.nonce)
+                hello = Hello(device.account, multiplexer.nonce, await browser.receive(Signature))
+                in_progress = _RequestInProgress(self.employer, browser, vault, hello, form, patient)
+                if (page := await list_records(in_progress)) is not None:
+                    await in_progress.run(page)
                     return
 
-    def _line_to(self, custodian: bytes) -> AbstractAsyncContextManager[VaultLine]:
+    def _connect_to_vault(self, custodian: bytes) -> AbstractAsyncContextManager[VaultSession]:
         if custodian not in self.vaults:
             raise Unavailable("this server knows no vault of the patient's hospital; your operator names it in --vault")
         key, chain = console_key(self.employer.wallet().custodian), self.employer.ledger().founding.chain
-        return open_line(self.vaults[custodian], key, chain)
+        return open_vault_session(self.vaults[custodian], key, chain)
 
     async def require_entitled(
         self, person: SignedIn, account: AccountKey, purpose: Purpose, reason: str | None
     ) -> StaffDevice:
-        """Return the device if this person may ask from it for this purpose. Raises InvalidInput otherwise."""
+        """Return the person's device. Raise InvalidInput unless they may use it to request records for this purpose."""
         employee = await self.employer.employee(person.subject)
         if employee is None or employee.role == "auditor":
             raise Rejected(Code.E_ROLE, "the staff list does not let you ask for records")
@@ -135,20 +135,22 @@ class RecordRequests:
 
 
 @dataclass(frozen=True, slots=True)
-class _Asking:
+class _RequestInProgress:
+    """One request in progress, with its connections to the browser and to the vault."""
+
     employer: Employer
-    browser: BrowserTalk
-    line: VaultLine
+    browser: BrowserConnection
+    vault: VaultSession
     reader: Hello
-    wish: FilledForm
+    form: RecordRequestForm
     patient: Identity
 
     async def page(self) -> PageReply | None:
         """List the wanted records. Return None if the vault is too old to list pages."""
         organisation = Bytes16(self.employer.wallet().organisation)
-        question = ListPage(organisation, self.patient.did, self.wish.purpose, self.wish.windows)
+        request = ListPage(organisation, self.patient.did, self.form.purpose, self.form.windows)
         try:
-            return await self.line.ask(question, PageReply, self.reader)
+            return await self.vault.ask(request, PageReply, self.reader)
         except Rejected as error:
             if error.code is not Code.E_FORMAT:
                 raise
@@ -156,98 +158,110 @@ class _Asking:
 
     async def page_of_whole_list(self) -> PageReply | None:
         """List the wanted records at an older vault, which cannot say what the reader's permissions cover."""
-        question = ListAllowed(Bytes16(self.employer.wallet().organisation), self.patient.did, self.wish.purpose)
-        allowed = await self.line.ask(question, AllowedReply, self.reader)
-        return page_of(allowed.parts, self.wish.windows, self.wish.purpose, {})
+        request = ListAllowed(Bytes16(self.employer.wallet().organisation), self.patient.did, self.form.purpose)
+        allowed = await self.vault.ask(request, AllowedReply, self.reader)
+        return page_of(allowed.parts, self.form.windows, self.form.purpose, {})
 
     async def run(self, page: PageReply) -> None:
         """Request the page's records, and forward those that the chain allows."""
-        await self.browser.tell("listed", page.windows)
+        await self.browser.send("listed", page.windows)
         if not page.parts:
-            await self._decided(self._nothing())
+            await self._request_access(self._placeholder())
         for part in page.parts:
-            ticket = await self._decided(RequestableRecords.of(self.patient.did, self.patient.organisation, part))
+            ticket = await self._request_access(
+                RequestableRecords.of(self.patient.did, self.patient.organisation, part)
+            )
             if ticket is not None:
-                await self._pass_on(ticket)
+                await self._forward_records(ticket)
 
-    def _nothing(self) -> RequestableRecords:
+    def _placeholder(self) -> RequestableRecords:
         """Return a placeholder to request, because the patient's log must also have requests that open nothing."""
         index = unknown_record(self.patient.did, self.patient.organisation)
         entries = tuple(dataclasses.replace(one, compartments=(NO_RECORD,)) for one in index.entries)
         return RequestableRecords(dataclasses.replace(index, entries=entries), None, False, False, ())
 
-    async def _decided(self, part: RequestableRecords) -> Ticket | None:
-        """Have the chain decide; None for a denial."""
-        ledger, wallet, wish = self.employer.ledger(), self.employer.wallet(), self.wish
-        stand_in = Persona(wallet.organisation, bytes(16), SigningKey(token_bytes(32)), BoxKey(token_bytes(32)))
+    async def _request_access(self, part: RequestableRecords) -> Ticket | None:
+        """Have the browser sign an access request, and submit it. Return its ticket, or None if the chain denies it."""
+        ledger, wallet, form = self.employer.ledger(), self.employer.wallet(), self.form
+        dummy_keys = Persona(wallet.organisation, bytes(16), SigningKey(token_bytes(32)), BoxKey(token_bytes(32)))
         request, ticket = ask_for(
-            stand_in,
+            dummy_keys,
             ledger.founding.chain,
             part.index,
-            wish.purpose,
+            form.purpose,
             ledger.time.now_ms() + SESSION_MS,
             card=part.card,
-            reason=None if wish.reason is None else wish.reason.encode(),
+            reason=None if form.reason is None else form.reason.encode(),
             declared=part.declared,
             by_name=part.by_name,
         )
-        slip = (
+        statement = (
             None
-            if wish.reason is None
-            else AccessStatement(ticket.access_id, ticket.salt, ticket.scope, wish.reason).dump()
+            if form.reason is None
+            else AccessStatement(ticket.access_id, ticket.salt, ticket.scope, form.reason).dump()
         )
-        cosigners = () if slip is None else (wallet.account.public,)
-        await self.browser.tell("sign", request, cosigners, ticket.salt, ticket.scope, ticket.custodian)
-        draft = signed_request(await self.browser.hear(DeskSlip), request, self.reader.account)
-        if slip is not None:
-            await EmergencyReasons(self.employer.tables).keep(slip, request)
+        cosigners = () if statement is None else (wallet.account.public,)
+        await self.browser.send("sign", request, cosigners, ticket.salt, ticket.scope, ticket.custodian)
+        draft = signed_request(await self.browser.receive(BrowserTransaction), request, self.reader.account)
+        if statement is not None:
+            await EmergencyReasons(self.employer.tables).keep(statement, request)
             draft = draft.signed(wallet.account)
         receipt = await ledger.send(draft.transaction().data)
         if receipt.code != Code.OK:
             raise Refused(Code(receipt.code))
         decided = decision_of(receipt.executed)
         why = words.decision(decided.decision).rpartition(": ")[2]
-        await self.browser.tell("decided", decided.decision, why, Code(decided.decision).name)
-        if slip is not None and self.patient.organisation != wallet.organisation:
-            await self._hand_over(KeepSlip(ticket.access_id, slip))
+        await self.browser.send("decided", decided.decision, why, Code(decided.decision).name)
+        if statement is not None and self.patient.organisation != wallet.organisation:
+            await self._send_reason(KeepSlip(ticket.access_id, statement))
         return ticket if decided.is_allowed else None
 
-    async def _hand_over(self, slip: KeepSlip) -> None:
-        """To the custodian, for its patient and its officer. An emergency does not fail by that."""
+    async def _send_reason(self, message: KeepSlip) -> None:
+        """Send the emergency's reason to the custodian, for its patient and privacy officer.
+
+        A refusal is only logged.
+        """
         try:
-            await self._once_final(slip, Done)
+            await self._ask_with_retry(message, Done)
         except Rejected as error:
             log.warning("reason_not_handed_over", code=error.code.name)
 
-    async def _pass_on(self, ticket: Ticket) -> None:
+    async def _forward_records(self, ticket: Ticket) -> None:
+        """Fetch the encrypted records of an allowed access, and forward them to the browser."""
         left = ticket.scope
         while left:
-            question = FetchRecords(ticket.access_id, ticket.salt, ticket.scope, left[: limits.RELEASE_RECORDS_MAX])
-            sealed = (await self._once_final(question, RecordsReply)).records
+            request = FetchRecords(ticket.access_id, ticket.salt, ticket.scope, left[: limits.RELEASE_RECORDS_MAX])
+            sealed = (await self._ask_with_retry(request, RecordsReply)).records
             if not sealed:
-                raise Unavailable(f"{self.line.address} gives no record")
-            await self.browser.tell("sealed", sealed)
+                raise Unavailable(f"{self.vault.address} returned no records")
+            await self.browser.send("sealed", sealed)
             left = left[len(sealed) :]
 
-    async def _once_final(self, question: Question, kind: type[R]) -> R:
+    async def _ask_with_retry(self, request: Question, kind: type[R]) -> R:
+        """Send a request to the vault, retrying while its node has not executed the access yet."""
         for pause_s in _PAUSES_S:
             try:
-                return await self.line.ask(question, kind, self.reader)
+                return await self.vault.ask(request, kind, self.reader)
             except Rejected as error:
                 if error.code is not Code.E_NOT_FOUND:
                     raise
             await trio.sleep(pause_s)
-        return await self.line.ask(question, kind, self.reader)
+        return await self.vault.ask(request, kind, self.reader)
 
 
-def signed_request(slip: DeskSlip, drafted: AccessRequest, reader: AccountKey) -> Draft:
-    """The reader's transaction, if it is the drafted request with another key for the shares. Raises InvalidInput."""
-    draft = Draft.load(Draft(slip.body, slip.operations, {reader: slip.signature}).dump())  # which checks it
+def signed_request(transaction: BrowserTransaction, drafted: AccessRequest, reader: AccountKey) -> Draft:
+    """Return the reader's transaction if it is the drafted request, apart from the reader's own key for the shares.
+
+    Raises InvalidInput otherwise.
+    """
+    draft = Draft.load(
+        Draft(transaction.body, transaction.operations, {reader: transaction.signature}).dump()
+    )  # Loading verifies it.
     match draft.operations:
         case [AccessRequest() as signed] if draft.body.sender == reader:
             if replace(signed, reader_eph_x25519=drafted.reader_eph_x25519, pop=drafted.pop) == drafted:
                 return draft
-    raise InvalidInput("the browser has signed something else than this request")
+    raise InvalidInput("the browser has signed something other than this request")
 
 
 __getattr__ = names_of(__name__)

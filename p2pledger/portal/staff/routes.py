@@ -1,5 +1,6 @@
-"""The HTTP API of the staff consoles. Every call is a POST or a WebSocket, because only those carry an
-Origin header.
+"""Serve the HTTP API of the staff consoles.
+
+Every call is a POST or a WebSocket, because only those carry the Origin header that protects against other sites.
 """
 
 import time
@@ -26,7 +27,7 @@ from p2pledger.portal.staff.chart_lookup import ChartLookup, FindCall, GatewayCa
 from p2pledger.portal.staff.desk import DeskConsole
 from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
 from p2pledger.portal.staff.officer.calls import require_officer
-from p2pledger.portal.staff.officer_documents import OfficerDocuments, PaperForm
+from p2pledger.portal.staff.officer_documents import DocumentFormat, OfficerDocuments
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.patient_calls import PatientCalls
 from p2pledger.portal.staff.patient_names import PatientNames
@@ -40,9 +41,9 @@ from p2pledger.records.vault import Vault
 from p2pledger.vault.connection import VaultAddress
 
 T = TypeVar("T")
-PARTING_S = 5.0
+CLOSE_WAIT_S = 5.0
 REQUEST_S_MAX = 120.0
-_NOT_KEPT = {"cache-control": "no-store"}
+_NO_STORE = {"cache-control": "no-store"}
 _Key = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
 _Id = Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")]
 
@@ -53,7 +54,7 @@ class _Text(msgspec.Struct, frozen=True):
     text: str
 
 
-class _Own(msgspec.Struct, frozen=True):
+class _OwnDevice(msgspec.Struct, frozen=True):
     account: _Key
 
 
@@ -71,30 +72,30 @@ class _Access(msgspec.Struct, frozen=True):
 class _Accounting(msgspec.Struct, frozen=True):
     account: _Key
     patient: str
-    form: PaperForm
+    form: DocumentFormat
 
 
 @dataclass(frozen=True, slots=True)
 class StaffRoutes:
-    """Of one server."""
+    """The routes of one staff server, and the handlers for devices, charts, documents and operators."""
 
     sessions: StaffSessions
     devices: StaffDevices
-    asking: RecordRequests
+    requests: RecordRequests
     charts: ChartLookup
-    papers: OfficerDocuments
+    documents: OfficerDocuments
     examine: Callable[[], Mapping[str, object]]
     """Blocks, and returns what `p2pledger doctor --output json` prints."""
     portal: str | None = None
     """The URL of the patients' portal, to which the consoles' QR codes lead."""
-    _one_examination: trio.CapacityLimiter = field(default_factory=lambda: trio.CapacityLimiter(1))
+    _doctor_limiter: trio.CapacityLimiter = field(default_factory=lambda: trio.CapacityLimiter(1))
 
     def all(
         self, further: Mapping[str, Callable[[SignedIn, Request], Awaitable[object]]] | None = None
     ) -> list[BaseRoute]:
-        """Return the routes for `pages_app`, with `further` calls behind the same sign-in."""
+        """Return the routes for `portal_app`, with `further` calls behind the same sign-in."""
         employer = self.sessions.employer
-        desk, visits = DeskConsole(employer, self.papers.vault), Visits(employer, self.asking.vaults)
+        desk, visits = DeskConsole(employer, self.documents.vault), Visits(employer, self.requests.vaults)
         calls = {
             "me": self._me,
             "sign-out": self._sign_out,
@@ -113,25 +114,25 @@ class StaffRoutes:
             **(further or {}),
         }
         posts = [Route(f"/staff/{name}", partial(self._answer, one), methods=["POST"]) for name, one in calls.items()]
-        return [*self.sessions.routes(), *posts, WebSocketRoute("/staff/ask", self._ask)]
+        return [*self.sessions.routes(), *posts, WebSocketRoute("/staff/ask", self._request_records)]
 
     async def _answer(self, call: Callable[[SignedIn, Request], Awaitable[object]], request: Request) -> Response:
         try:
             with trio.fail_after(REQUEST_S_MAX):
                 found = await call(self.sessions.person(request), request)
         except (SignedOut, P2PLedgerError, trio.TooSlowError) as error:
-            status, said = _told(error)
-            return Response(said, status, _NOT_KEPT, "text/plain")
+            status, message = _error_response(error)
+            return Response(message, status, _NO_STORE, "text/plain")
         except Exception as error:  # The message could be personal, so only the type and the place are logged.
             place = traceback.extract_tb(error.__traceback__)[-1]
             where = f"{place.filename}:{place.lineno}"
             log.error("staff_call_failed", call=request.url.path, error=type(error).__name__, where=where)
             return Response(
-                "the server has failed; your operator finds the cause in its log", 500, _NOT_KEPT, "text/plain"
+                "the server has failed; your operator finds the cause in its log", 500, _NO_STORE, "text/plain"
             )
         if isinstance(found, bytes):
-            return Response(found, headers=_NOT_KEPT, media_type="application/octet-stream")
-        return JSONResponse(found, headers=_NOT_KEPT)
+            return Response(found, headers=_NO_STORE, media_type="application/octet-stream")
+        return JSONResponse(found, headers=_NO_STORE)
 
     # Everybody
 
@@ -139,7 +140,7 @@ class StaffRoutes:
         employer, is_operator = self.sessions.employer, person.subject in self.sessions.operators
         try:
             employee = await employer.employee(person.subject)
-        except P2PLedgerError:  # an operator must get in to see what is wrong
+        except P2PLedgerError:  # An operator must still be able to sign in and see what is wrong.
             if not is_operator:
                 raise
             employee = None
@@ -153,7 +154,7 @@ class StaffRoutes:
             "isOperator": is_operator,
             "mayBreakGlass": employee is not None and employee.emergency is not None,
             "hasFreshFactor": person.has_fresh_factor(time.time()),
-            "devices": [_shown(one) for one in await self.devices.of(person.subject)],
+            "devices": [_device_json(one) for one in await self.devices.of(person.subject)],
         }
 
     async def _sign_out(self, person: SignedIn, request: Request) -> None:
@@ -163,12 +164,12 @@ class StaffRoutes:
         employee = await self.sessions.employer.employee(person.subject)
         if employee is None:
             raise Rejected(Code.E_ROLE, "the staff list gives you no role")
-        await self.devices.ask(person, employee.role, (await read_body(request, _Text)).text)
+        await self.devices.request_approval(person, employee.role, (await read_body(request, _Text)).text)
 
     # Practitioners
 
     async def _shift(self, person: SignedIn, request: Request) -> None:
-        await self.devices.admit_for_shift(person, bytes.fromhex((await read_body(request, _Own)).account))
+        await self.devices.admit_for_shift(person, bytes.fromhex((await read_body(request, _OwnDevice)).account))
 
     async def _find_patient(self, person: SignedIn, request: Request) -> object:
         return await self.charts.find(person, await read_body(request, FindCall))
@@ -176,18 +177,18 @@ class StaffRoutes:
     async def _gateway(self, person: SignedIn, request: Request) -> bytes:
         return await self.charts.read(person, await read_body(request, GatewayCall))
 
-    async def _ask(self, socket: WebSocket) -> None:
+    async def _request_records(self, socket: WebSocket) -> None:
         await socket.accept()
         browser = _Socket(socket)
         with suppress(WebSocketDisconnect):
             try:
                 with trio.fail_after(REQUEST_S_MAX):
-                    await self.asking.serve(self.sessions.person(socket), browser)
+                    await self.requests.serve(self.sessions.person(socket), browser)
             except (SignedOut, P2PLedgerError, trio.TooSlowError) as error:
-                await browser.tell("failed", *_told(error))
+                await browser.send("failed", *_error_response(error))
             else:
-                await browser.tell("done")
-            await browser.part()
+                await browser.send("done")
+            await browser.close_gracefully()
 
     # Privacy officers
 
@@ -195,21 +196,21 @@ class StaffRoutes:
         await require_officer(self.sessions.employer, self.devices, person, account)
 
     async def _names(self, person: SignedIn, request: Request) -> object:
-        await self._require_officer(person, (await read_body(request, _Own)).account)
+        await self._require_officer(person, (await read_body(request, _OwnDevice)).account)
         return {one.did.hex(): one.name for one in await self.devices.all() if one.state != "waiting"}
 
     async def _reason(self, person: SignedIn, request: Request) -> object:
-        asked = await read_body(request, _Access)
-        await self._require_officer(person, asked.account)
-        for slip in await self.papers.slips(bytes.fromhex(asked.pid)):
-            if slip.access_id.hex() == asked.access:
-                return {"salt": slip.salt.hex(), "reason": slip.reason}
+        body = await read_body(request, _Access)
+        await self._require_officer(person, body.account)
+        for statement in await self.documents.access_statements(bytes.fromhex(body.pid)):
+            if statement.access_id.hex() == body.access:
+                return {"salt": statement.salt.hex(), "reason": statement.reason}
         return None
 
     async def _accounting(self, person: SignedIn, request: Request) -> bytes:
-        asked = await read_body(request, _Accounting)
-        await self._require_officer(person, asked.account)
-        return await self.papers.accounting(asked.patient, asked.form)
+        body = await read_body(request, _Accounting)
+        await self._require_officer(person, body.account)
+        return await self.documents.accounting(body.patient, body.form)
 
     # Operators
 
@@ -219,11 +220,11 @@ class StaffRoutes:
 
     async def _doctor(self, person: SignedIn, request: Request) -> object:
         self._require_operator(person)
-        return await trio.to_thread.run_sync(self.examine, limiter=self._one_examination)
+        return await trio.to_thread.run_sync(self.examine, limiter=self._doctor_limiter)
 
     async def _devices(self, person: SignedIn, request: Request) -> object:
         self._require_operator(person)
-        return [_shown(one) for one in await self.devices.all() if one.state != "ended"]
+        return [_device_json(one) for one in await self.devices.all() if one.state != "ended"]
 
     async def _approve(self, person: SignedIn, request: Request) -> None:
         self._require_operator(person)
@@ -234,7 +235,7 @@ class StaffRoutes:
         self._require_operator(person)
         device = await read_body(request, _Device)
         await self.devices.end(device.subject, bytes.fromhex(device.account), person.subject)
-        self.sessions.sign_ins.end_all(device.subject)  # a lost device has a cookie, too
+        self.sessions.sign_ins.end_all(device.subject)  # A lost device also has a session cookie.
 
 
 def staff_routes(
@@ -248,44 +249,44 @@ def staff_routes(
     gateway: PortalGateway | None = None,
     font: Path | None = None,
 ) -> StaffRoutes:
-    """`vaults`: the services of custodians, by organisation; `own`: the house's records."""
+    """Build a staff server's routes. `vaults` are the custodians' services by organisation, and `own` is our vault."""
     devices = StaffDevices(employer)
-    asking, papers = RecordRequests(employer, devices, vaults), OfficerDocuments(employer, devices, own, font)
-    charts = ChartLookup(asking, PatientNames(own), gateway)
-    return StaffRoutes(StaffSessions(flow, employer, operators), devices, asking, charts, papers, examine, portal)
+    requests, documents = RecordRequests(employer, devices, vaults), OfficerDocuments(employer, devices, own, font)
+    charts = ChartLookup(requests, PatientNames(own), gateway)
+    return StaffRoutes(StaffSessions(flow, employer, operators), devices, requests, charts, documents, examine, portal)
 
 
 @dataclass(frozen=True, slots=True)
 class _Socket:
-    """Messages in the ledger's own encoding."""
+    """A WebSocket that carries messages in the ledger's own encoding."""
 
     socket: WebSocket
 
-    async def tell(self, kind: str, *fields: object) -> None:
+    async def send(self, kind: str, *fields: object) -> None:
         await self.socket.send_bytes(encode((kind, *fields)))
 
-    async def hear(self, kind: type[T]) -> T:
+    async def receive(self, kind: type[T]) -> T:
         message = await self.socket.receive()
         if message["type"] == "websocket.disconnect":
             raise WebSocketDisconnect
         return decode(kind, message.get("bytes") or b"", BODY_BYTES_MAX)
 
-    async def part(self) -> None:
-        """Let the browser hang up first: Firefox loses the last message where its own one meets a closed socket."""
-        with trio.move_on_after(PARTING_S):
+    async def close_gracefully(self) -> None:
+        """Wait for the browser to close first. Firefox loses our last message if it writes to a closed socket."""
+        with trio.move_on_after(CLOSE_WAIT_S):
             while (await self.socket.receive())["type"] != "websocket.disconnect":
                 pass
             return
         await self.socket.close()
 
 
-def _shown(device: StaffDevice) -> dict[str, object]:
+def _device_json(device: StaffDevice) -> dict[str, object]:
     who = {"subject": device.subject, "name": device.name, "role": device.role, "state": device.state}
     return {**who, "account": device.account.hex(), "id": device.did.hex(), "askedMs": device.asked_ms}
 
 
-def _told(error: Exception) -> tuple[int, str]:
-    """Status and sentence."""
+def _error_response(error: Exception) -> tuple[int, str]:
+    """Return the HTTP status and the message for an error."""
     match error:
         case SignedOut():
             return 401, "you are not signed in"

@@ -1,6 +1,6 @@
 """Record who looked up patients in the staff consoles, for the privacy officers.
 
-A search shows names and dates of birth without opening a record, so the chain never hears of it. Each search is
+A search shows names and dates of birth without opening a record, so it never reaches the chain. Each search is
 appended to one numbered list for every filter that matches it, so a page costs the same however long the log is.
 """
 
@@ -39,12 +39,12 @@ class StaffSearch(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class SearchLog:
-    """The searches of one organisation's staff. Its calls may raise StoreError."""
+    """Records and lists the searches of one organisation's staff. Its methods may raise StoreError."""
 
     employer: Employer
 
     async def add(self, person: SignedIn, text: str, pids: Sequence[bytes], *, is_emergency: bool = False) -> None:
-        """Record a search durably. Call this before showing its result. Only an emergency goes on unrecorded."""
+        """Record a search durably, before its result is shown. If that fails, only an emergency search may continue."""
         now_ms = self.employer.ledger().time.now_ms()
         search = StaffSearch(now_ms, person.subject, person.name, text, is_emergency, tuple(pids))
         try:
@@ -62,7 +62,10 @@ class SearchLog:
             with self.employer.tables.reading() as rows:
                 total = _length(rows, wanted)
                 places = range(total)[::-1][start : start + PAGE]
-                return {"total": total, "rows": [self._shown(rows, _search_at(rows, wanted, at)) for at in places]}
+                return {
+                    "total": total,
+                    "rows": [self._search_json(rows, _search_at(rows, wanted, at)) for at in places],
+                }
 
         return await trio.to_thread.run_sync(read)
 
@@ -77,7 +80,7 @@ class SearchLog:
                 rows.put(_LISTS, {name + encode(length): key})
                 rows.put(_LENGTHS, {name: encode(length + 1)})
 
-    def _shown(self, rows: Rows, search: StaffSearch) -> dict[str, object]:
+    def _search_json(self, rows: Rows, search: StaffSearch) -> dict[str, object]:
         return {
             "timeMs": search.time_ms,
             "subject": search.subject,

@@ -25,27 +25,27 @@ from p2pledger.portal.names import NAME_CHARACTERS_MAX
 from p2pledger.primitives.errors import ConfigError
 
 SESSION_S = 8 * 3600
-SESSIONS_OF_ONE_MAX = 8
+SESSIONS_PER_PERSON_MAX = 8
 RETURN_PATH = "/staff/signed-in"
 
 
 @dataclass(frozen=True, slots=True)
 class RelyingParty:
-    """The consoles as the provider knows them."""
+    """The staff server's registration as a client of the identity provider."""
 
     base: str
-    """Scheme and host by which browsers know the server."""
+    """The origin (scheme and host) under which browsers reach the server."""
     issuer: str
     client_id: str
     client_secret: str = field(default="", repr=False)
-    """Empty: a public client."""
+    """The client secret. Empty for a public client."""
     subject_claim: str = "sub"
     """The claim that names a person as the staff list does."""
 
     def __post_init__(self) -> None:
-        """Raises ConfigError."""
+        """Raise ConfigError unless both URLs are secure and `base` is an origin."""
         for name, url in (("--base", self.base), ("--issuer", self.issuer)):
-            if not is_safe(url):
+            if not is_secure_url(url):
                 raise ConfigError(f"{name} {url!r} must be an https URL; http is allowed only for localhost")
         parts = urlsplit(self.base)
         if self.base != f"{parts.scheme}://{parts.netloc}".lower().removesuffix(":443"):
@@ -54,7 +54,7 @@ class RelyingParty:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class SignedIn:
-    """Somebody for whom the provider has vouched."""
+    """A person whom the identity provider has authenticated."""
 
     subject: str
     name: str
@@ -62,12 +62,12 @@ class SignedIn:
     second_factor_s: float | None
 
     def has_fresh_factor(self, now_s: float) -> bool:
-        """As gateways demand it before the house cosigns broken glass."""
+        """Return whether the second factor is recent enough to break the glass, by the same rule as at gateways."""
         return self.second_factor_s is not None and now_s - self.second_factor_s <= SECOND_FACTOR_MAX_AGE_S
 
 
 class CodeFlow:
-    """Signs staff in at one identity provider. Calls fail with NO_PROVIDER, or BAD_TOKEN if it does not confirm."""
+    """Signs staff in at one identity provider. Methods raise NO_PROVIDER, or BAD_TOKEN if a sign-in is not valid."""
 
     def __init__(self, party: RelyingParty, client: httpx2.AsyncClient) -> None:
         self.party, self._client = party, client
@@ -76,7 +76,7 @@ class CodeFlow:
         self._key = secrets.token_bytes(32)
 
     async def address(self, cookie: str, hint: str = "", *, again: bool = False) -> str:
-        """Where the browser with this cookie goes; with `again` the provider asks even whom it knows."""
+        """Return the provider's sign-in URL for the browser with this cookie. `again` forces a new authentication."""
         query = {
             "response_type": "code",
             "scope": "openid profile",
@@ -94,7 +94,7 @@ class CodeFlow:
         return endpoint + ("&" if "?" in endpoint else "?") + urlencode(query)
 
     async def finish(self, cookie: str, state: str, code: str) -> SignedIn:
-        """Who has come back with this code."""
+        """Exchange an authorization code for an ID token, verify the token, and return the person whom it names."""
         if not (cookie and code and hmac.compare_digest(state.encode(), self._derived("state", cookie).encode())):
             raise RequestError(BAD_TOKEN)
         claims = await self._provider.claims((await self._id_token(cookie, code)).strip())
@@ -143,23 +143,23 @@ class CodeFlow:
 
 
 class SignIns:
-    """Who is signed in, by cookie. A restart signs everybody out."""
+    """The current sessions, by cookie. They are kept only in memory, so a restart signs everybody out."""
 
     def __init__(self, now_s: Callable[[], float] = time.time) -> None:
         self._now_s = now_s
         self._people: dict[str, SignedIn] = {}
 
     def begin(self, person: SignedIn) -> str:
-        """The new cookie."""
+        """Start a session and return its cookie. If the person has too many sessions, the oldest ones end."""
         own = [cookie for cookie, one in self._people.items() if one.subject == person.subject]
-        dropped = own[: 1 - SESSIONS_OF_ONE_MAX]
+        dropped = own[: 1 - SESSIONS_PER_PERSON_MAX]
         self._people = {key: one for key, one in self._people.items() if key not in dropped and self.find(key)}
         cookie = secrets.token_urlsafe(32)
         self._people[cookie] = person
         return cookie
 
     def find(self, cookie: str) -> SignedIn | None:
-        """None once its time is over."""
+        """Return the person behind a cookie, or None if the session is unknown or has expired."""
         found = self._people.get(cookie)
         return found if found is not None and self._now_s() < found.ends_s else None
 
@@ -173,15 +173,15 @@ class SignIns:
 
 
 def challenge_of(verifier: str) -> str:
-    """S256 of RFC 7636."""
+    """Return the PKCE challenge for a verifier, by the method S256 (RFC 7636)."""
     return urlsafe_b64encode(sha256(verifier.encode()).digest()).rstrip(b"=").decode()
 
 
-def is_safe(url: str) -> bool:
-    """Whether nobody on the way reads along."""
+def is_secure_url(url: str) -> bool:
+    """Return whether a URL is safe from eavesdropping: HTTPS, or HTTP to this machine."""
     try:
         parts = urlsplit(url)
     except ValueError:
         return False
-    is_near = parts.hostname in ("localhost", "127.0.0.1", "::1")
-    return bool(parts.hostname) and (parts.scheme == "https" or (is_near and parts.scheme == "http"))
+    is_loopback = parts.hostname in ("localhost", "127.0.0.1", "::1")
+    return bool(parts.hostname) and (parts.scheme == "https" or (is_loopback and parts.scheme == "http"))

@@ -1,4 +1,4 @@
-"""A client of a custodian's vault service that sends requests on behalf of a reader whose key is in a browser."""
+"""Send requests to a custodian's vault service on behalf of a reader whose key is in a browser."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -20,33 +20,38 @@ R = TypeVar("R", bound=Answer)
 
 
 @dataclass(frozen=True, slots=True)
-class VaultLine:
-    """One session, opened as one of the vault's gateways or partners."""
+class VaultSession:
+    """One session with a vault service, authenticated as one of its gateways or partners."""
 
     address: VaultAddress
-    speaker: AccountMultiplexer
-    """Has the challenge that the reader's browser answers."""
+    multiplexer: AccountMultiplexer
+    """Holds the vault's challenge, which the reader's browser signs."""
     conversation: Conversation
 
-    async def ask(self, question: Question, kind: type[R], reader: Hello | None = None) -> R:
-        """As `VaultConnection.ask`, with the reader's hello in place of its key."""
-        body = encode(question)
+    async def ask(self, request: Question, kind: type[R], reader: Hello | None = None) -> R:
+        """Send a request and return its reply, in the name of `reader` if given.
+
+        Raises as `VaultConnection.ask` does.
+        """
+        body = encode(request)
         data = await self.conversation.ask(body if reader is None else encode(InNameOf(reader, body)))
         answer: Answer = decode(ANSWER, data, MEMBER_FRAME_BYTES_MAX)
         if isinstance(answer, Failed):
             raise refusal(str(self.address), answer.code, answer.detail)
         if not isinstance(answer, kind):
-            raise PeerFault(self.address.node, f"answered {type(question).__name__} with {type(answer).__name__}")
+            raise PeerFault(self.address.node, f"answered {type(request).__name__} with {type(answer).__name__}")
         return answer
 
 
 @asynccontextmanager
-async def open_line(address: VaultAddress, key: SigningKey, chain: ChainId) -> AsyncIterator[VaultLine]:
-    """Raises as `open_vault` does."""
+async def open_vault_session(address: VaultAddress, key: SigningKey, chain: ChainId) -> AsyncIterator[VaultSession]:
+    """Open a session with a vault service. Raises as `open_vault` does."""
     where, node = str(address), address.node
     async with authenticated(where, address.host, address.port, node, key, chain, TLS_TO_VAULTS) as (
         stream,
         _,
-        speaker,
+        multiplexer,
     ):
-        yield VaultLine(address, speaker, Conversation(where, node, stream, MEMBER_FRAME_BYTES_MAX, ANSWER_S_MAX))
+        yield VaultSession(
+            address, multiplexer, Conversation(where, node, stream, MEMBER_FRAME_BYTES_MAX, ANSWER_S_MAX)
+        )

@@ -1,4 +1,4 @@
-"""Permission in the consulting room: make a clinician's QR code, and find the consents that a patient gives through it.
+"""Let a patient consent during a visit: make a clinician's QR code, and find the consents that are given through it.
 
 The patient's phone cannot reach this internal server, so the two meet on the chain. The code carries a random secret,
 from which the phone derives the id and the salt of its consent at each custodian. This server looks those ids up.
@@ -17,7 +17,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import ActorOpening, actor_commit, decode_consent
 from p2pledger.portal.staff.organisation import Employer, console_key
 from p2pledger.portal.staff.sign_in import SignedIn
-from p2pledger.portal.staff.vault_client import open_line
+from p2pledger.portal.staff.vault_client import open_vault_session
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import Domain, signed_bytes, tagged_hash
 from p2pledger.primitives.errors import P2PLedgerError
@@ -25,7 +25,7 @@ from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.portal_wire import CardCheckReply, CheckCard, SignedName
 
 _VAULT_S = 3.0
-"""A silent vault must not hold up the charts that other hospitals are ready to open."""
+"""How long to wait for a vault. One that is down must not delay the charts that other hospitals can already open."""
 
 
 class VisitConsent(msgspec.Struct, frozen=True, rename="camel"):
@@ -45,7 +45,7 @@ def consent_of_visit(secret: bytes, custodian: bytes) -> tuple[bytes, bytes]:
 
 @dataclass(frozen=True, slots=True)
 class Visits:
-    """The visits of one organisation's clinicians. Nothing is stored: the clinician's browser keeps the secret."""
+    """Starts visits and finds their consents. Nothing is stored: the clinician's browser keeps the secret."""
 
     employer: Employer
     vaults: Mapping[bytes, VaultAddress]
@@ -71,14 +71,17 @@ class Visits:
         return found
 
     async def _problem(self, custodian: bytes, check: CheckCard) -> str | None:
-        """Asking before the vault has the consent's card would put a refusal into the patient's log."""
+        """Return why the chart cannot be opened yet, or None once the custodian's vault has the consent card.
+
+        Requesting records before then would put a denial into the patient's log.
+        """
         if custodian not in self.vaults:
             return "this server does not know its vault; your operator names it in --vault"
         key, chain = console_key(self.employer.wallet().custodian), self.employer.ledger().founding.chain
         try:
             with trio.fail_after(_VAULT_S):
-                async with open_line(self.vaults[custodian], key, chain) as line:
-                    is_kept = (await line.ask(check, CardCheckReply)).is_kept
+                async with open_vault_session(self.vaults[custodian], key, chain) as vault:
+                    is_kept = (await vault.ask(check, CardCheckReply)).is_kept
         except (P2PLedgerError, trio.TooSlowError) as error:
             return str(error) or "its vault does not answer"
         return None if is_kept else "waiting for the patient's phone to deliver the permission"

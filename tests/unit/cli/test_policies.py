@@ -8,7 +8,7 @@ import pytest
 from p2pledger.client.export import chain_in, read_export, verify_export, write_export
 from p2pledger.health.access.log import decode_line
 from p2pledger.i18n import Language
-from p2pledger.portal.staff.officer.access_log import _why
+from p2pledger.portal.staff.officer.access_log import _explanation
 from p2pledger.primitives.errors import ProofError
 from p2pledger.rules import three
 from tests.unit.cli.town import NAMES, run, said, town_in
@@ -67,4 +67,4 @@ def test_an_export_by_an_earlier_release_verifies_and_ours_proves_the_reason() -
 
 def test_the_privacy_officer_sees_the_policy_and_its_reason() -> None:
     denied = decode_line(read_export(OLD_EXPORT.read_bytes()).lines[-1])
-    assert _why(denied, Language("en")).endswith("The rule “window” was not met: the time is up.")
+    assert _explanation(denied, Language("en")).endswith("The rule “window” was not met: the time is up.")

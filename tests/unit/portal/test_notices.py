@@ -14,7 +14,7 @@ from starlette.routing import Route
 from p2pledger.http.websocket import forwarded_visitor_of
 from p2pledger.i18n import LANGUAGES
 from p2pledger.node.config import Address
-from p2pledger.portal.app import serve_pages
+from p2pledger.portal.app import serve_portal
 from p2pledger.portal.notices.addresses import Addressee, open_addresses
 from p2pledger.portal.notices.messages import Letterhead
 from p2pledger.portal.notices.preferences import NOTICE_REQUEST_BYTES_MAX
@@ -118,7 +118,7 @@ def test_an_allowance_is_of_one_and_comes_back() -> None:
     allowance = WindowRateLimiter(2, 60.0)
     assert [allowance.take("a", now) for now in (0, 1, 2)] == [True, True, False]
     assert allowance.take("b", 3)
-    allowance.give_back("a")
+    allowance.refund("a")
     assert [allowance.take("a", now) for now in (4, 59, 60)] == [True, False, True]
 
 
@@ -127,7 +127,7 @@ async def test_the_pages_pass_on_short_requests_and_limit_each_visitor(nursery: 
         return Response(await request.body(), 403)
 
     behind = Starlette(routes=[Route("/notices", echo, methods=["POST"])])
-    (address,) = await nursery.start(serve_pages, behind, "127.0.0.1:0")
+    (address,) = await nursery.start(serve_portal, behind, "127.0.0.1:0")
     transport = httpx2.ASGITransport(Starlette(routes=[forwarding_route(address, forwarded_visitor_of)]))
     async with httpx2.AsyncClient(transport=transport, base_url="http://127.0.0.1") as client:
 

@@ -5,7 +5,7 @@ import pytest
 from p2pledger.client.drafts import Draft
 from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.portal.names import people_in, read_names, sign_names
-from p2pledger.portal.registration_requests import DeskSlip, read_slip
+from p2pledger.portal.registration_requests import BrowserTransaction, read_registration_request
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput, Rejected
@@ -19,12 +19,15 @@ ENTRY = PERSON.registration("patient", bytes(32))
 def slip(*operations: Record, chain: bytes = CHAIN, signer: SigningKey = PERSON.signing) -> str:
     draft = Draft.new(chain, PERSON.account, 1, 2**40, operations, [DESK.public])
     return (
-        encode(DeskSlip(signer.sign(draft.body_bytes), draft.body_bytes, draft.operations_bytes)).hex().upper() + "\r\n"
+        encode(BrowserTransaction(signer.sign(draft.body_bytes), draft.body_bytes, draft.operations_bytes))
+        .hex()
+        .upper()
+        + "\r\n"
     )
 
 
 def test_a_scanned_registration_lacks_only_the_desks_signature() -> None:
-    draft, entry = read_slip(slip(ENTRY), CHAIN, HOUSE, "patient")
+    draft, entry = read_registration_request(slip(ENTRY), CHAIN, HOUSE, "patient")
     assert (entry, list(draft.missing)) == (ENTRY, [DESK.public])
 
 
@@ -44,7 +47,7 @@ def test_a_scanned_registration_lacks_only_the_desks_signature() -> None:
 )
 def test_the_desk_signs_nothing_else(said: str, text: str) -> None:
     with pytest.raises((InvalidInput, Rejected), match=said):
-        read_slip(text, CHAIN, HOUSE, "patient")
+        read_registration_request(text, CHAIN, HOUSE, "patient")
 
 
 def test_names_come_from_a_table() -> None:

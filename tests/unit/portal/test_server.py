@@ -8,14 +8,14 @@ from starlette.applications import Starlette
 from starlette.websockets import WebSocket
 
 from p2pledger.http.websocket import forwarded_visitor_of
-from p2pledger.portal.assets_path import require_pages
+from p2pledger.portal.assets_path import require_portal
 from p2pledger.portal.console import OperatorConsole
 from p2pledger.primitives.errors import ConfigError
 
 
 def test_without_the_pages_it_says_how_to_get_them(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="make pages"):
-        require_pages(tmp_path)
+        require_portal(tmp_path)
 
 
 @pytest.mark.parametrize(

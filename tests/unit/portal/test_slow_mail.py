@@ -16,8 +16,8 @@ from p2pledger.health import state_keys
 from p2pledger.health.enrolment.desk_recovery import DeskRecovery, RecoveryCode
 from p2pledger.portal.notices import preferences, sender, smtp
 from p2pledger.portal.notices.addresses import AddressBook, open_addresses
-from p2pledger.portal.notices.preferences import NoticeWish, PreferenceHandler
-from p2pledger.portal.notices.relay import ANSWER_S
+from p2pledger.portal.notices.preferences import NoticeRequest, PreferenceHandler
+from p2pledger.portal.notices.relay import REPLY_TIMEOUT_S
 from p2pledger.portal.notices.sender import NoticeSender
 from p2pledger.portal.notices.smtp import DeliveryUnconfirmed, OutgoingMail
 from p2pledger.primitives.codec import encode
@@ -83,7 +83,7 @@ async def test_each_reply_is_awaited_as_long_as_rfc_5321_asks(
 
 
 async def test_a_timeout_after_the_message_is_told_apart(mailbox: Mailbox, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(smtp, "ACCEPTANCE_S", 0.01)
+    monkeypatch.setattr(smtp, "ACCEPT_TIMEOUT_S", 0.01)
     mailbox.accepting.clear()
     with pytest.raises(DeliveryUnconfirmed):
         await server_of(mailbox, "starttls").send(NOTICE)
@@ -107,9 +107,9 @@ async def test_a_notice_is_sent_once_or_twice_if_unconfirmed(
     ledger: Any, book: AddressBook, autojump_clock: MockClock, error: Exception | None, events: list[str]
 ) -> None:
     book.add(PID, READER, "en", 0)
-    server = SlowServer(smtp.ACCEPTANCE_S, error)
+    server = SlowServer(smtp.ACCEPT_TIMEOUT_S, error)
     notices = NoticeSender(ledger, None, book, server, HEAD, bundle_s=0)
-    notices.look_at(PID, 1)
+    notices.schedule_check(PID, 1)
     with capture_logs() as logs, trio.move_on_after(86_400):
         await notices._deliver()
     assert (len(server.letters), book.progress()) == (len(events), {PID: 1})
@@ -120,13 +120,13 @@ async def test_a_notice_is_sent_once_or_twice_if_unconfirmed(
 async def test_a_code_is_valid_unless_the_slow_server_fails_in_the_end(
     ledger: Any, book: AddressBook, autojump_clock: MockClock, error: Exception | None
 ) -> None:
-    server, added = SlowServer(smtp.SILENCE_S, error), []
+    server, added = SlowServer(smtp.REPLY_TIMEOUT_S, error), []
     async with trio.open_nursery() as nursery:
         handler = PreferenceHandler(bytes(16), ledger, book, server, HEAD, added.append, nursery)
-        with trio.fail_after(ANSWER_S):
-            assert await handler._begin(NoticeWish(bytes(16), bytes(16), PID, "begin", READER, "en")) is None
+        with trio.fail_after(REPLY_TIMEOUT_S):
+            assert await handler._begin(NoticeRequest(bytes(16), bytes(16), PID, "begin", READER, "en")) is None
     code = "".join(filter(str.isdigit, server.letters[0].text))[: preferences.CODE_DIGITS]
-    problem = await handler._confirm(NoticeWish(bytes(16), bytes(16), PID, "confirm", code, "en"))
+    problem = await handler._confirm(NoticeRequest(bytes(16), bytes(16), PID, "confirm", code, "en"))
     assert (problem, added) == ((None, [PID]) if error is None else ("code", []))
 
 

@@ -19,11 +19,18 @@ from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.sign_in import PasswordlessProvider
 from p2pledger.health.identity import credentials, directory
 from p2pledger.http.client import client
-from p2pledger.portal.registration_requests import DeskSlip
+from p2pledger.portal.registration_requests import BrowserTransaction
 from p2pledger.portal.staff.organisation import Employer
-from p2pledger.portal.staff.record_requests import FilledForm, signed_request
+from p2pledger.portal.staff.record_requests import RecordRequestForm, signed_request
 from p2pledger.portal.staff.routes import BODY_BYTES_MAX, StaffRoutes, staff_routes
-from p2pledger.portal.staff.sign_in import RETURN_PATH, SESSIONS_OF_ONE_MAX, CodeFlow, RelyingParty, SignedIn, SignIns
+from p2pledger.portal.staff.sign_in import (
+    RETURN_PATH,
+    SESSIONS_PER_PERSON_MAX,
+    CodeFlow,
+    RelyingParty,
+    SignedIn,
+    SignIns,
+)
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.records.vault import Vault
@@ -55,11 +62,11 @@ class Consoles:
         assert (await browser.get(await self.way_back(browser, subject))).headers["location"] == lands
         return browser
 
-    def slip(self, device: Persona, *operations: Any, kind: Any = "practitioner") -> DeskSlip:
+    def slip(self, device: Persona, *operations: Any, kind: Any = "practitioner") -> BrowserTransaction:
         chain, house = self.place.chain, self.place.organisation.account.public
         sent = operations or [device.registration(kind, bytes(32))]
         draft = Draft.new(chain.chain, device.account, 1, chain.now_ms + 600_000, sent, [house]).signed(device.signing)
-        return DeskSlip(draft.signatures[device.account], draft.body_bytes, draft.operations_bytes)
+        return BrowserTransaction(draft.signatures[device.account], draft.body_bytes, draft.operations_bytes)
 
     def new_key(self) -> Persona:
         return Wallet(secrets.token_bytes(32)).at(self.place.organisation.organisation)
@@ -174,9 +181,9 @@ async def test_devices_follow_the_staff_list(tmp_path: Path) -> None:
 
 @dataclass
 class Wishing:
-    wish: FilledForm
+    wish: RecordRequestForm
 
-    async def hear(self, kind: object) -> FilledForm:
+    async def receive(self, kind: object) -> RecordRequestForm:
         return self.wish
 
 
@@ -189,7 +196,7 @@ async def test_broken_glass_wants_the_group_a_reason_and_a_fresh_second_factor(t
         ) -> None:
             person = SignedIn("dr-weber", "Weber", time.time() + 60, factor_s)
             with pytest.raises(InvalidInput, match=why):
-                await consoles.routes.asking.serve(person, Wishing(FilledForm(account, "7", (), "BTG", reason)))
+                await consoles.routes.asking.serve(person, Wishing(RecordRequestForm(account, "7", (), "BTG", reason)))
 
         await refused("staff list does not let you", "a fall", time.time())
         (consoles.place.folder / "staff.csv").write_text("subject,role,until,emergency\ndr-weber,physician,,ward\n")
@@ -215,8 +222,8 @@ async def test_the_house_cosigns_nothing_but_the_request_that_it_drafted(tmp_pat
 def test_sign_ins_end_by_time_and_by_number() -> None:
     now_s = 0.0
     sign_ins = SignIns(lambda: now_s)
-    cookies = [sign_ins.begin(SignedIn("a", "A", 10.0, None)) for _ in range(SESSIONS_OF_ONE_MAX + 1)]
-    assert [sign_ins.find(one) is not None for one in cookies] == [False, *[True] * SESSIONS_OF_ONE_MAX]
+    cookies = [sign_ins.begin(SignedIn("a", "A", 10.0, None)) for _ in range(SESSIONS_PER_PERSON_MAX + 1)]
+    assert [sign_ins.find(one) is not None for one in cookies] == [False, *[True] * SESSIONS_PER_PERSON_MAX]
     now_s = 10.0
     assert sign_ins.find(cookies[-1]) is None
 

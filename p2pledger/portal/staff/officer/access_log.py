@@ -41,7 +41,7 @@ _Text = Annotated[str, Meta(max_length=1_024)]
 
 
 class LogSearch(Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
-    """What the officer has filled in. An empty field matches everything."""
+    """The search form as the privacy officer has filled it in. An empty field matches everything."""
 
     patient: _Text = ""
     employee: _Text = ""
@@ -51,7 +51,7 @@ class LogSearch(Struct, frozen=True, rename="camel", forbid_unknown_fields=True)
 
 
 class LogRow(Struct, frozen=True, rename="camel"):
-    """One access, in words."""
+    """One access, described for display."""
 
     pid: str
     sequence: int
@@ -81,7 +81,7 @@ class LogPage(Struct, frozen=True, rename="camel"):
 
 @dataclass(frozen=True, slots=True)
 class AccessLog:
-    """One organisation's view of the log. Its calls raise InvalidInput, ProofError, Unavailable and StoreError."""
+    """Searches the accesses that concern us. Its methods raise InvalidInput, ProofError, Unavailable and StoreError."""
 
     employer: Employer
     follower: LogFollower
@@ -156,7 +156,7 @@ class AccessLog:
                         else organisations.get(line.organisation, line.organisation.hex()),
                         purpose=document_terms.purpose(language, line.purpose),
                         outcome=_outcome(line),
-                        why=_why(line, language),
+                        why=_explanation(line, language),
                         records=0 if line.compartments == (NO_RECORD,) else line.n_records,
                         classes=classes_in(line, custodian),
                     )
@@ -169,7 +169,7 @@ class AccessLog:
             raise InvalidInput("the period ends before it begins")
         own, pids, readers = self.employer.wallet().organisation, None, None
         if search.employee.strip():
-            readers = await trio.to_thread.run_sync(self._people_called, search.employee, own)
+            readers = await trio.to_thread.run_sync(self._find_staff, search.employee, own)
         if search.patient.strip():
             pid = (await self.employer.patient(search.patient)).did
             pids = [pid, *(one.pid for one in (await patient_status(self.employer.ledger(), pid)).merged)]
@@ -180,7 +180,7 @@ class AccessLog:
             covered = await trio.to_thread.run_sync(self.follower.index.progress)
         return LogFilter(pids, readers, search.from_ms, search.before_ms, search.only_emergencies or None), covered
 
-    def _people_called(self, text: str, own: bytes) -> set[StaffId]:
+    def _find_staff(self, text: str, own: bytes) -> set[StaffId]:
         """Find all identities of the people whose name or account has these words, or who have this id."""
         names = [(person, one.name) for person, one in StaffNames(self.employer.tables).all().items()]
         parts = text.casefold().replace(",", " ").split()
@@ -209,7 +209,7 @@ def _reader(line: LogLine, names: Mapping[StaffId, str], language: Language) -> 
     return language.say("staff.log.readers.organisation" if line.actor == line.organisation else "looked.stranger")
 
 
-def _why(line: LogLine, language: Language) -> str:
+def _explanation(line: LogLine, language: Language) -> str:
     why = _denial(line, language) if line.decision else document_terms.basis(language, line.basis, None)
     return " ".join([f"{why}.", *document_terms.policies(language, line)]) if line.policies else why
 

@@ -1,4 +1,4 @@
-"""The calls of the privacy officer's console. Each needs the role `auditor` and an approved device."""
+"""Handle the calls of the privacy officer's console. Each needs the role `auditor` and an approved device."""
 
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -101,7 +101,7 @@ async def require_officer(employer: Employer, devices: StaffDevices, person: Sig
 
 
 class OfficerCalls:
-    """The calls of one server. Run `follower.follow` beside them."""
+    """The handlers of the privacy officer's console. The caller must run `follower.follow` in the background."""
 
     def __init__(self, employer: Employer, devices: StaffDevices, vault: Vault, home: Home) -> None:
         self._employer, self._devices, root = employer, devices, home.layout.root
@@ -124,7 +124,7 @@ class OfficerCalls:
             "findings": self._call(
                 _Findings, lambda body, by: cases.keep_findings(Findings(unhex(body.salt), body.text, by))
             ),
-            "complaints": self._call(_Queue, lambda body, _: self._queue(body)),
+            "complaints": self._call(_Queue, lambda body, _: self._list_complaints(body)),
             "complaint-answer": self._call(_Answer, self._answer),
             "deletion": self._call(_Erasure, lambda body, _: deletions.describe(unhex(body.erasure))),
             "deletion-letter": self._call(
@@ -155,12 +155,12 @@ class OfficerCalls:
         which = body.which if isinstance(body.which, int) else bytes.fromhex(body.which)
         return await self._cases.describe(await self._log.line(bytes.fromhex(body.pid), which), Language(body.language))
 
-    async def _queue(self, body: _Queue) -> object:
+    async def _list_complaints(self, body: _Queue) -> object:
         """List the open complaints, oldest first, or the answered ones, newest first."""
         everything = await trio.to_thread.run_sync(self._complaints.all)
         found = [one for one in everything if (one.answer is not None) == body.is_answered]
         page = (found[::-1] if body.is_answered else found)[body.start :][:COMPLAINTS_PAGE]
-        return {"complaints": [_shown(one) for one in page], "total": len(found)}
+        return {"complaints": [_complaint_json(one) for one in page], "total": len(found)}
 
     async def _answer(self, body: _Answer, officer: str) -> None:
         if not body.text.strip():
@@ -169,7 +169,7 @@ class OfficerCalls:
         await trio.to_thread.run_sync(self._complaints.answer, LineRef(bytes.fromhex(body.pid), body.sequence), answer)
 
 
-def _shown(complaint: Complaint) -> dict[str, object]:
+def _complaint_json(complaint: Complaint) -> dict[str, object]:
     line, answer = complaint.line, complaint.answer
     answered = answer and {
         "verdict": answer.verdict,

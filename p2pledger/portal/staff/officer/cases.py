@@ -25,7 +25,7 @@ _FINDINGS = "review findings"
 
 
 class Findings(Record, frozen=True):
-    """What opens the commitment in the review of an emergency access, and who wrote it."""
+    """The text and salt behind the commitment in the review of an emergency access, and the officer who wrote it."""
 
     salt: Bytes32
     text: str
@@ -33,12 +33,12 @@ class Findings(Record, frozen=True):
 
 
 class Case(Struct, frozen=True, rename="camel"):
-    """One access in full."""
+    """Everything that is known about one access, including its review."""
 
     row: LogRow
     patient_name: str | None
     records: list[str]
-    """From an emergency's access statement, or from our own gateway or vault."""
+    """The records that were accessed, according to an emergency's access statement or to our gateway or vault."""
     reason: str | None
     verdict: str | None
     findings: str | None
@@ -47,7 +47,7 @@ class Case(Struct, frozen=True, rename="camel"):
 
 @dataclass(frozen=True, slots=True)
 class Cases:
-    """Its calls raise like those of `AccessLog`."""
+    """Describes single accesses, and stores review findings. Its methods raise like those of `AccessLog`."""
 
     log: AccessLog
     vault: Vault

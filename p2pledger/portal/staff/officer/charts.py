@@ -1,4 +1,4 @@
-"""Tell a privacy officer whose chart this is and which records it lists, without showing what the records say."""
+"""Describe a chart's patient and records for a privacy officer, without showing the records' contents."""
 
 import re
 from collections.abc import Iterable, Sequence

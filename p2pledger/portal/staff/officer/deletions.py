@@ -23,14 +23,14 @@ _DECIDERS = "erasure deciders"
 
 
 class Deletion(Struct, frozen=True, rename="camel"):
-    """What an officer needs to decide a request."""
+    """The details that a privacy officer needs in order to decide an erasure request."""
 
     patient: str
     patient_name: str | None
     is_ours: bool
     """False if the organisation only holds replicas of the records."""
     records: list[str] | None
-    """None without the patient's letter."""
+    """The titles of the records to erase, or None until the patient's letter has arrived."""
     remaining_copies: int
     decided_by: str | None
     is_interrupted: bool
@@ -39,16 +39,16 @@ class Deletion(Struct, frozen=True, rename="camel"):
 
 @dataclass(frozen=True, slots=True)
 class Deletions:
-    """Its calls raise InvalidInput, Refused, Unavailable and StoreError."""
+    """Decides erasure requests. Its methods raise InvalidInput, Refused, Unavailable and StoreError."""
 
     employer: Employer
     vault: Vault
     plans: ErasurePlans
     replica_holders: Callable[[], Collection[bytes]]
-    _turn: trio.Lock = field(default_factory=trio.Lock)
+    _lock: trio.Lock = field(default_factory=trio.Lock)
 
     async def describe(self, erase_id: bytes) -> Deletion:
-        """Describe a request."""
+        """Return the details of an erasure request that concerns our organisation."""
         erasure, letters, tables = (
             await erasure_of(self.employer.ledger(), erase_id),
             self._letters(),
@@ -82,14 +82,17 @@ class Deletions:
         await trio.to_thread.run_sync(self._letters().keep, await self._undecided(erase_id), sealed)
 
     async def refuse(self, erase_id: bytes, basis: ErasureBasis, officer: str) -> int:
-        """Keep all the records. Return the height of the decision."""
-        async with self._turn:
+        """Refuse a request and keep all its records. Return the height of the decision."""
+        async with self._lock:
             await self._undecided(erase_id)
             return await self._decide(erase_id, officer, partial(self._decider().refuse, erase_id, basis))
 
     async def accept(self, erase_id: bytes, kept: Collection[int], basis: ErasureBasis | None, officer: str) -> int:
-        """Erase the records, except those at the places `kept` in `Deletion.records`. Return the decision's height."""
-        async with self._turn:
+        """Erase the records, except those at the positions `kept` in `Deletion.records`.
+
+        Return the decision's height.
+        """
+        async with self._lock:
             erasure = await self._undecided(erase_id)
             letter = await trio.to_thread.run_sync(self._letters().of, erasure)
             if letter is None:
@@ -104,7 +107,7 @@ class Deletions:
 
     async def resume(self, erase_id: bytes) -> None:
         """Finish a decision that was interrupted."""
-        async with self._turn:
+        async with self._lock:
             if (await erasure_of(self.employer.ledger(), erase_id)).decided is None:
                 raise Rejected(Code.E_STATE, "this request has not been decided yet")
             await trio.to_thread.run_sync(self._decider().resume, erase_id)

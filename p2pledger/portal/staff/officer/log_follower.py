@@ -25,11 +25,11 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class LogFollower:
-    """Reads from the organisation's own node. Its calls raise Unavailable, Rejected and StoreError."""
+    """Follows our own node's blocks into the index. Its methods raise Unavailable, Rejected and StoreError."""
 
     employer: Employer
     index: LogIndex
-    _turn: trio.Lock = field(default_factory=trio.Lock)
+    _lock: trio.Lock = field(default_factory=trio.Lock)
 
     async def follow(self) -> None:
         """Keep the index up to date until cancelled."""
@@ -43,7 +43,7 @@ class LogFollower:
 
     async def catch_up(self) -> None:
         """Index the blocks that the node has executed since the last call."""
-        async with self._turn:
+        async with self._lock:
             progress, lines = await trio.to_thread.run_sync(self.index.progress), list[LogLine]()
             tip = (await self.employer.ledger().status()).executed
             if progress.height < tip:

@@ -1,6 +1,6 @@
 """Index access log entries by reader and by time. The chain orders them only by patient.
 
-The SQLite file holds nothing that the node beside it does not: no names, and no patient numbers. It can be deleted
+The SQLite file holds nothing that the organisation's node lacks: no names, and no patient numbers. It can be deleted
 while the server is stopped, and is then rebuilt from the blocks that the node still has.
 """
 
@@ -39,7 +39,7 @@ WHERE rowid = (SELECT rowid FROM lines WHERE access = ? AND pid = ? AND sequence
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """Which blocks the index covers."""
+    """The range of blocks that the index covers."""
 
     height: int = 0
     from_ms: int | None = 0
@@ -49,7 +49,7 @@ class Progress:
 
 @dataclass(frozen=True, slots=True)
 class LogFilter:
-    """Which entries are wanted. None matches everything."""
+    """The conditions that log entries must meet. A field that is None matches everything."""
 
     pids: Collection[bytes] | None = None
     readers: Collection[StaffId] | None = None
@@ -85,12 +85,12 @@ class LogIndex:
         self._path = path
         with suppress(OSError):  # It exists, or SQLite will report the reason.
             path.touch(0o600, exist_ok=False)
-        with self._opened() as store:
+        with self._connection() as store:
             store.executescript(_SCHEMA)
 
     def add(self, lines: Iterable[LogLine], progress: Progress | None = None) -> None:
         """Add the entries that are new, oldest first. The close of a lease is stored with the entry that opened it."""
-        with self._opened() as store:
+        with self._connection() as store:
             for line in lines:
                 pid, data, lease_id = line.pid.hex(), encode(line), leases.LEASE + line.access_id[len(leases.LEASE) :]
                 if leases.is_close(line) and store.execute(_CLOSE, (data, lease_id, pid, line.sequence)).rowcount:
@@ -105,26 +105,26 @@ class LogIndex:
 
     def progress(self) -> Progress:
         """Return which blocks have been indexed."""
-        with self._opened() as store:
+        with self._connection() as store:
             return Progress(*store.execute("SELECT height, from_ms, until_ms FROM progress").fetchone() or ())
 
     def count(self, wanted: LogFilter) -> int:
         """Return the number of matching entries."""
         condition, values = wanted.sql()
-        with self._opened() as store:
+        with self._connection() as store:
             return int(store.execute(f"SELECT COUNT(*) FROM lines WHERE {condition}", values).fetchone()[0])  # noqa: S608 -- constants
 
     def lines(self, wanted: LogFilter, start: int = 0, limit: int = -1) -> Iterator[LogLine]:
         """Yield matching entries, newest first. A closed lease has its final number of records."""
         condition, values = wanted.sql()
         query = f"SELECT line, closing_line FROM lines WHERE {condition} ORDER BY time_ms DESC, rowid DESC"  # noqa: S608 -- constants
-        with self._opened() as store:
+        with self._connection() as store:
             for data, close in store.execute(f"{query} LIMIT ? OFFSET ?", (*values, limit, start)):
                 line = decode_line(data)
                 yield line if close is None else replace(line, n_records=decode_line(close).n_records)
 
     @contextmanager
-    def _opened(self) -> Iterator[sqlite3.Connection]:
+    def _connection(self) -> Iterator[sqlite3.Connection]:
         try:
             with closing(sqlite3.connect(self._path, timeout=30)) as store, store:
                 yield store
