@@ -91,11 +91,14 @@ class Hospital:
 
     async def enter(self, ledger: LedgerClient, names: Sequence[str]) -> None:
         """Register patients on the chain and in the hospital's patient table. Raise Unavailable on failure."""
-        house = self.cluster.wallet(self.member)
-        fresh = {name: Wallet(secrets.token_bytes(32)).at(house.organisation) for name in names}
+        organisation = self.cluster.wallet(self.member)
+        fresh = {name: Wallet(secrets.token_bytes(32)).at(organisation.organisation) for name in names}
         await self._submitted(
             ledger,
-            [(one, one.registration("patient", secrets.token_bytes(32)), [house.account]) for one in fresh.values()],
+            [
+                (one, one.registration("patient", secrets.token_bytes(32)), [organisation.account])
+                for one in fresh.values()
+            ],
         )
         rows = {(self.system, name): Person(Bytes16(one.organisation), Bytes16(one.did)) for name, one in fresh.items()}
         PeopleTable(self._tables).enter(rows)
@@ -117,12 +120,12 @@ class Hospital:
         own = StaffKeys.load(self.folder / "gateway-1" / STAFF, organisation).of("", GATEWAY)
         where = VaultAddress(self.member, "127.0.0.1", self.vault.port, cluster.address(self.member).key)
         async with trio.open_nursery() as nursery:
-            office = CustodianClient(
+            custodian = CustodianClient(
                 VaultConnectionPool(nursery, cluster.founding.chain, own.signing), where, organisation
             )
             with trio.fail_after(PATIENCE_S * len(charts)):
                 for name, bundle in charts.items():
-                    while not await _is_taken(office, bundle, name, self.people[name].did):
+                    while not await _is_taken(custodian, bundle, name, self.people[name].did):
                         await trio.sleep(0.5)  # The validators may not have their threshold key yet.
             nursery.cancel_scope.cancel()
 
@@ -167,9 +170,9 @@ def standing(hospital: Hospital) -> Iterator[Hospital]:
         hospital.kill()
 
 
-async def _is_taken(office: CustodianClient, bundle: bytes, patient: str, pid: bytes) -> bool:
+async def _is_taken(custodian: CustodianClient, bundle: bytes, patient: str, pid: bytes) -> bool:
     try:
-        await office.take_in(bundle, [(patient, pid)])
+        await custodian.take_in(bundle, [(patient, pid)])
         return True
     except (Unavailable, Rejected):
         return False

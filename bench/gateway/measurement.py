@@ -195,8 +195,8 @@ async def measured_hospital(
         with standing(await made(cluster, folder, upstream, modes=MODES, settings=_PATIENCE)) as hospital:
             hospital.staff(dict.fromkeys(names, "physician"))
             await hospital.start()
-            house = cluster.wallet(hospital.member)
-            async with open_ledger(cluster.founding, cluster.addresses(), house.account) as ledger:
+            organisation = cluster.wallet(hospital.member)
+            async with open_ledger(cluster.founding, cluster.addresses(), organisation.account) as ledger:
                 show.step(f"{len(charts)} patients register and consent")
                 await hospital.enter(ledger, list(charts))
                 cards, now_ms = {}, time.time_ns() // 1_000_000
@@ -204,7 +204,7 @@ async def measured_hospital(
                 for name, person in hospital.people.items():
                     grant, cards[name] = grant_consent(
                         person,
-                        house.organisation,
+                        organisation.organisation,
                         (),
                         ("TREAT",),
                         now_ms - 60_000,
@@ -218,7 +218,7 @@ async def measured_hospital(
             await hospital.take_in(charts)
             show.step("signing in all users")
             secret = folder / "gateway-1" / STAFF
-            physician = StaffKeys.load(secret, house.organisation).of(hospital.issuer.url, names[-1])
+            physician = StaffKeys.load(secret, organisation.organisation).of(hospital.issuer.url, names[-1])
             async with open_ledger(cluster.founding, cluster.addresses(), physician.signing) as ledger:
                 measurement = Measurement(hospital, ledger, physician, cards, names[:-1])
                 for gateway in range(len(MODES)):

@@ -1,4 +1,4 @@
-"""Two gateways of one house behind HAProxy, with the settings that the manual gives."""
+"""Two gateways of one hospital behind HAProxy, with the settings that the manual gives."""
 
 import json
 import re

@@ -26,7 +26,7 @@ async def test_a_gateway_the_vault_service_and_the_identity_provider_may_stop(tm
         await all_.logs_are_complete()
 
 
-async def test_the_server_behind_may_stop_or_hang(tmp_path: Path) -> None:
+async def test_the_upstream_server_may_stop_or_hang(tmp_path: Path) -> None:
     """Nothing can be shown then, which is said within seconds; afterwards all is as before."""
     async with ward(tmp_path, readers=4) as all_:
         upstream = all_.hospital.upstream

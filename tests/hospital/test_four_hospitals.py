@@ -37,7 +37,7 @@ Records = list[dict[str, Any]]
 
 
 def trentons() -> tuple[str, dict[str, Records]]:
-    """His id, and his clinical records by the house at whose encounter each was made."""
+    """His id, and his clinical records by the hospital at whose encounter each was made."""
     server = R4Server()
     patient = server.load(sample("Trenton_Turner"))
     assert patient is not None
@@ -68,12 +68,12 @@ async def four_vaults(hospital: Hospital, stack: ExitStack) -> dict[str, DemoVau
         setup = await setup_of(cluster, name, folder, services[name])
         he = Wallet(bytes(32)).at(setup.card.organisation)
         people.enter({(hospital.system if name == A else name, patient): Person(he.organisation, he.did)})
-        async with open_custodian_client(setup) as office:
-            await office.keep_card(await consent(cluster, name, he, Scope()))
+        async with open_custodian_client(setup) as custodian:
+            await custodian.keep_card(await consent(cluster, name, he, Scope()))
             with trio.fail_after(120):
                 while True:
                     try:
-                        await office.take_in("\n".join(map(json.dumps, parts[name])).encode(), [(patient, he.did)])
+                        await custodian.take_in("\n".join(map(json.dumps, parts[name])).encode(), [(patient, he.did)])
                         break
                     except Unavailable:  # until the members have their joint key
                         await trio.sleep(0.5)
@@ -107,8 +107,8 @@ async def timeline(one: Client, patient: str, token: str) -> tuple[list[tuple[st
     return found, remarks
 
 
-async def test_a_chart_at_four_houses_outlives_one_of_them(tmp_path: Path) -> None:
-    """A house that is down is read at its stand-in; one that hangs and has none is named as missing."""
+async def test_a_chart_at_four_hospitals_outlives_one_of_them(tmp_path: Path) -> None:
+    """A hospital that is down is read at its failover replica; one that hangs and has none is named as missing."""
     patient, parts = trentons()
     members = [(name, "hospital") for name in NAMES]
     with Cluster.create(tmp_path / "consortium", members, params=RULES) as cluster, ExitStack() as stack:

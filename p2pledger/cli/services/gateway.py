@@ -289,11 +289,11 @@ def load_gateway_setup(session: CommandContext, folder: Path, overrides: tuple[s
     connection = Connection(session, folder / GENESIS, config.ledger.nodes, None, None, cache_folder=folder)
     connection.locator().try_refresh()
     founding, nodes = connection.founding(), connection.nodes()
-    office, others = vault_address(connection, config.ledger.office), list[RemoteCustodian]()
-    card = _member_of(connection, office.node)
+    custodian_address, others = vault_address(connection, config.ledger.office), list[RemoteCustodian]()
+    card = _member_of(connection, custodian_address.node)
     if card is None:
         raise ConfigError(f"ledger.office = {config.ledger.office!r} does not name a member's node")
-    further = _further_services(connection, "ledger", office, config.ledger.offices)
+    further = _further_services(connection, "ledger", custodian_address, config.ledger.offices)
     for name, one in config.vault.custodians.items():
         where = vault_address(connection, one.office)
         neighbour = _member_of(connection, where.node)
@@ -301,7 +301,7 @@ def load_gateway_setup(session: CommandContext, folder: Path, overrides: tuple[s
             raise ConfigError(f"vault.custodians.{name}.office = {one.office!r} does not name a member's node")
         further |= _further_services(connection, f"vault.custodians.{name}", where, one.offices)
         others.append(RemoteCustodian(name, neighbour.organisation, where, one.people))
-    houses = [
+    remotes = [
         RemoteGateway(
             name,
             _named(connection, f"houses.{name}.member", one.member),
@@ -317,18 +317,18 @@ def load_gateway_setup(session: CommandContext, folder: Path, overrides: tuple[s
     welcome = frozenset(_named(connection, "overlay.welcome", name) for name in guests)
     named = {one.organisation: config.vault.custodians[one.name].stand_in for one in others}
     named[card.organisation] = config.vault.stand_in
-    stand_ins = {whose: vault_address(connection, text) for whose, text in named.items() if text}
+    replicas = {whose: vault_address(connection, text) for whose, text in named.items() if text}
     return GatewaySetup(
         folder,
         config,
         founding,
         card,
         nodes,
-        office,
+        custodian_address,
         others,
-        houses,
+        remotes,
         welcome,
-        failover_replicas=stand_ins,
+        failover_replicas=replicas,
         further_services=further,
     )
 

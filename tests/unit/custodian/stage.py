@@ -53,7 +53,7 @@ class BergsNode(Holder):
 
 
 @dataclass
-class House:
+class StagedCustodian:
     """Everything of Berg that its gateway talks to."""
 
     ward: Ward

@@ -17,7 +17,7 @@ from p2pledger.records.vault_service import VaultSource
 from p2pledger.wallet.consents import Compartment, RepresentedPatient, decision_of, grant_consent
 from p2pledger.wallet.keyring import Patient, Persona
 from tests.unit.client.readers import CUSTODIAN, PATIENT_BOX, PHYSICIAN, Ward
-from tests.unit.custodian.stage import GATEWAY, PARTNER, STRANGER, House, classes
+from tests.unit.custodian.stage import GATEWAY, PARTNER, STRANGER, StagedCustodian, classes
 from tests.unit.execution.ledger import id16
 from tests.unit.fhir.samples import bundle
 from tests.unit.health.world import BERG, DAY_MS, NURSE, PATIENT, PID
@@ -26,16 +26,16 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def house(tmp_path: Path) -> House:
+def hospital(tmp_path: Path) -> StagedCustodian:
     tmp_path.chmod(0o700)
-    return House(Ward(tmp_path), tmp_path)
+    return StagedCustodian(Ward(tmp_path), tmp_path)
 
 
-async def test_the_allowed_part_of_a_chart_in_one_request(house: House) -> None:
+async def test_the_allowed_part_of_a_chart_in_one_request(hospital: StagedCustodian) -> None:
     """And the chain says yes to exactly that request; after a revocation there is nothing to see."""
-    ward = house.ward
+    ward = hospital.ward
     ward.consent(ward.chart.of_classes("allergy", "immunization"))
-    async with house.open() as office, ward.reader(ward.holders()) as ledger:
+    async with hospital.open() as office, ward.reader(ward.holders()) as ledger:
         parts = await office.allowed(PHYSICIAN, PID, "TREAT")
         assert classes(parts) == [{"allergy", "immunization"}]
         assert {record.resource_type for record in parts[0].records} == {"AllergyIntolerance", "Immunization"}
@@ -47,34 +47,34 @@ async def test_the_allowed_part_of_a_chart_in_one_request(house: House) -> None:
         assert await office.allowed(PHYSICIAN, PID, "TREAT") == []
 
 
-async def test_a_gateway_reads_for_a_physician_over_its_own_sessions(house: House) -> None:
+async def test_a_gateway_reads_for_a_physician_over_its_own_sessions(hospital: StagedCustodian) -> None:
     """From the index to the opened records; the vault sees one connection."""
-    ward = house.ward
+    ward = hospital.ward
     ward.consent(ward.chart.of_classes("allergy"))
-    async with house.open() as office, ward.reader(ward.holders(), account=GATEWAY) as gateway:
+    async with hospital.open() as office, ward.reader(ward.holders(), account=GATEWAY) as gateway:
         (part,) = await office.allowed(PHYSICIAN, PID, "TREAT")
         ledger = gateway.as_account(PHYSICIAN.signing)
         operation, ticket = ask_for(PHYSICIAN, ward.chain.chain, part.index, "TREAT", ward.chain.now_ms + DAY_MS)
         assert decision_of((await ledger.submit(operation)).executed).is_allowed
         source = VaultSource(office.address, PHYSICIAN.signing, ward.chain.chain, office.links)
         opened = (await read_records(ledger, source, ticket)).records
-        assert house.port.counters.sessions == 1
+        assert hospital.port.counters.sessions == 1
     items = extract_bundle(ward.source)
     assert [record.data for record in opened] == [items[ref.index].data for ref in part.index.refs]
 
 
-async def test_somebody_else_at_the_same_gateway_sees_nothing(house: House) -> None:
+async def test_somebody_else_at_the_same_gateway_sees_nothing(hospital: StagedCustodian) -> None:
     """The office judges whoever has signed, not the gateway."""
-    house.ward.consent(house.ward.chart.of_classes("allergy"))
+    hospital.ward.consent(hospital.ward.chart.of_classes("allergy"))
     nurse = Persona(id16("Tal"), id16("nurse"), NURSE, BoxKey(sha256(b"nurse")))
-    async with house.open() as office:
+    async with hospital.open() as office:
         assert await office.allowed(nurse, PID, "TREAT") == []
         assert len(await office.allowed(PHYSICIAN, PID, "TREAT")) == 1
 
 
-async def test_an_exception_that_only_two_parts_touch_together_makes_two_requests(house: House) -> None:
+async def test_an_exception_that_only_two_parts_touch_together_makes_two_requests(hospital: StagedCustodian) -> None:
     """A class in one encounter is shut: each half of the chart is asked for by itself, and nothing else is lost."""
-    ward = house.ward
+    ward = hospital.ward
     kinds = {(entry.class_handle, entry.encounter) for entry in ward.chart.entries}
     shut = next(
         entry
@@ -86,7 +86,7 @@ async def test_an_exception_that_only_two_parts_touch_together_makes_two_request
     exception = PolicyException(classes=(shut.class_handle,), encounters=(shut.encounter,))
     assert ward.chain.grant(compartments=None, actor_commits=(), exceptions=(exception,)) == Code.OK
     ward.chain.tick()
-    async with house.open() as office:
+    async with hospital.open() as office:
         parts = await office.allowed(PHYSICIAN, PID, "TREAT")
         told = [record.ref for part in parts for record in part.records]
         hidden = {
@@ -104,9 +104,9 @@ async def test_an_exception_that_only_two_parts_touch_together_makes_two_request
                 assert decision_of((await ledger.submit(operation)).executed).is_allowed
 
 
-async def test_a_consent_that_means_the_reader_needs_its_card(house: House) -> None:
+async def test_a_consent_that_means_the_reader_needs_its_card(hospital: StagedCustodian) -> None:
     """The house keeps the card that the patient gave it, opens the consent with it, and takes no other card."""
-    ward = house.ward
+    ward = hospital.ward
     allergies = ward.chart.of_classes("allergy")
     handles = sorted({handle for entry in allergies.entries for handle in entry.compartments})
     now = ward.chain.now_ms
@@ -121,7 +121,7 @@ async def test_a_consent_that_means_the_reader_needs_its_card(house: House) -> N
     _, false = grant_consent(RepresentedPatient(PID, id16("Berg")), PHYSICIAN.did, [], ["TREAT"], now, now + DAY_MS)
     assert ward.chain.submit(PATIENT, grant) == Code.OK
     ward.chain.tick()
-    async with house.open() as office:
+    async with hospital.open() as office:
         assert await office.allowed(PHYSICIAN, PID, "TREAT") == []
         with pytest.raises(Rejected, match="no consent"):
             await office.keep_card(false)
@@ -129,32 +129,32 @@ async def test_a_consent_that_means_the_reader_needs_its_card(house: House) -> N
         assert await office.cards(PID) == [card]
         (part,) = await office.allowed(PHYSICIAN, PID, "TREAT")
         assert part.card == card and classes([part]) == [{"allergy"}]
-    assert b"consent-card" not in (house.folder / "office.db").read_bytes()
+    assert b"consent-card" not in (hospital.folder / "office.db").read_bytes()
 
 
-async def test_a_patient_hands_in_its_own_cards_and_nobody_else_does(house: House) -> None:
+async def test_a_patient_hands_in_its_own_cards_and_nobody_else_does(hospital: StagedCustodian) -> None:
     """Not even the reader whom the card is for."""
-    chain = house.ward.chain
+    chain = hospital.ward.chain
     patient, until_ms = RepresentedPatient(PID, id16("Berg")), chain.now_ms + DAY_MS
     grant, card = grant_consent(patient, PHYSICIAN.did, [], ["TREAT"], chain.now_ms, until_ms)
     assert chain.submit(PATIENT, grant) == Code.OK
     chain.tick()
-    async with house.open(PHYSICIAN.signing) as office:
+    async with hospital.open(PHYSICIAN.signing) as office:
         with pytest.raises(Rejected, match="only for this organisation's gateways"):
             await office.keep_card(card)
-    async with house.open(PATIENT) as office:
+    async with hospital.open(PATIENT) as office:
         await office.keep_card(card)
         assert await office.cards(PID) == [card]
 
 
-async def test_records_that_the_chain_does_not_have_yet_are_not_there(house: House) -> None:
+async def test_records_that_the_chain_does_not_have_yet_are_not_there(hospital: StagedCustodian) -> None:
     """They lie in the vault before they are committed to, and perhaps never are."""
-    ward = house.ward
+    ward = hospital.ward
     ward.consent(ward.chart, compartments=None)
     patient = Patient(PID, PATIENT_BOX.public)
     more = prepare_bundle(bundle("Luigi_Wiegand"), IngestContext(CUSTODIAN, capsules=ward.capsules), patient)
     ward.vault.put_batch(more.operation.batch_id, more.sealed_manifest, more.objects)
-    async with house.open() as office:
+    async with hospital.open() as office:
         (before,) = await office.allowed(PHYSICIAN, PID, "TREAT")
         assert ward.chain.submit(BERG, more.operation) == Code.OK
         ward.chain.tick()
@@ -163,9 +163,9 @@ async def test_records_that_the_chain_does_not_have_yet_are_not_there(house: Hou
     assert len(after.records) == len(before.records) + more.operation.n
 
 
-async def test_one_record_that_nobody_can_be_given_does_not_shut_the_others(house: House) -> None:
+async def test_one_record_that_nobody_can_be_given_does_not_shut_the_others(hospital: StagedCustodian) -> None:
     """While it is being erased, or because its custodian withholds it: a request for all would be refused."""
-    ward = house.ward
+    ward = hospital.ward
     ward.consent(ward.chart, compartments=None)
     erased, withheld = ward.chart.refs[3], ward.chart.refs[7]
     erase = EraseRequest(id16("erasure"), PID, "custodian", scope_commit(bytes(32), (erased,)), 1)
@@ -173,30 +173,30 @@ async def test_one_record_that_nobody_can_be_given_does_not_shut_the_others(hous
     for operation in (erase, EraseDecision(erase.erase_id, "accept", None, parts, bytes(32))):
         assert ward.chain.submit(BERG, operation) == Code.OK
     ward.chain.tick()
-    (house.folder / "withheld").write_text(f"{withheld}\n")
-    ward.vault = Vault(house.folder / "vault", CUSTODIAN.box, withheld=house.folder / "withheld")
-    async with house.open() as office:
+    (hospital.folder / "withheld").write_text(f"{withheld}\n")
+    ward.vault = Vault(hospital.folder / "vault", CUSTODIAN.box, withheld=hospital.folder / "withheld")
+    async with hospital.open() as office:
         (part,) = await office.allowed(PHYSICIAN, PID, "TREAT")
     assert {str(ref) for ref in ward.chart.refs} - {str(ref) for ref in part.index.refs} == {str(erased), str(withheld)}
 
 
-async def test_a_whole_chart_costs_few_questions(house: House) -> None:
-    house.ward.consent(house.ward.chart, compartments=None)
-    async with house.open() as office:
+async def test_a_whole_chart_costs_few_questions(hospital: StagedCustodian) -> None:
+    hospital.ward.consent(hospital.ward.chart, compartments=None)
+    async with hospital.open() as office:
         (part,) = await office.allowed(PHYSICIAN, PID, "TREAT")
-        assert len(part.records) == len(house.ward.chart.entries)
+        assert len(part.records) == len(hospital.ward.chart.entries)
         kinds = {(one.compartments, one.labels) for one in part.records}
-        assert house.node.foreseen == len(kinds) + 1 < len(part.records)
+        assert hospital.node.foreseen == len(kinds) + 1 < len(part.records)
 
 
-async def test_only_listed_gateways_ask_and_partners_for_their_readers_alone(house: House) -> None:
-    house.ward.consent(house.ward.chart.of_classes("allergy"))
-    async with house.open(PARTNER) as office:
+async def test_only_listed_gateways_ask_and_partners_for_their_readers_alone(hospital: StagedCustodian) -> None:
+    hospital.ward.consent(hospital.ward.chart.of_classes("allergy"))
+    async with hospital.open(PARTNER) as office:
         assert len(await office.allowed(PHYSICIAN, PID, "TREAT")) == 1
         with pytest.raises(Rejected) as refused:
             await office.cards(PID)
         assert refused.value.code is Code.E_ROLE
-    async with house.open(STRANGER) as office:
+    async with hospital.open(STRANGER) as office:
         with pytest.raises(Rejected) as refused:
             await office.allowed(PHYSICIAN, PID, "TREAT")
         assert refused.value.code is Code.E_ROLE

@@ -20,16 +20,16 @@ from p2pledger.vault.custodian_wire import AllowedPart, AllowedRecord, PageReply
 from p2pledger.vault.patient_wire import PieceMark
 from p2pledger.vault.summary_wire import ListPage, RecordWindow
 from tests.unit.client.readers import PHYSICIAN, Ward
-from tests.unit.custodian.stage import House
+from tests.unit.custodian.stage import StagedCustodian
 from tests.unit.health.world import PID
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def hospital(tmp_path: Path) -> House:
+def hospital(tmp_path: Path) -> StagedCustodian:
     tmp_path.chmod(0o700)
-    return House(Ward(tmp_path), tmp_path)
+    return StagedCustodian(Ward(tmp_path), tmp_path)
 
 
 def window(name: str, skip: int = 0, count: int = 5) -> RecordWindow:
@@ -41,7 +41,7 @@ async def page(service: CustodianClient, *windows: RecordWindow) -> PageReply:
     return await service.links.ask(service.address, question, PageReply, PHYSICIAN.signing)
 
 
-async def test_pages_have_each_allowed_record_once_and_hidden_records_look_like_none(hospital: House) -> None:
+async def test_pages_have_each_allowed_record_once_and_hidden_records_look_like_none(hospital: StagedCustodian) -> None:
     allergies = hospital.ward.chart.of_classes("allergy")
     hospital.ward.consent(allergies)
     async with hospital.open() as service:
@@ -56,13 +56,17 @@ async def test_pages_have_each_allowed_record_once_and_hidden_records_look_like_
     ("terms", "coverage"),
     [({}, "full"), ({"labels": ()}, "limited"), ({"exceptions": (PolicyException(labels=(bytes(16),)),)}, "limited")],
 )
-async def test_coverage_is_full_only_if_nothing_can_be_hidden(hospital: House, terms: Any, coverage: str) -> None:
+async def test_coverage_is_full_only_if_nothing_can_be_hidden(
+    hospital: StagedCustodian, terms: Any, coverage: str
+) -> None:
     hospital.ward.consent(hospital.ward.chart, **{"compartments": None, "labels": None, **terms})
     async with hospital.open() as service:
         assert (await page(service, window("document"))).windows[0].coverage == coverage
 
 
-async def test_coverage_is_never_full_under_a_policy(hospital: House, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_coverage_is_never_full_under_a_policy(
+    hospital: StagedCustodian, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def with_policy(*arguments: Any) -> Any:
         return dataclasses.replace(await patient_consents(*arguments), outage_rule="deny")
 
@@ -85,7 +89,7 @@ def test_an_emergency_takes_a_further_access_only_for_essential_records() -> Non
     assert reply.windows[1].records[0].index == 1_399, "the newest result comes first"
 
 
-def test_a_patient_can_fetch_only_the_manifests_or_only_some_records(hospital: House) -> None:
+def test_a_patient_can_fetch_only_the_manifests_or_only_some_records(hospital: StagedCustodian) -> None:
     vault, prepared, start = hospital.ward.vault, hospital.ward.prepared, PieceMark(bytes(16), 0, 0)
     manifests = own_parts(vault, PID, start, wanted=frozenset())
     assert [data for _, data in manifests.parts] == [prepared.sealed_manifest, encode(tuple(range(182)))]
@@ -94,7 +98,7 @@ def test_a_patient_can_fetch_only_the_manifests_or_only_some_records(hospital: H
     assert own_parts(vault, bytes(16), start, wanted=wanted).parts == ()
 
 
-async def test_a_name_is_found_by_its_beginnings_until_its_record_is_gone(hospital: House) -> None:
+async def test_a_name_is_found_by_its_beginnings_until_its_record_is_gone(hospital: StagedCustodian) -> None:
     names = PatientNames(hospital.ward.vault)
     assert (await names.candidates(search_words("BÍNS, fid"))).pids == [PID]
     assert (await names.candidates(search_words("Bins 1800"))).pids == []
@@ -104,7 +108,7 @@ async def test_a_name_is_found_by_its_beginnings_until_its_record_is_gone(hospit
 
 
 def test_the_desk_sees_the_name_but_not_the_address_of_a_withheld_patient(
-    hospital: House, monkeypatch: pytest.MonkeyPatch
+    hospital: StagedCustodian, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     vault, manifest = hospital.ward.vault, hospital.ward.prepared.manifest
     assert "address" in patient_resource(vault, [manifest])

@@ -10,23 +10,23 @@ from p2pledger.health.records.commitments import SALT_BYTES
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.wallet.consents import request_access
 from tests.unit.client.readers import PHYSICIAN, Ward
-from tests.unit.custodian.stage import PARTNER, STRANGER, House
+from tests.unit.custodian.stage import PARTNER, STRANGER, StagedCustodian
 from tests.unit.health.world import NOTES, PID
 
 
 @pytest.mark.slow
 async def test_partners_hand_in_the_reason_that_the_chain_has_once_and_read_none(tmp_path: Path) -> None:
     tmp_path.chmod(0o700)
-    house, salt = House(Ward(tmp_path), tmp_path), bytes(SALT_BYTES)
-    chain, why = house.ward.chain, {"purpose": "BTG", "reason": b"a fall", "scope_salt": salt}
+    hospital, salt = StagedCustodian(Ward(tmp_path), tmp_path), bytes(SALT_BYTES)
+    chain, why = hospital.ward.chain, {"purpose": "BTG", "reason": b"a fall", "scope_salt": salt}
     request = request_access(PHYSICIAN, chain.chain, pid=PID, compartments=[NOTES], not_after_ms=2**50, **why)
     chain.run(chain.signed(PHYSICIAN.signing, request))
     chain.tick()
     slip = AccessStatement(request.access_id, salt, (), "a fall")
-    async with house.open(STRANGER) as office:
+    async with hospital.open(STRANGER) as office:
         with pytest.raises(Rejected, match="gateways"):
             await office.keep_slip(slip.access_id, slip.dump())
-    async with house.open(PARTNER) as office:
+    async with hospital.open(PARTNER) as office:
         await office.keep_slip(slip.access_id, slip.dump())
         await office.keep_slip(slip.access_id, slip.dump() + " ")
         with pytest.raises(Rejected) as refused:
@@ -34,5 +34,5 @@ async def test_partners_hand_in_the_reason_that_the_chain_has_once_and_read_none
         assert refused.value.code is Code.E_COMMIT_MISMATCH
         with pytest.raises(Rejected, match="gateways"):
             await office.slips(PID)
-    async with house.open() as office:
+    async with hospital.open() as office:
         assert await office.slips(PID) == (slip.dump(),)

@@ -68,7 +68,7 @@ class Case:
         return self.prepared.operation.batch_id
 
     @property
-    def house(self) -> ErasureContext:
+    def hospital(self) -> ErasureContext:
         vault = Vault(self.root / "vault", CUSTODIAN.box)
         return ErasureContext(
             vault, CHAIN, CUSTODIAN, Backups(self.root / "vault-backups"), ErasureFiles(self.root / "erasures")
@@ -87,7 +87,7 @@ class Case:
         return found
 
     def run(self, asked: Erasure) -> list[str]:
-        return list(carry_out(asked, self.house, WHO, NOW_MS))
+        return list(carry_out(asked, self.hospital, WHO, NOW_MS))
 
     def secrets(self, *indices: int) -> list[bytes]:
         """Of each record: salt, ciphertext and wrapped keys in pieces, plaintext in pieces."""
@@ -128,13 +128,13 @@ def case(tmp_path: Path, prepared: PreparedBatch) -> Case:
     made = Case(tmp_path / "home", prepared, World())
     made.root.mkdir(mode=0o700)
     assert made.world.submit(BERG, prepared.operation) == Code.OK
-    made.house.vault.put_batch(made.batch_id, prepared.sealed_manifest, prepared.objects)
+    made.hospital.vault.put_batch(made.batch_id, prepared.sealed_manifest, prepared.objects)
     return made
 
 
 def check_erased(case: Case, *indices: int) -> None:
     """The record is in no file; the others open and prove, for the custodian and the patient: one in ten is tried."""
-    vault, root = case.house.vault, case.prepared.operation.root
+    vault, root = case.hospital.vault, case.prepared.operation.root
     for index in indices:
         with pytest.raises(Rejected) as refused:
             vault.open_record(RecordRef(case.batch_id, index), root)
@@ -170,11 +170,11 @@ def test_a_whole_batch(case: Case) -> None:
     assert asked.decided is not None and asked.decided.terms.parts[0].indices == ()
     case.run(asked)
     assert scan(case.root, case.secrets()) == []
-    manifest = case.house.vault.manifest(case.batch_id)
+    manifest = case.hospital.vault.manifest(case.batch_id)
     assert (manifest.entries, manifest.handles, manifest.root()) == ((), (), case.prepared.operation.root)
     with pytest.raises(Rejected) as refused:
         again = prepare_bundle(bundle("Fidel_Bins"), ORIGIN, WHO)
-        case.house.vault.put_batch(case.batch_id, again.sealed_manifest, again.objects)
+        case.hospital.vault.put_batch(case.batch_id, again.sealed_manifest, again.objects)
     assert refused.value.code is Code.E_DUP
     with pytest.raises(Rejected) as refused:
         batch_operation(manifest)
@@ -185,37 +185,37 @@ def test_what_a_crash_left_behind_goes_too(case: Case) -> None:
     """An attempt to take the file in that was killed: its objects open the same records, and no manifest names them."""
     crashed = prepare_bundle(bundle("Fidel_Bins"), ORIGIN, WHO)
     for name, sealed in crashed.objects.items():
-        case.house.vault.store.put(name, sealed)
+        case.hospital.vault.store.put(name, sealed)
     left = {name for index in GONE for name in names_of(crashed.manifest.entries[index])}
-    order = make_order(case.house.vault, CUSTODIAN.box, CHAIN, case.decide(*GONE))
+    order = make_order(case.hospital.vault, CUSTODIAN.box, CHAIN, case.decide(*GONE))
     assert left < set(order.names) and len(order.names) == 12
 
 
 def test_backups_with_the_record_end(case: Case, tmp_path: Path) -> None:
     """A new set without it is there before the keys of the old ones go; a copy of an old file stays shut."""
     tapes, copies = tmp_path / "tapes", tmp_path / "copies"
-    house = case.house
-    old = house.backups.make(house.vault.store, tapes, NOW_MS - 2)
-    house.backups.make(house.vault.store, tapes, NOW_MS - 1)
+    hospital = case.hospital
+    old = hospital.backups.make(hospital.vault.store, tapes, NOW_MS - 2)
+    hospital.backups.make(hospital.vault.store, tapes, NOW_MS - 1)
     copies.mkdir()
     (copies / old.path.name).write_bytes(old.path.read_bytes())
     case.run(case.decide(*GONE))
-    (fresh,) = house.backups.sets()
+    (fresh,) = hospital.backups.sets()
     assert [path.name for path in tapes.iterdir()] == [fresh.path.name]
     keys = b"".join(path.read_bytes() for path in (case.root / "vault-backups").iterdir())
     assert old.key not in keys and fresh.key in keys
     restored = Vault(tmp_path / "restored", CUSTODIAN.box)
-    assert house.backups.restore(fresh, restored.store) == 2 * (182 - len(GONE)) + 1
+    assert hospital.backups.restore(fresh, restored.store) == 2 * (182 - len(GONE)) + 1
     check_erased(replaced(case, tmp_path), *GONE)
     assert scan(tmp_path / "restored", case.secrets(*GONE)) == []
     with pytest.raises(Rejected) as refused:
-        house.backups.set_of(old.set_id)
+        hospital.backups.set_of(old.set_id)
     assert refused.value.code is Code.E_NOT_FOUND
 
 
 def test_copies_of_the_backups_keys_are_replaced_too(case: Case, tmp_path: Path) -> None:
-    backups, copies = case.house.backups, tmp_path / "key copies"
-    backups.make(case.house.vault.store, tmp_path / "tapes", NOW_MS - 1)
+    backups, copies = case.hospital.backups, tmp_path / "key copies"
+    backups.make(case.hospital.vault.store, tmp_path / "tapes", NOW_MS - 1)
     backups.copy_keys_to(copies)
     (old,) = Backups(copies).sets()
     case.run(case.decide(*GONE))
@@ -234,59 +234,59 @@ def test_what_an_old_copy_brings_back_goes_again(case: Case) -> None:
     """A restore from a copy that has not heard of it; the chain says what is erased, whatever the vault says."""
     asked = case.decide(*GONE)
     case.run(asked)
-    vault = case.house.vault
+    vault = case.hospital.vault
     vault.store.replace(case.batch_id, case.prepared.sealed_manifest)
     for name, sealed in case.prepared.objects.items():
         vault.store.put(name, sealed)
     gone = erasure.erased_of(case.batch_id, case.world.state)
     part = ErasedPart(case.batch_id, tuple(gone.indices()))
-    assert recheck(case.house, {part: WHO}) == 2 * len(GONE)
+    assert recheck(case.hospital, {part: WHO}) == 2 * len(GONE)
     check_erased(case, *GONE)
     stray = case.prepared.manifest.entries[17].object
     vault.store.put(stray, case.prepared.objects[stray])
-    assert recheck(case.house, {part: WHO}) == 1
-    assert recheck(case.house, {part: WHO}) == 0
+    assert recheck(case.hospital, {part: WHO}) == 1
+    assert recheck(case.hospital, {part: WHO}) == 0
     check_erased(case, *GONE)
 
 
 def test_an_unaffected_backup_stays(case: Case, tmp_path: Path) -> None:
     """A set from before the batch was there has nothing of it."""
     empty = Vault(tmp_path / "empty", CUSTODIAN.box)
-    early = case.house.backups.make(empty.store, tmp_path / "tapes", NOW_MS - 9)
+    early = case.hospital.backups.make(empty.store, tmp_path / "tapes", NOW_MS - 9)
     case.run(case.decide(*GONE))
-    assert case.house.backups.sets() == [early]
+    assert case.hospital.backups.sets() == [early]
 
 
 def test_a_backup_whose_file_is_away_loses_its_key(case: Case, tmp_path: Path) -> None:
     """Tapes in a vault need not be fetched."""
-    house = case.house
-    old = house.backups.make(house.vault.store, tmp_path / "tapes", NOW_MS - 1)
+    hospital = case.hospital
+    old = hospital.backups.make(hospital.vault.store, tmp_path / "tapes", NOW_MS - 1)
     old.path.unlink()
     steps = case.run(case.decide(*GONE))
     assert any("its file was not there" in step for step in steps)
-    assert old not in house.backups.sets()
+    assert old not in hospital.backups.sets()
 
 
 def test_a_backup_comes_back_whole_or_not_at_all(case: Case, tmp_path: Path) -> None:
     """Each byte counts, and the end; another key opens nothing."""
-    house = case.house
-    one = house.backups.make(house.vault.store, tmp_path / "tapes", NOW_MS)
-    assert house.backups.check(one) == 365
+    hospital = case.hospital
+    one = hospital.backups.make(hospital.vault.store, tmp_path / "tapes", NOW_MS)
+    assert hospital.backups.check(one) == 365
     good = one.path.read_bytes()
     for place in (0, 20, 60, len(good) // 2, len(good) - 1):
         one.path.write_bytes(good[:place] + bytes([good[place] ^ 1]) + good[place + 1 :])
         with pytest.raises(ProofError):
-            house.backups.check(one)
+            hospital.backups.check(one)
     for spoiled in (good[:-1], good[: len(good) // 2], good[:50], b"", good + b"\0"):
         one.path.write_bytes(spoiled)
         with pytest.raises(ProofError):
-            house.backups.check(one)
+            hospital.backups.check(one)
     one.path.write_bytes(good)
     with pytest.raises(ProofError):
-        house.backups.check(replace(one, key=hash32("another key")))
+        hospital.backups.check(replace(one, key=hash32("another key")))
     one.path.unlink()
     with pytest.raises(StoreError):
-        house.backups.check(one)
+        hospital.backups.check(one)
     assert scan(tmp_path / "tapes", case.secrets(17)) == []
     assert str(one.key) not in repr(one) and isinstance(one, BackupSet)
 
@@ -294,12 +294,12 @@ def test_a_backup_comes_back_whole_or_not_at_all(case: Case, tmp_path: Path) -> 
 def test_only_one_erasure_is_carried_out_at_a_time(case: Case) -> None:
     """The manifest that one of them seals would bring back what the other one erased."""
     first, second = case.decide(3), case.decide(4)
-    steps = carry_out(first, case.house, WHO, NOW_MS)
+    steps = carry_out(first, case.hospital, WHO, NOW_MS)
     assert next(steps) == "order"
     with pytest.raises(InvalidInput, match="not finished here"):
         case.run(second)
     assert [*steps][-1] == "report"
-    case.house.papers.finish(first.request.erase_id)
+    case.hospital.papers.finish(first.request.erase_id)
     assert case.run(second)[-1] == "report"
     check_erased(case, 3, 4)
 
@@ -312,7 +312,7 @@ def test_a_replica_deletes_on_its_custodians_word_alone(case: Case, tmp_path: Pa
         replica.put(name, sealed)
     replica.put(case.batch_id, case.prepared.sealed_manifest)
     case.run(asked)
-    order, store = case.house.papers.order(asked.request.erase_id), case.house.vault.store
+    order, store = case.hospital.papers.order(asked.request.erase_id), case.hospital.vault.store
     assert order is not None
     signed = sign_order(order, store, CHAIN, BERG)
     assert check_order(encode(signed), CHAIN, BERG.public, asked) == signed
@@ -368,9 +368,9 @@ for number, step in enumerate(here.carry_out(asked, house, here.WHO, here.NOW_MS
 @pytest.mark.parametrize("stop", range(1, STEPS + 1))
 def test_killed_after_each_step_it_ends_in_the_same(case: Case, tmp_path: Path, stop: int) -> None:
     """A real process, a real SIGKILL; run again, the record is gone and nothing else is."""
-    house = case.house
+    hospital = case.hospital
     for age in (2, 1):
-        house.backups.make(house.vault.store, tmp_path / "tapes", NOW_MS - age)
+        hospital.backups.make(hospital.vault.store, tmp_path / "tapes", NOW_MS - age)
     asked = case.decide(*GONE)
     child = subprocess.Popen(
         [sys.executable, "-c", _CHILD, str(case.root), str(stop)],
@@ -388,10 +388,10 @@ def test_killed_after_each_step_it_ends_in_the_same(case: Case, tmp_path: Path, 
 
     case.run(asked)
     check_erased(case, *GONE)
-    (fresh,) = case.house.backups.sets()
-    assert case.house.backups.check(fresh) == 2 * (182 - len(GONE)) + 1
+    (fresh,) = case.hospital.backups.sets()
+    assert case.hospital.backups.check(fresh) == 2 * (182 - len(GONE)) + 1
     assert [path.name for path in (tmp_path / "tapes").iterdir()] == [fresh.path.name]
-    report = case.house.papers.report(asked.request.erase_id)
+    report = case.hospital.papers.report(asked.request.erase_id)
     assert report is not None and report.names == 2 * len(GONE)
     certificate = report.certificate()
     assert case.world.submit(BERG, certificate) == Code.OK

@@ -27,7 +27,7 @@ from p2pledger.vault.service import Caller, vault_port
 from p2pledger.vault.wire import Answer, AskStandIn, Question
 from p2pledger.wallet.keyring import Custodian, Patient
 from tests.unit.client.readers import CUSTODIAN, PATIENT_BOX, PHYSICIAN, Ward
-from tests.unit.custodian.stage import HOST, PARTNER, STRANGER, VAULT, House
+from tests.unit.custodian.stage import HOST, PARTNER, STRANGER, VAULT, StagedCustodian
 from tests.unit.execution.ledger import id16, key
 from tests.unit.health.world import PATIENT, PID
 
@@ -60,12 +60,12 @@ class Outage:
 async def outage(tmp_path: Path, nursery: trio.Nursery) -> AsyncIterator[Outage]:
     tmp_path.chmod(0o700)
     ward, copies = Ward(tmp_path), MemoryStore()
-    house, chain = House(ward, tmp_path), ward.chain
+    hospital, chain = StagedCustodian(ward, tmp_path), ward.chain
     ward.consent(ward.chart.of_classes("allergy"))
     for name in ward.vault.wanted():
         copies.put(name, ward.vault.store.get(name))
     tables = Tables(tmp_path / "stand-in.db", Custodian.of_box_seed(id16("Tal"), bytes(range(32))))
-    stand_in = FailoverReplica(copies, tables, lambda: house.ledger, house.judge)
+    stand_in = FailoverReplica(copies, tables, lambda: hospital.ledger, hospital.judge)
 
     async def at_tal(caller: Caller, question: Question) -> Answer:
         if isinstance(question, AskStandIn):
@@ -85,7 +85,7 @@ async def outage(tmp_path: Path, nursery: trio.Nursery) -> AsyncIterator[Outage]
     links.failovers[berg] = Failover(id16("Berg"), tal, math.inf)
     vault = Vault(ward.vault.store, CUSTODIAN.box, withheld=tmp_path / "withheld")
     briefer = FailoverUpdater(vault, Tables(tmp_path / "office.db", CUSTODIAN), [PARTNER.public], lambda: chain.now_ms)
-    async with house.open():
+    async with hospital.open():
         yield Outage(ward, stand_in, tables, tal, briefer, CustodianClient(links, berg, id16("Berg")))
 
 

@@ -12,7 +12,7 @@ from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.vault.custodian_wire import TakenRecord
 from p2pledger.vault.replicas import Replicas
 from tests.unit.client.readers import Ward
-from tests.unit.custodian.stage import House
+from tests.unit.custodian.stage import StagedCustodian
 from tests.unit.execution.ledger import id16
 from tests.unit.fhir.samples import bundle
 from tests.unit.health.world import BERG, PID
@@ -21,9 +21,9 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def house(tmp_path: Path) -> House:
+def hospital(tmp_path: Path) -> StagedCustodian:
     tmp_path.chmod(0o700)
-    return House(Ward(tmp_path), tmp_path)
+    return StagedCustodian(Ward(tmp_path), tmp_path)
 
 
 def patient(name: str, number: str) -> dict[str, Any]:
@@ -50,13 +50,13 @@ def batches(records: tuple[TakenRecord, ...]) -> set[bytes]:
     return {record.ref.batch_id for record in records}
 
 
-async def test_charts_of_two_patients_are_one_transaction(house: House) -> None:
+async def test_charts_of_two_patients_are_one_transaction(hospital: StagedCustodian) -> None:
     """Each has a batch of its own; both are found by their identifiers from then on."""
-    chain = house.ward.chain
+    chain = hospital.ward.chain
     chain.register("other", "patient", BERG, "Berg")
     chain.tick()
     data = together(patient("a", "1"), finding("x", "a"), patient("b", "2"), finding("y", "b"))
-    async with house.open() as office:
+    async with hospital.open() as office:
         height = chain.height
         taken = await office.take_in(data, [("a", PID), ("b", id16("other"))])
         assert [(one.pid, one.resource_type, one.resource_id) for one in taken] == [
@@ -73,19 +73,19 @@ async def test_charts_of_two_patients_are_one_transaction(house: House) -> None:
         assert again == taken
 
 
-async def test_what_is_there_already_is_not_taken_in_again(house: House) -> None:
+async def test_what_is_there_already_is_not_taken_in_again(hospital: StagedCustodian) -> None:
     """A changed Bundle with the same records has the new one only."""
-    async with house.open() as office:
+    async with hospital.open() as office:
         await office.take_in(together(patient("a", "1"), finding("x", "a")), [("a", PID)])
         more = await office.take_in(together(patient("a", "1"), finding("x", "a"), finding("z", "a")), [("a", PID)])
     assert [one.resource_id for one in more] == ["z"]
 
 
-async def test_nothing_is_kept_of_what_is_refused(house: House) -> None:
+async def test_nothing_is_kept_of_what_is_refused(hospital: StagedCustodian) -> None:
     """By the office, for a record about somebody else or an unknown patient; or by the chain."""
-    vault, before = house.ward.vault, set(house.ward.vault.batches())
+    vault, before = hospital.ward.vault, set(hospital.ward.vault.batches())
     foreign = together(patient("a", "1"), finding("x", "a"), finding("y", "b"))
-    async with house.open() as office:
+    async with hospital.open() as office:
         for patients, code in (
             ([("a", PID)], Code.E_FHIR_INVALID),
             ([("a", PID), ("b", id16("no"))], Code.E_NOT_FOUND),
@@ -102,22 +102,22 @@ async def test_nothing_is_kept_of_what_is_refused(house: House) -> None:
                 await office.take_in(data, [("a", PID)])
             assert refused.value.code is Code.E_DUP
             assert set(vault.batches()) == before
-            house.ward.chain.tick()
+            hospital.ward.chain.tick()
 
 
-async def test_a_whole_bundle_of_a_hospital(house: House) -> None:
+async def test_a_whole_bundle_of_a_hospital(hospital: StagedCustodian) -> None:
     """As the sample has it, with everybody and everything that its records name."""
     data = bundle("Luigi_Wiegand")
     resources = [entry["resource"] for entry in json.loads(data)["entry"]]
     name = next(one["id"] for one in resources if one["resourceType"] == "Patient")
-    async with house.open() as office:
+    async with hospital.open() as office:
         taken = await office.take_in(data, [(name, PID)])
     assert len(taken) == len(resources)
 
 
-async def test_the_house_asks_its_node_about_its_own_patients(house: House) -> None:
-    house.ward.consent(house.ward.chart.of_classes("allergy"))
-    async with house.open() as office:
+async def test_the_house_asks_its_node_about_its_own_patients(hospital: StagedCustodian) -> None:
+    hospital.ward.consent(hospital.ward.chart.of_classes("allergy"))
+    async with hospital.open() as office:
         reply = await office.ask_node(GetConsents(1, PID))
         assert isinstance(reply, ConsentsReply) and len(reply.consents) == 1
         for question in (GetConsents(1, id16("doctor")), GetAccount(1)):
@@ -126,7 +126,7 @@ async def test_the_house_asks_its_node_about_its_own_patients(house: House) -> N
 
 
 async def test_what_another_program_of_the_house_commits_meanwhile_stays(
-    house: House, monkeypatch: pytest.MonkeyPatch
+    hospital: StagedCustodian, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """`record ingest` goes on with a batch that it finds in the vault, just before the office's transaction."""
     keep = Replicas.keep
@@ -134,11 +134,11 @@ async def test_what_another_program_of_the_house_commits_meanwhile_stays(
     async def and_commit(replicas: Replicas, names: list[bytes]) -> None:
         await keep(replicas, names)
         monkeypatch.undo()
-        await commit_kept(house.ledger, house.ward.vault, names[-1])
+        await commit_kept(hospital.ledger, hospital.ward.vault, names[-1])
 
     monkeypatch.setattr(Replicas, "keep", and_commit)
     data = together(patient("a", "1"), finding("x", "a"))
-    async with house.open() as office:
+    async with hospital.open() as office:
         with pytest.raises(Rejected):
             await office.take_in(data, [("a", PID)])
         assert [one.resource_id for one in await office.take_in(data, [("a", PID)])] == ["a", "x"]

@@ -11,7 +11,7 @@ from p2pledger.health.records.versions import version_of
 from p2pledger.primitives.errors import Code, Rejected
 from tests.unit.client.chain import Chain
 from tests.unit.client.readers import PHYSICIAN, Ward
-from tests.unit.custodian.stage import House
+from tests.unit.custodian.stage import StagedCustodian
 from tests.unit.health.world import PID
 
 pytestmark = pytest.mark.slow
@@ -20,9 +20,9 @@ ANN = ("ann", PID)
 
 
 @pytest.fixture
-def house(tmp_path: Path) -> House:
+def hospital(tmp_path: Path) -> StagedCustodian:
     tmp_path.chmod(0o700)
-    return House(Ward(tmp_path, Chain(2)), tmp_path)
+    return StagedCustodian(Ward(tmp_path, Chain(2)), tmp_path)
 
 
 def weight(value: str, **more: Any) -> bytes:
@@ -30,9 +30,9 @@ def weight(value: str, **more: Any) -> bytes:
     return json.dumps(resource | more).encode()
 
 
-async def test_of_two_writers_one_is_refused(house: House) -> None:
+async def test_of_two_writers_one_is_refused(hospital: StagedCustodian) -> None:
     """Who asks again because no answer came gets the first one's; the version before stays as it was."""
-    async with house.open() as office:
+    async with hospital.open() as office:
         (first,) = await office.take_in(weight("70 kg"), [ANN])
         second = await office.revise(weight("71 kg"), ANN, first.ref)
         assert await office.revise(weight("71 kg"), ANN, first.ref) == second
@@ -40,7 +40,7 @@ async def test_of_two_writers_one_is_refused(house: House) -> None:
             await office.revise(weight("72 kg"), ANN, first.ref)
         assert refused.value.code is Code.E_STATE
         third = await office.revise(weight("70 kg"), ANN, second.ref)
-    state, vault = house.ward.chain.state, house.ward.vault
+    state, vault = hospital.ward.chain.state, hospital.ward.vault
     versions = [version_of(one.ref, state) for one in (first, second, third)]
     assert [one and (one.number, one.later) for one in versions] == [(1, second.ref), (2, third.ref), (3, None)]
     manifest = vault.manifest(first.ref.batch_id)
@@ -63,35 +63,35 @@ TWO = b'{"resourceType":"Bundle","type":"collection","entry":[{"resource":%b},{"
         (TWO, Code.E_FHIR_INVALID),
     ],
 )
-async def test_a_version_is_of_the_same_record(house: House, data: bytes, code: Code) -> None:
+async def test_a_version_is_of_the_same_record(hospital: StagedCustodian, data: bytes, code: Code) -> None:
     """By its type, its id and its patient; else nothing is kept."""
-    async with house.open() as office:
+    async with hospital.open() as office:
         (first,) = await office.take_in(weight("70 kg"), [ANN])
-        before = set(house.ward.vault.batches())
+        before = set(hospital.ward.vault.batches())
         with pytest.raises(Rejected) as refused:
             await office.revise(data, ANN, first.ref)
         with pytest.raises(Rejected):
             await office.revise(weight("71 kg"), ANN, RecordRef(bytes(16), 0))
-    assert (refused.value.code, set(house.ward.vault.batches())) == (code, before)
+    assert (refused.value.code, set(hospital.ward.vault.batches())) == (code, before)
 
 
 async def test_on_a_chain_of_rules_1_there_are_no_versions(tmp_path: Path) -> None:
     tmp_path.chmod(0o700)
-    async with House(Ward(tmp_path), tmp_path).open() as office:
+    async with StagedCustodian(Ward(tmp_path), tmp_path).open() as office:
         (first,) = await office.take_in(weight("70 kg"), [ANN])
         with pytest.raises(Rejected) as refused:
             await office.revise(weight("71 kg"), ANN, first.ref)
     assert refused.value.code is Code.E_UNKNOWN_KIND
 
 
-async def test_earlier_versions_are_for_those_who_keep_records(house: House) -> None:
+async def test_earlier_versions_are_for_those_who_keep_records(hospital: StagedCustodian) -> None:
     """The newest first; for everybody else there is the last one."""
-    async with house.open() as office:
+    async with hospital.open() as office:
         (first,) = await office.take_in(weight("70 kg"), [ANN])
         second = await office.revise(weight("71 kg"), ANN, first.ref)
         purposes = ("TREAT", "RECORDMGT")
-        assert house.ward.chain.grant(compartments=None, actor_commits=(), purposes=purposes) == Code.OK
-        house.ward.chain.tick()
+        assert hospital.ward.chain.grant(compartments=None, actor_commits=(), purposes=purposes) == Code.OK
+        hospital.ward.chain.tick()
         found = [(await office.versions(PHYSICIAN, PID, purpose, first.ref))[1] for purpose in purposes]
         assert found == [(second.ref,), (second.ref, first.ref)]
         assert await office.versions(PHYSICIAN, PID, "HRESCH", first.ref) == ([], ())

@@ -47,7 +47,7 @@ def of_chain(case: Case):
 
 
 async def restored(case: Case, see: Holder, *, is_lost: bool = True):
-    vault = case.house.vault
+    vault = case.hospital.vault
     async with see.up():
         copies = replicas(vault.store, see, copies=1, check=vault.can_open)
         return await repair_vault(vault, CUSTODIAN, copies, of_chain(case), await copies.known() if is_lost else ())
@@ -62,13 +62,13 @@ async def test_a_lost_vault_comes_back_without_what_was_erased(case: Case, see: 
     assert (done.mended.restored, done.mended.lost, done.unnamed) == (OBJECTS - 2 * len(GONE), [], 1)
     assert done.erased == {name for at in GONE for name in names_of(case.prepared.manifest.entries[at])}
     check_erased(case, *GONE)
-    assert see.store().get(case.batch_id) == case.house.vault.sealed_manifest(case.batch_id)
+    assert see.store().get(case.batch_id) == case.hospital.vault.sealed_manifest(case.batch_id)
 
 
 async def test_an_old_manifest_of_our_own_brings_nothing_back(case: Case, see: Holder) -> None:
     """As out of an old backup: it names what is erased, and the replica has it."""
     case.run(case.decide(*GONE))
-    case.house.vault.store.replace(case.batch_id, case.prepared.sealed_manifest)
+    case.hospital.vault.store.replace(case.batch_id, case.prepared.sealed_manifest)
     done = await restored(case, see, is_lost=False)
     assert (done.mended.restored, done.wanted) == (0, OBJECTS - 2 * len(GONE) + 1)
     check_erased(case, *GONE)
@@ -81,7 +81,7 @@ async def test_of_a_batch_that_is_erased_as_a_whole_the_manifest_of_hashes_comes
     (case.root / "vault").rename(tmp_path / "lost")
     done = await restored(case, see)
     assert (done.mended.restored, done.wanted, len(done.erased)) == (0, 1, OBJECTS)
-    manifest = case.house.vault.manifest(case.batch_id)
+    manifest = case.hospital.vault.manifest(case.batch_id)
     assert manifest.entries == () and manifest.root() == case.prepared.operation.root
 
 

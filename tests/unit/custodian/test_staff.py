@@ -18,7 +18,7 @@ from p2pledger.wallet.consents import request_access
 from p2pledger.wallet.keyring import Persona, Wallet
 from tests.attack import Without
 from tests.unit.client.readers import Ward
-from tests.unit.custodian.stage import House
+from tests.unit.custodian.stage import StagedCustodian
 from tests.unit.execution.ledger import id16
 from tests.unit.health.world import BERG, DAY_MS, NOTES, PID
 
@@ -28,15 +28,15 @@ ANNA, BEA = (Wallet(bytes([number]) * 32).at(id16("Berg")) for number in (1, 2))
 
 
 @pytest.fixture
-def house(tmp_path: Path) -> House:
+def hospital(tmp_path: Path) -> StagedCustodian:
     tmp_path.chmod(0o700)
-    made = House(Ward(tmp_path), tmp_path)
+    made = StagedCustodian(Ward(tmp_path), tmp_path)
     made.staff("anna,physician,,", "bea,nurse,2031-01-31,emergency room")
     return made
 
 
-async def enrol(house: House, office: CustodianClient, subject: str, person: Persona) -> int:
-    chain = house.ward.chain
+async def enrol(hospital: StagedCustodian, office: CustodianClient, subject: str, person: Persona) -> int:
+    chain = hospital.ward.chain
     account, until_ms = AccountKey(BERG.public), chain.now_ms + DAY_MS
     found = await office.enrol(subject, person, bytes(32), account, chain.chain, until_ms)
     chain.tick()
@@ -44,105 +44,107 @@ async def enrol(house: House, office: CustodianClient, subject: str, person: Per
     return found.until_ms
 
 
-def identity(house: House, person: Persona) -> Identity:
-    found = directory.identity_of(person.did, house.ward.chain.state)
+def identity(hospital: StagedCustodian, person: Persona) -> Identity:
+    found = directory.identity_of(person.did, hospital.ward.chain.state)
     assert found is not None
     return found
 
 
-async def test_staff_on_the_list_is_entered_with_its_role(house: House) -> None:
-    async with house.open() as office:
-        await enrol(house, office, "anna", ANNA)
-        (held,) = credentials.credentials_of(ANNA.did, house.ward.chain.state)
+async def test_staff_on_the_list_is_entered_with_its_role(hospital: StagedCustodian) -> None:
+    async with hospital.open() as office:
+        await enrol(hospital, office, "anna", ANNA)
+        (held,) = credentials.credentials_of(ANNA.did, hospital.ward.chain.state)
         assert held.role == "physician" and [group.is_break_glass for group in held.groups] == [False]
         assert (await office.enrolled("anna")).did == ANNA.did
-        await enrol(house, office, "bea", BEA)
-        (held,) = credentials.credentials_of(BEA.did, house.ward.chain.state)
+        await enrol(hospital, office, "bea", BEA)
+        (held,) = credentials.credentials_of(BEA.did, hospital.ward.chain.state)
         assert held.role == "nurse" and [group.is_break_glass for group in held.groups] == [True, False]
         with pytest.raises(Rejected) as refused:
-            await enrol(house, office, "carl", Wallet(bytes([3]) * 32).at(id16("Berg")))
+            await enrol(hospital, office, "carl", Wallet(bytes([3]) * 32).at(id16("Berg")))
         assert refused.value.code is Code.E_ROLE
 
 
-async def test_who_leaves_is_suspended_and_who_returns_may_act_again(house: House) -> None:
+async def test_who_leaves_is_suspended_and_who_returns_may_act_again(hospital: StagedCustodian) -> None:
     """An empty list is an export that has failed: nobody is suspended by it."""
-    async with house.open() as office:
-        await enrol(house, office, "anna", ANNA)
-        assert await house.office.staff.check() == 0
-        house.staff()
+    async with hospital.open() as office:
+        await enrol(hospital, office, "anna", ANNA)
+        assert await hospital.office.staff.check() == 0
+        hospital.staff()
         with pytest.raises(InvalidInput, match="names nobody"):
-            await house.office.staff.check()
-        house.staff("bea,nurse,,")
-        assert await house.office.staff.check() == 1
-        assert identity(house, ANNA).is_suspended
+            await hospital.office.staff.check()
+        hospital.staff("bea,nurse,,")
+        assert await hospital.office.staff.check() == 1
+        assert identity(hospital, ANNA).is_suspended
         with pytest.raises(Rejected):
             await office.enrolled("anna")
-        house.staff("anna,physician,,")
-        house.ward.chain.tick()
+        hospital.staff("anna,physician,,")
+        hospital.ward.chain.tick()
         await office.enrolled("anna")
-        assert not identity(house, ANNA).is_suspended
+        assert not identity(hospital, ANNA).is_suspended
 
 
-async def test_who_does_other_work_may_act_as_that_alone(house: House) -> None:
+async def test_who_does_other_work_may_act_as_that_alone(hospital: StagedCustodian) -> None:
     """Soon after the list has changed, and without a new sign-in; a room in which no emergencies come is no group."""
-    async with house.open() as office:
-        await enrol(house, office, "bea", BEA)
-        house.staff("bea,clerk,,")
-        assert await house.office.staff.check() == 0
-        now_ms = house.ward.chain.now_ms
-        held = [one for one in credentials.credentials_of(BEA.did, house.ward.chain.state) if one.is_valid(now_ms)]
+    async with hospital.open() as office:
+        await enrol(hospital, office, "bea", BEA)
+        hospital.staff("bea,clerk,,")
+        assert await hospital.office.staff.check() == 0
+        now_ms = hospital.ward.chain.now_ms
+        held = [one for one in credentials.credentials_of(BEA.did, hospital.ward.chain.state) if one.is_valid(now_ms)]
         assert [(one.role, group.is_break_glass) for one in held for group in one.groups] == [("clerk", False)]
 
 
-async def test_a_change_that_the_chain_refuses_stops_no_other(house: House) -> None:
+async def test_a_change_that_the_chain_refuses_stops_no_other(hospital: StagedCustodian) -> None:
     """Here of somebody whom the chain does not know at all."""
-    async with house.open() as office:
-        await enrol(house, office, "anna", ANNA)
+    async with hospital.open() as office:
+        await enrol(hospital, office, "anna", ANNA)
         unknown = encode(Enrolled(BEA.did, BEA.account))
-        house.office.staff.tables.put(TABLE, {b"aaron": unknown, b"zoe": unknown})
-        house.staff("bea,nurse,,")
-        assert await house.office.staff.check() == 1
-    assert identity(house, ANNA).is_suspended
+        hospital.office.staff.tables.put(TABLE, {b"aaron": unknown, b"zoe": unknown})
+        hospital.staff("bea,nurse,,")
+        assert await hospital.office.staff.check() == 1
+    assert identity(hospital, ANNA).is_suspended
 
 
-async def test_new_keys_stay_while_the_list_is_gone_through(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_new_keys_stay_while_the_list_is_gone_through(
+    hospital: StagedCustodian, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Whoever signs in with them meanwhile is not taken for the earlier person again."""
     fresh = {name: Wallet(name.encode().ljust(32)).at(id16("Berg")) for name in ("anna", "bea")}
     update_credential, others = Staff._update_credential, list[str]()
-    async with house.open() as office:
-        await enrol(house, office, "anna", ANNA)
-        await enrol(house, office, "bea", BEA)
-        house.staff("anna,clerk,,", "bea,clerk,,")
+    async with hospital.open() as office:
+        await enrol(hospital, office, "anna", ANNA)
+        await enrol(hospital, office, "bea", BEA)
+        hospital.staff("anna,clerk,,", "bea,clerk,,")
 
         async def and_sign_in(staff: Staff, subject: str, *rest: Any) -> int:
             monkeypatch.undo()
             others.append("bea" if subject == "anna" else "anna")
-            await enrol(house, office, others[0], fresh[others[0]])
+            await enrol(hospital, office, others[0], fresh[others[0]])
             return await update_credential(staff, subject, *rest)
 
         monkeypatch.setattr(Staff, "_update_credential", and_sign_in)
-        await house.office.staff.check()
+        await hospital.office.staff.check()
         assert (await office.enrolled(others[0])).did == fresh[others[0]].did
 
 
-async def test_nobody_is_entered_as_somebody_else(house: House) -> None:
+async def test_nobody_is_entered_as_somebody_else(hospital: StagedCustodian) -> None:
     """A registration with a did that another key has is refused, and the list's person gets nothing of it."""
-    async with house.open() as office:
-        await enrol(house, office, "anna", ANNA)
+    async with hospital.open() as office:
+        await enrol(hospital, office, "anna", ANNA)
         false = replace(BEA, did=ANNA.did)
         with pytest.raises(Rejected) as refused:
-            await enrol(house, office, "bea", false)
+            await enrol(hospital, office, "bea", false)
         assert refused.value.code is Code.E_DUP
         with pytest.raises(Rejected, match="is not registered yet"):
             await office.enrolled("bea")
 
 
-async def test_the_house_signs_nothing_else(house: House) -> None:
+async def test_the_house_signs_nothing_else(hospital: StagedCustodian) -> None:
     """A gateway that was taken over cannot have it sign what it likes."""
-    chain = house.ward.chain
+    chain = hospital.ward.chain
     house_key, until_ms = AccountKey(BERG.public), Millis(chain.now_ms + DAY_MS)
     elsewhere = Wallet(bytes([1]) * 32).at(id16("Tal"))
-    async with house.open() as office:
+    async with hospital.open() as office:
         for person, kind in ((ANNA, "patient"), (elsewhere, "practitioner")):
             operation = person.registration(kind, bytes(32))  # type: ignore[arg-type]
             draft = Draft.new(chain.chain, person.account, Nonce(1), until_ms, [operation], [house_key])
@@ -150,14 +152,14 @@ async def test_the_house_signs_nothing_else(house: House) -> None:
                 await office.cosign_emergency("bea", draft)
             assert refused.value.code is Code.E_ROLE
         with pytest.raises(Rejected) as refused:
-            await enrol(house, office, "anna", elsewhere)
+            await enrol(hospital, office, "anna", elsewhere)
         assert refused.value.code is Code.E_ROLE
 
 
 @pytest.mark.attack("T78")
-async def test_broken_glass_is_cosigned_for_those_who_may(house: House, without: Without) -> None:
+async def test_broken_glass_is_cosigned_for_those_who_may(hospital: StagedCustodian, without: Without) -> None:
     """Without the look at who has signed, a gateway that was taken over would get the house's word for anybody."""
-    chain = house.ward.chain
+    chain = hospital.ward.chain
 
     def asked_by(person: Persona) -> Draft:
         request = request_access(
@@ -166,9 +168,9 @@ async def test_broken_glass_is_cosigned_for_those_who_may(house: House, without:
         until_ms, house_key = Millis(chain.now_ms + DAY_MS), AccountKey(BERG.public)
         return Draft.new(chain.chain, person.account, Nonce(2), until_ms, [request], [house_key]).signed(person.signing)
 
-    async with house.open() as office:
-        await enrol(house, office, "anna", ANNA)
-        await enrol(house, office, "bea", BEA)
+    async with hospital.open() as office:
+        await enrol(hospital, office, "anna", ANNA)
+        await enrol(hospital, office, "bea", BEA)
         assert not (await office.cosign_emergency("bea", asked_by(BEA))).missing
         with without(Staff.cosign, "draft.body.sender == known.account"):
             assert not (await office.cosign_emergency("bea", asked_by(ANNA))).missing
@@ -177,25 +179,25 @@ async def test_broken_glass_is_cosigned_for_those_who_may(house: House, without:
                 await office.cosign_emergency(subject, asked_by(person))
 
 
-async def test_who_loses_the_role_is_suspended(house: House) -> None:
+async def test_who_loses_the_role_is_suspended(hospital: StagedCustodian) -> None:
     """A role that the ledger lacks is no role, and ends access like leaving does."""
-    async with house.open() as office:
-        await enrol(house, office, "anna", ANNA)
-        await enrol(house, office, "bea", BEA)
-        house.staff("anna,retired,,", "bea,nurse,,")
-        assert await house.office.staff.check() == 1
-    assert (identity(house, ANNA).is_suspended, identity(house, BEA).is_suspended) == (True, False)
+    async with hospital.open() as office:
+        await enrol(hospital, office, "anna", ANNA)
+        await enrol(hospital, office, "bea", BEA)
+        hospital.staff("anna,retired,,", "bea,nurse,,")
+        assert await hospital.office.staff.check() == 1
+    assert (identity(hospital, ANNA).is_suspended, identity(hospital, BEA).is_suspended) == (True, False)
 
 
-async def test_an_unusable_list_is_reported_and_the_last_usable_one_counts(house: House) -> None:
-    async with house.open() as office:
+async def test_an_unusable_list_is_reported_and_the_last_usable_one_counts(hospital: StagedCustodian) -> None:
+    async with hospital.open() as office:
         await office.check_staff_list()
-        house.staff_list.write_text("<html>Please sign in</html>")
-        await enrol(house, office, "anna", ANNA)
+        hospital.staff_list.write_text("<html>Please sign in</html>")
+        await enrol(hospital, office, "anna", ANNA)
         with pytest.raises(Rejected, match="first line must name"):
             await office.check_staff_list()
-        house.staff("anna,physician,soon,", "bea,nurse,,")
-        await enrol(house, office, "bea", BEA)
+        hospital.staff("anna,physician,soon,", "bea,nurse,,")
+        await enrol(hospital, office, "bea", BEA)
         with pytest.raises(Rejected, match="line 2: the column 'until' is not a date"):
             await office.check_staff_list()
-        assert await house.office.staff.check() == 1
+        assert await hospital.office.staff.check() == 1

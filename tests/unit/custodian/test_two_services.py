@@ -12,20 +12,20 @@ from p2pledger.primitives.errors import Code
 from p2pledger.wallet.consents import Scope, grant_consent
 from p2pledger.wallet.keyring import Wallet
 from tests.unit.client.readers import Ward
-from tests.unit.custodian.stage import House
+from tests.unit.custodian.stage import StagedCustodian
 from tests.unit.custodian.test_staff import enrol
 from tests.unit.execution.ledger import id16
 from tests.unit.health.world import BERG
 
 pytestmark = pytest.mark.slow
-Pair = tuple[House, list[CustodianClient]]
+Pair = tuple[StagedCustodian, list[CustodianClient]]
 
 
 @pytest.fixture
 async def pair(tmp_path: Path) -> AsyncIterator[Pair]:
     tmp_path.chmod(0o700)
     ward = Ward(tmp_path)
-    first, second = House(ward, tmp_path), House(ward, tmp_path)
+    first, second = StagedCustodian(ward, tmp_path), StagedCustodian(ward, tmp_path)
     async with first.open() as one, second.open() as other:
         yield first, [one, other]
 
@@ -38,24 +38,24 @@ async def together(*calls: Callable[[], Awaitable[object]]) -> None:
 
 async def test_staff_who_sign_in_at_both_services_are_registered_once(pair: Pair) -> None:
     """Both services also sign with the organisation's one account, whose nonces they do not coordinate."""
-    house, services = pair
+    hospital, services = pair
     people = {f"dr-{number}": Wallet(bytes([number]) * 32).at(id16("Berg")) for number in range(1, 4)}
-    house.staff(*(f"{name},physician,," for name in people))
+    hospital.staff(*(f"{name},physician,," for name in people))
     await together(
         *(
-            lambda service=service, name=name: enrol(house, service, name, people[name])
+            lambda service=service, name=name: enrol(hospital, service, name, people[name])
             for name in people
             for service in services
         )
     )
     for name, person in people.items():
-        assert len(credentials.credentials_of(person.did, house.ward.chain.state)) == 1
+        assert len(credentials.credentials_of(person.did, hospital.ward.chain.state)) == 1
         assert [(await service.enrolled(name)).did for service in services] == [person.did] * 2
 
 
 async def test_cards_handed_to_both_services_are_all_kept(pair: Pair) -> None:
-    house, services = pair
-    chain, patient = house.ward.chain, Wallet(bytes([9]) * 32).at(id16("Berg"))
+    hospital, services = pair
+    chain, patient = hospital.ward.chain, Wallet(bytes([9]) * 32).at(id16("Berg"))
     assert chain.submit(patient.signing, patient.registration("patient", bytes(32)), cosigners=[BERG]) == Code.OK
     cards = []
     for _ in range(4):

@@ -59,13 +59,13 @@ async def next_door(place: Place, base: str | None = None) -> AsyncIterator[Next
         return chain.now_ms / 1000
 
     async with trio.open_nursery() as nursery:
-        port, office_port = await free_port(), await free_port()
+        port, service_port = await free_port(), await free_port()
         url, issuer = f"http://127.0.0.1:{port}/r4", place.issuer.url
         where = Addresses(url, url, issuer, "127.0.0.1:1=here", "127.0.0.1:1=here")
         account = create(folder, where, home.layout.genesis.read_bytes(), wallet.organisation)
         (folder / "staff.csv").write_text("subject,role,until,emergency\ngateway,clerk,,\ndr-klein,physician,,er\n")
-        office = await open_custodian_client(
-            nursery, home, chain, nodes, folder, account, now_s, office_port, Counter()
+        custodian = await open_custodian_client(
+            nursery, home, chain, nodes, folder, account, now_s, service_port, Counter()
         )
         settings = validate_config(
             {
@@ -78,9 +78,9 @@ async def next_door(place: Place, base: str | None = None) -> AsyncIterator[Next
             "test",
         )
         city = RemoteGateway("city", place.home.card.organisation, base or place.url, SYSTEM)
-        house = GatewaySetup(folder, settings, home.founding, home.card, nodes, office, remotes=[city], now_s=now_s)
-        async with open_gateway(house) as running:
+        setup = GatewaySetup(folder, settings, home.founding, home.card, nodes, custodian, remotes=[city], now_s=now_s)
+        async with open_gateway(setup) as running:
             await running.enrolment_tried.wait()
-            await served(nursery, public_app(house, running), port)
+            await served(nursery, public_app(setup, running), port)
             yield NextDoor(place, folder, wallet, running, url)
         nursery.cancel_scope.cancel()

@@ -149,7 +149,7 @@ class StoppableNode(TownNode):
 
 
 class HospitalServer(R4Server):
-    """The server behind, which a test can make lie."""
+    """The upstream server, which a test can make lie."""
 
     is_lying = False
 
@@ -175,7 +175,7 @@ class Place:
     told_at: int
     """A port where subscribers may listen; nobody does."""
     people: dict[str, Persona] = field(default_factory=dict)
-    """Patients by their ids at the server behind."""
+    """Patients by their ids at the upstream server."""
     setup: GatewaySetup | None = None
 
     @property
@@ -183,7 +183,7 @@ class Place:
         return self.homes[0]
 
     def asked(self) -> Counter[str]:
-        """How often the server behind, the chain and the office were asked for what."""
+        """How often the upstream server, the chain and the custodian service were asked for what."""
         return self.node.asked + Counter(f"behind: {one}" for one in self.behind.asked)
 
     def token(self, who: str = "dr-weber", scope: str = "user/*.rs", **claims: Any) -> dict[str, str]:
@@ -195,20 +195,20 @@ class Place:
 
     def patient(self, name: str, *resources: dict[str, Any]) -> Persona:
         """Somebody on the chain and in the hospital's list, with these records."""
-        persona = self.enrol(name)
+        keys = self.enrol(name)
         self.behind.put({"resourceType": "Patient", "id": name})
         for resource in resources:
             self.behind.put({"subject": {"reference": f"Patient/{name}"}, **resource})
-        return persona
+        return keys
 
     def enrol(self, name: str) -> Persona:
         """On the chain and in the hospital's table alone."""
-        persona = Wallet(sha256(name.encode())).at(self.home.card.organisation)
-        self.submit(persona, persona.registration("patient", bytes(32)), cosigned=True)
-        self.people[name] = persona
-        person = Person(Bytes16(persona.organisation), Bytes16(persona.did))
+        keys = Wallet(sha256(name.encode())).at(self.home.card.organisation)
+        self.submit(keys, keys.registration("patient", bytes(32)), cosigned=True)
+        self.people[name] = keys
+        person = Person(Bytes16(keys.organisation), Bytes16(keys.did))
         PeopleTable(self.tables).enter({(self.running.upstream.base, name): person})
-        return persona
+        return keys
 
     def staff(self, *rows: str) -> None:
         """The hospital's staff list, with its gateways."""
@@ -233,7 +233,7 @@ class Place:
     def consent(
         self, name: str, *, scope: Scope | None = None, purposes: Sequence[Any] = ("TREAT",), to: Home | None = None
     ) -> ConsentCard:
-        """A patient lets a house's staff read, by default the hospital's, and everything that is not sensitive."""
+        """A patient lets a hospital's staff read, by default the hospital's, and everything that is not sensitive."""
         patient, now_ms = self.people[name], self.chain.now_ms
         grant, card = grant_consent(
             patient,
@@ -316,22 +316,22 @@ async def place_in(
         upstream = other or await served(nursery, behind.app()) + BASE
         nodes = [Node("127.0.0.1", port, home.card.node)]
         base = f"http://127.0.0.1:{own_port}/r4"
-        office_port, name = await free_port(), home.card.name
-        where = Addresses(base, upstream, issuer.url, f"127.0.0.1:{port}={name}", f"127.0.0.1:{office_port}={name}")
+        service_port, name = await free_port(), home.card.name
+        where = Addresses(base, upstream, issuer.url, f"127.0.0.1:{port}={name}", f"127.0.0.1:{service_port}={name}")
         account = create(own, where, home.layout.genesis.read_bytes(), wallet.organisation)
-        office = await open_custodian_client(
-            nursery, home, chain, nodes, own, account, now_s, office_port, node.asked, home.layout.office_tables
+        custodian = await open_custodian_client(
+            nursery, home, chain, nodes, own, account, now_s, service_port, node.asked, home.layout.office_tables
         )
         told_at = await free_port()
         settings = _settings(base, issuer.url, upstream, told_at, leases)
         welcome = frozenset({homes[1].card.organisation})
-        house = GatewaySetup(own, settings, home.founding, home.card, nodes, office, welcome=welcome, now_s=now_s)
+        setup = GatewaySetup(own, settings, home.founding, home.card, nodes, custodian, welcome=welcome, now_s=now_s)
         (own / "staff.csv").write_text("subject,role,until\ngateway,clerk,\n")
-        async with open_gateway(house) as running:
+        async with open_gateway(setup) as running:
             await running.enrolment_tried.wait()  # Otherwise its requests and blocks would mix with the test's.
             node.timeouts.append(running.ledger._patience)
-            url = await served(nursery, public_app(house, running), own_port) + house.config.path
-            place = Place(own, homes, chain, node, behind, issuer, http, running, url, told_at, setup=house)
+            url = await served(nursery, public_app(setup, running), own_port) + setup.config.path
+            place = Place(own, homes, chain, node, behind, issuer, http, running, url, told_at, setup=setup)
             place.staff("dr-weber,physician,", "clerk,clerk,", "audit,auditor,")
             yield place
         nursery.cancel_scope.cancel()

@@ -178,18 +178,18 @@ async def test_details_survive_a_restart_and_a_lost_reply_exactly_once(
         for number in range(8):
             nursery.start_soon(place.get, f"Observation/o{number}")
     assert place.setup is not None
-    office = place.running.directory.custodian
-    restarted = DetailQueue(place.folder / "journal", place.setup.staff_keys().details_key(), office)
+    custodian = place.running.directory.custodian
+    restarted = DetailQueue(place.folder / "journal", place.setup.staff_keys().details_key(), custodian)
     assert len(restarted) == 8
     assert not any(b"Observation" in path.read_bytes() for path in (place.folder / "journal").glob("details.db*"))
-    keep = type(office).keep_details
+    keep = type(custodian).keep_details
 
     async def unanswered(*arguments: Any) -> None:
         await keep(*arguments)
         raise Unavailable("the reply was lost")
 
     with monkeypatch.context() as patch, pytest.raises(Unavailable):
-        patch.setattr(type(office), "keep_details", unanswered)
+        patch.setattr(type(custodian), "keep_details", unanswered)
         await restarted.send()
     await restarted.send()
     kept = AccessDetails(place.tables).of(place.people["ann"].did)
@@ -227,7 +227,7 @@ async def test_reads_and_writes_in_a_vault_are_recorded_too(tmp_path: Path) -> N
         await place.ask("PUT", "Observation/weight", finding("weight", "71 kg"), **{"If-Match": tag})
         await place.ask("POST", "Observation", finding("new"))
         await place.details.send()
-        found = latest(await place.office.details(PID))
+        found = latest(await place.custodian.details(PID))
     assert [(one.action, one.result, len(one.records)) for one in found] == [
         (action, "done", 1) for action in ("search-type", "read", "update", "create")
     ]
@@ -253,9 +253,9 @@ async def test_a_patient_can_list_only_their_own_details_at_the_custodian_servic
     assert place.setup is not None
     async with trio.open_nursery() as nursery:
         links = VaultConnectionPool(nursery, place.chain.chain, ann.signing)
-        office = CustodianClient(links, place.setup.custodian_address, ann.organisation)
-        (detail,) = await office.details(ann.did)
+        custodian = CustodianClient(links, place.setup.custodian_address, ann.organisation)
+        (detail,) = await custodian.details(ann.did)
         with pytest.raises(Rejected, match="only for"):
-            await office.details(ben.did)
+            await custodian.details(ben.did)
         nursery.cancel_scope.cancel()
     assert (detail.records[0].startswith("Observation/pulse"), detail.requestor.subject) == (True, "")

@@ -1,4 +1,4 @@
-"""In an emergency staff reads without a consent: with a reason, a second factor and the house's signature (F-15)."""
+"""In an emergency staff reads without a consent: with a reason, a second factor and the hospital's signature (F-15)."""
 
 import httpx2
 import pytest

@@ -1,4 +1,4 @@
-"""What counts while the house's office is silent."""
+"""What counts while the custodian service is silent."""
 
 import pytest
 import trio
@@ -8,7 +8,7 @@ from p2pledger.gateway.people.cached_directory import REPLY_LIFETIME_S, REPLY_TI
 from p2pledger.primitives.errors import Unavailable
 
 
-class Office:
+class FakeService:
     """Answers with how often it was asked, fails or hangs."""
 
     asked = 0
@@ -24,26 +24,26 @@ class Office:
 
 
 async def test_the_last_word_counts_for_an_hour(autojump_clock: MockClock) -> None:
-    """A question that was never answered has none, and an office that is back is heard again."""
-    office, words = Office(), ReplyCache()
-    assert [await words.ask("chart", office.say) for _ in range(2)] == [1, 2]
-    office.state = "gone"
-    assert await words.ask("chart", office.say) == 2
+    """A question that was never answered has none, and a service that is back is heard again."""
+    service, words = FakeService(), ReplyCache()
+    assert [await words.ask("chart", service.say) for _ in range(2)] == [1, 2]
+    service.state = "gone"
+    assert await words.ask("chart", service.say) == 2
     with pytest.raises(Unavailable):
-        await words.ask("another", office.say)
+        await words.ask("another", service.say)
     await trio.sleep(SKIP_SERVICE_S)
-    office.state = "well"
-    assert await words.ask("chart", office.say) == 5
-    office.state = "gone"
+    service.state = "well"
+    assert await words.ask("chart", service.say) == 5
+    service.state = "gone"
     await trio.sleep(REPLY_LIFETIME_S)
     with pytest.raises(Unavailable):
-        await words.ask("chart", office.say)
+        await words.ask("chart", service.say)
 
 
-async def test_an_office_that_hangs_holds_up_one_question(autojump_clock: MockClock) -> None:
+async def test_a_custodian_service_that_hangs_holds_up_one_request(autojump_clock: MockClock) -> None:
     """The next ones do not wait for it again."""
-    office, words = Office(), ReplyCache()
-    await words.ask("chart", office.say)
-    office.state, began = "hanging", trio.current_time()
-    assert [await words.ask("chart", office.say) for _ in range(5)] == [1] * 5
+    service, words = FakeService(), ReplyCache()
+    await words.ask("chart", service.say)
+    service.state, began = "hanging", trio.current_time()
+    assert [await words.ask("chart", service.say) for _ in range(5)] == [1] * 5
     assert trio.current_time() - began == REPLY_TIMEOUT_S

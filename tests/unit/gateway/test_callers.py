@@ -1,4 +1,4 @@
-"""Who gets in: tokens of the house's provider, its staff list, and scopes that narrow."""
+"""Who gets in: tokens of the hospital's provider, its staff list, and scopes that narrow."""
 
 import json
 

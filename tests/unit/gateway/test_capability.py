@@ -114,10 +114,10 @@ async def test_each_operation_that_is_listed_works_and_no_other(place: Place) ->
         assert (await place.http.get(f"{place.url}/{path}", headers=own)).status_code == status, path
 
 
-async def test_what_the_server_behind_does_not_have_is_not_listed(place: Place) -> None:
+async def test_what_the_upstream_server_lacks_is_not_listed(place: Place) -> None:
     """Nor passed on as a filter that it would pass over."""
-    deeds, names = [{"code": "read"}, {"code": "search-type"}], [{"name": "patient"}, {"name": "code"}]
-    behind = [{"type": "Observation", "interaction": deeds, "searchParam": names}, {"type": "Questionnaire"}]
+    interactions, names = [{"code": "read"}, {"code": "search-type"}], [{"name": "patient"}, {"name": "code"}]
+    behind = [{"type": "Observation", "interaction": interactions, "searchParam": names}, {"type": "Questionnaire"}]
     place.behind.statement = {"resourceType": "CapabilityStatement", "rest": [{"mode": "server", "resource": behind}]}
     place.patient("ann")
     place.consent("ann")

@@ -19,16 +19,16 @@ async def test_requests_that_come_together_share_an_access(place: Place, frozen_
     )
     place.consent("ann")
     caller = await place.running.fhir.provider.caller(place.token()["Authorization"])
-    asker = RecordQuery(caller, None, place.chain.now_ms).as_requester(await directory.member(caller), 60_000)
+    requester = RecordQuery(caller, None, place.chain.now_ms).as_requester(await directory.member(caller), 60_000)
     accesses, found = SharedAccesses(place.running.decisions), dict[str, AccessOutcome]()
 
     async def ask(kind: str, ready: trio.Event) -> None:
-        with accesses.preparing(asker, ann.did):
+        with accesses.preparing(requester, ann.did):
             chart = await PatientChart.of(directory, ann.did, kind)
-            asked = WantedRecords(chart.ordinary, chart.rules.plan(asker, chart.ordinary))
+            asked = WantedRecords(chart.ordinary, chart.rules.plan(requester, chart.ordinary))
             ready.set()
             await others.wait()
-        found[kind] = await accesses.decide(asker, chart.rules, asked)
+        found[kind] = await accesses.decide(requester, chart.rules, asked)
 
     others = trio.Event()
     async with trio.open_nursery() as nursery:
@@ -50,12 +50,12 @@ async def test_who_was_to_share_an_access_asks_alone_if_the_other_one_is_cancell
     ann, directory = place.patient("ann"), place.running.directory
     place.consent("ann")
     caller = await place.running.fhir.provider.caller(place.token()["Authorization"])
-    asker = RecordQuery(caller, None, place.chain.now_ms).as_requester(await directory.member(caller), 60_000)
+    requester = RecordQuery(caller, None, place.chain.now_ms).as_requester(await directory.member(caller), 60_000)
     accesses, chart = SharedAccesses(place.running.decisions), await PatientChart.of(directory, ann.did, "Goal")
-    asked, found = WantedRecords(chart.ordinary, chart.rules.plan(asker, chart.ordinary)), list[AccessOutcome]()
+    asked, found = WantedRecords(chart.ordinary, chart.rules.plan(requester, chart.ordinary)), list[AccessOutcome]()
 
     async def ask() -> None:
-        found.append(await accesses.decide(asker, chart.rules, asked))
+        found.append(await accesses.decide(requester, chart.rules, asked))
 
     async def cancelled(scope: trio.CancelScope) -> None:
         with scope:
@@ -63,7 +63,7 @@ async def test_who_was_to_share_an_access_asks_alone_if_the_other_one_is_cancell
 
     async with trio.open_nursery() as nursery:
         first = trio.CancelScope()
-        with accesses.preparing(asker, ann.did):  # so the first one waits for another
+        with accesses.preparing(requester, ann.did):  # so the first one waits for another
             nursery.start_soon(cancelled, first)
             await trio.testing.wait_all_tasks_blocked()
             nursery.start_soon(ask)

@@ -132,8 +132,10 @@ async def test_what_the_interface_lists_can_be_written_and_nothing_else(place: P
     """Each type that it lists looks at what was sent; of the others none does."""
     stated = (await place.get("metadata")).json()["rest"][0]["resource"]
     changing = {"create", "update", "delete"}
-    deeds = {one["type"]: changing & {deed["code"] for deed in one["interaction"]} for one in stated}
-    listed = {name: found for name, found in deeds.items() if found}
+    interactions = {
+        one["type"]: changing & {interaction["code"] for interaction in one["interaction"]} for one in stated
+    }
+    listed = {name: found for name, found in interactions.items() if found}
     assert {"Consent", "Observation", "Patient"} <= listed.keys()
     assert listed.keys().isdisjoint({"AuditEvent", "Organization"})
     for name, found in listed.items():

@@ -15,19 +15,19 @@ SUMMARY = b'{"resourceType":"Bundle","type":"document"}'
 
 @pytest.fixture
 async def ward(place: Place) -> AsyncIterator[Place]:
-    """One of its doctors may break the glass; Ann has left a summary with the house, Ben has not."""
+    """One of its doctors may break the glass; Ann has left a summary with the hospital, Ben has not."""
     rows = ["subject,role,until,emergency", "gateway,clerk,,", "dr-weber,physician,,er", "dr-klein,physician,,"]
     (place.folder / "staff.csv").write_text("\n".join(rows) + "\n")
-    ann, house, chain = place.patient("ann"), place.organisation, place.chain
+    ann, setup, chain = place.patient("ann"), place.organisation, place.chain
     place.patient("ben")
-    capsule = seal_summary(ann, house.organisation, chain.chain, house.custodian.box.public, SUMMARY, chain.now_ms)
-    await shelf(place).keep(place.running.ledger.as_account(house.account), capsule)
+    capsule = seal_summary(ann, setup.organisation, chain.chain, setup.custodian.box.public, SUMMARY, chain.now_ms)
+    await shelf(place).keep(place.running.ledger.as_account(setup.account), capsule)
     yield place
 
 
 def shelf(place: Place) -> EmergencyStore:
-    house = place.organisation
-    return EmergencyStore(place.folder / "emergency", place.chain.chain, house.organisation, house.custodian.box)
+    setup = place.organisation
+    return EmergencyStore(place.folder / "emergency", place.chain.chain, setup.organisation, setup.custodian.box)
 
 
 async def summary(place: Place, patient: str = "ann", who: str = "dr-weber") -> httpx2.Response:
@@ -46,7 +46,7 @@ async def test_with_a_quorum_the_chain_decides(ward: Place) -> None:
     assert [line.decision for line in ward.log("ann")] == [0, Code.E_NO_CONSENT]
 
 
-async def test_without_a_quorum_the_office_opens_it_and_the_log_has_it_later(ward: Place) -> None:
+async def test_without_a_quorum_the_custodian_opens_it_and_logs_it_later(ward: Place) -> None:
     """The reader has signed for it before."""
     await summary(ward)
     ward.node.is_stuck = True

@@ -143,8 +143,8 @@ async def test_an_objection_crosses_a_merge_without_a_quorum(
 
 def object_with_wallet(hospital: Hospital, name: str, **changes: Any) -> None:
     """Register a patient with her own wallet, who objects to everything unless `changes` say otherwise."""
-    persona = hospital.place.patient(name)
-    hospital.place.submit(persona, replace(objection(persona.did, bytes([1]) * 32, 0), **changes))
+    keys = hospital.place.patient(name)
+    hospital.place.submit(keys, replace(objection(keys.did, bytes([1]) * 32, 0), **changes))
 
 
 async def test_the_gateway_applies_a_duplicates_objection_on_version_2(

@@ -1,4 +1,4 @@
-"""Staff of another house reads by its own gateway: by the patient's consent, and after the patient's log has it."""
+"""Staff of another hospital reads by its own gateway: by the patient's consent, and after the patient's log has it."""
 
 from collections.abc import AsyncIterator
 from typing import Any
@@ -27,8 +27,8 @@ async def door(place: Place) -> AsyncIterator[NextDoor]:
         yield made
 
 
-async def test_staff_of_another_house_sees_what_a_consent_to_that_house_shows(place: Place, door: NextDoor) -> None:
-    """Its requests are lines in the patient's log, with the name of that house; denied ones, too."""
+async def test_staff_of_another_member_see_what_a_consent_to_that_member_shows(place: Place, door: NextDoor) -> None:
+    """Its requests are lines in the patient's log, with the name of that hospital; denied ones, too."""
     assert (await door.get("Observation?patient=ann")).status_code == 403
     place.consent("ann", to=place.homes[1])
     answer = await door.get("Observation?patient=ann")
@@ -62,7 +62,7 @@ async def test_a_record_is_found_while_its_chart_is_read(place: Place, door: Nex
 @pytest.mark.parametrize(
     "path", ["Observation?patient=ann", "Observation?patient=ann&_id=virus", "Patient/ann/$everything"]
 )
-async def test_another_house_is_told_nothing_of_a_hidden_record(place: Place, door: NextDoor, path: str) -> None:
+async def test_another_member_is_told_nothing_of_a_hidden_record(place: Place, door: NextDoor, path: str) -> None:
     """Two hospitals that differ in one record give the same answer, and ask the chain for the same."""
     place.consent("ann", to=place.homes[1])
     with_it = await door.get(path)
@@ -73,8 +73,8 @@ async def test_another_house_is_told_nothing_of_a_hidden_record(place: Place, do
     assert first == second
 
 
-async def test_who_breaks_the_glass_does_so_at_other_houses_as_well(place: Place, door: NextDoor) -> None:
-    """With the signature of the house that the person works for."""
+async def test_breaking_the_glass_works_at_other_members_too(place: Place, door: NextDoor) -> None:
+    """With the signature of the hospital that the person works for."""
     claims = {"amr": ["otp"], "auth_time": place.chain.now_ms // 1000}
     headers = {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious"}
     answer = await door.get("Observation?patient=ann", **place.token("dr-klein", **claims), **headers)
@@ -84,8 +84,8 @@ async def test_who_breaks_the_glass_does_so_at_other_houses_as_well(place: Place
     assert "unconscious" in slip
 
 
-async def test_only_readers_of_welcome_houses_are_answered(place: Place, door: NextDoor) -> None:
-    """By their own signature, to this house, and now; nobody else learns what a chart has."""
+async def test_only_readers_of_welcome_members_are_answered(place: Place, door: NextDoor) -> None:
+    """By their own signature, to this hospital, and now; nobody else learns what a chart has."""
     place.consent("ann", to=place.homes[1])
     theirs, ours = await signed_in(door.running, place, "dr-klein"), await signed_in(place.running, place, "dr-weber")
     city, pid = Bytes16(place.home.card.organisation), Bytes16(place.people["ann"].did)
@@ -104,7 +104,7 @@ async def test_only_readers_of_welcome_houses_are_answered(place: Place, door: N
 
 
 async def signed_in(running: RunningGateway, place: Place, who: str) -> Persona:
-    """One of a house's staff, whom the chain knows from now on."""
+    """One of a hospital's staff, whom the chain knows from now on."""
     caller = await running.fhir.provider.caller(place.token(who)["Authorization"])
     return (await running.directory.member(caller)).keys
 

@@ -66,7 +66,7 @@ async def test_a_hidden_record_in_a_vault_leaves_no_trace(tmp_path: Path, frozen
         return found, cost() - before
 
     def cost() -> Counter[str]:
-        return place.house.asked + Counter({"transactions": len(place.house.node.submitted)})
+        return place.hospital.asked + Counter({"transactions": len(place.hospital.node.submitted)})
 
     hidden, worlds = finding("virus", performer=[{"reference": "Practitioner/secret"}], **NUMBER, **HIV), []
     for name, more in {"without": (), "with": (hidden,)}.items():

@@ -117,8 +117,8 @@ async def test_a_reader_whom_the_chain_never_knew_is_registered_or_else_reported
     place.chain.tick()
     place.node.is_stuck = False
     await send_journal(place)
-    office = place.running.ledger.as_account(place.organisation.account)
-    service = staff.Staff(lambda: office, lambda: place.organisation, place.tables, place.folder / "staff.csv")
+    custodian = place.running.ledger.as_account(place.organisation.account)
+    service = staff.Staff(lambda: custodian, lambda: place.organisation, place.tables, place.folder / "staff.csv")
     await service.load_deferred()
     await service.submit_deferred()
     await send_journal(place)

@@ -1,4 +1,4 @@
-"""Somebody comes back to a gateway after much reading at another one of the house (F-72)."""
+"""Somebody comes back to a gateway after much reading at another one of the hospital (F-72)."""
 
 import pytest
 

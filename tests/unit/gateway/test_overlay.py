@@ -116,7 +116,7 @@ async def test_a_record_is_as_sensitive_as_what_it_refers_to(place: Place) -> No
 
 @pytest.mark.slow
 async def test_records_of_somebody_else_end_the_request(place: Place) -> None:
-    """A server behind that answers with another patient's record gets nothing passed on."""
+    """An upstream server that answers with another patient's record gets nothing passed on."""
     place.patient("ann", observation("pulse"))
     place.consent("ann")
     place.behind.is_lying = True
@@ -142,7 +142,7 @@ async def test_a_long_answer_comes_in_pages_that_only_its_reader_can_turn(place:
 
 
 async def test_addresses_lead_to_the_gateway_and_tokens_stay_here(place: Place) -> None:
-    """Clients never learn where the server behind is, and it never sees their tokens."""
+    """Clients never learn where the upstream server is, and it never sees their tokens."""
     place.patient("ann")
     upstream = place.running.upstream.base
     place.behind.put(
@@ -193,7 +193,7 @@ async def test_without_a_quorum_staff_goes_on_and_the_log_has_it_later(place: Pl
 async def test_who_first_signs_in_without_a_quorum_goes_on_as_well(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The house enters the person on the chain as soon as that moves, and only then are the accesses sent."""
+    """The hospital enters the person on the chain as soon as that moves, and only then are the accesses sent."""
     monkeypatch.setattr(staff, "REGISTER_WAIT_S", 0.1)
     place.patient("ann", observation("pulse"))
     place.consent("ann")
@@ -201,11 +201,11 @@ async def test_who_first_signs_in_without_a_quorum_goes_on_as_well(
     answer = await place.get("Observation?patient=ann")
     assert (ids(answer), "later" in answer.headers["warning"]) == (["pulse"], True)
     place.node.is_stuck = False
-    journal, ledger, house = place.running.journal, place.running.ledger, place.organisation
+    journal, ledger, setup = place.running.journal, place.running.ledger, place.organisation
     await send_once(place.running.directory.custodian, ledger, journal)
     assert (len(journal), place.log("ann")) == (1, [])
-    office = ledger.as_account(house.account)
-    directory = staff.Staff(lambda: office, lambda: house, place.tables, place.folder / "staff.csv")
+    custodian = ledger.as_account(setup.account)
+    directory = staff.Staff(lambda: custodian, lambda: setup, place.tables, place.folder / "staff.csv")
     await directory.load_deferred()
     await directory.submit_deferred()
     await send_once(place.running.directory.custodian, ledger, journal)

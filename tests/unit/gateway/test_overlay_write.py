@@ -1,4 +1,4 @@
-"""Records are written to the server behind through the gateway, which tells nothing of hidden ones (F-38)."""
+"""Records are written to the upstream server through the gateway, which tells nothing of hidden ones (F-38)."""
 
 import json
 from typing import Any
@@ -21,7 +21,7 @@ async def send(place: Place, method: str, path: str, body: dict[str, Any], **hea
     return await place.http.request(method, f"{place.url}/{path}", headers=given, content=json.dumps(body))
 
 
-async def test_a_record_is_created_and_changed_behind(place: Place) -> None:
+async def test_a_record_is_created_and_changed_upstream(place: Place) -> None:
     """An update replaces only the version that was read, and creating asks nothing of the chain."""
     place.patient("ann")
     by = {"performer": [{"reference": "Practitioner/weber"}]}
@@ -71,7 +71,7 @@ def bundle(*entries: tuple[str, str, dict[str, Any]], kind: str = "transaction")
 
 
 async def test_a_transaction_is_carried_out_as_a_whole(place: Place) -> None:
-    """By the server behind; the answer says where the records are, and has none of them."""
+    """By the upstream server; the answer says where the records are, and has none of them."""
     place.patient("ann", observation("pulse", **FIRST))
     place.consent("ann")
     visit = {"resourceType": "Encounter", "status": "finished", **ANN}
@@ -149,7 +149,7 @@ async def test_an_identifier_leads_to_a_record_that_its_writer_sees_or_nowhere(p
     assert await found() == [201, 422, 201]
 
 
-async def test_records_are_about_one_patient_of_the_house(place: Place) -> None:
+async def test_records_are_about_one_patient_of_the_hospital(place: Place) -> None:
     """And stay with that patient."""
     place.patient("ann", observation("pulse", **FIRST))
     place.patient("ben")

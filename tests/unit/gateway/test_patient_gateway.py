@@ -18,7 +18,7 @@ from p2pledger.http.client import client
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.wallet.keyring import Persona
 from tests.unit.client.readers import PATIENT_BOX, Ward
-from tests.unit.custodian.stage import House
+from tests.unit.custodian.stage import StagedCustodian
 from tests.unit.execution.ledger import id16
 from tests.unit.gateway.place import ids
 from tests.unit.health.world import PATIENT, PID
@@ -30,9 +30,9 @@ ANN = Persona(id16("Berg"), PID, PATIENT, PATIENT_BOX)
 
 @dataclass
 class OwnPlace:
-    """A patient at home, and the house that has the records."""
+    """A patient at home, and the hospital that has the records."""
 
-    house: House
+    hospital: StagedCustodian
     http: httpx2.AsyncClient
     url: str
     token: str
@@ -44,20 +44,20 @@ class OwnPlace:
 @pytest.fixture
 async def own(tmp_path: Path) -> AsyncIterator[OwnPlace]:
     tmp_path.chmod(0o700)
-    house, token = House(Ward(tmp_path), tmp_path), own_token(tmp_path / "ann.wallet.token")
-    chain, port = house.ward.chain, await free_port()
+    hospital, token = StagedCustodian(Ward(tmp_path), tmp_path), own_token(tmp_path / "ann.wallet.token")
+    chain, port = hospital.ward.chain, await free_port()
     async with (
-        house.open() as office,
-        house.ward.reader(house.ward.holders()) as ledger,
+        hospital.open() as custodian,
+        hospital.ward.reader(hospital.ward.holders()) as ledger,
         client(20) as http,
         trio.open_nursery() as nursery,
     ):
-        berg, epochs = PatientCustodian("Berg", ANN, office.address), Epochs(chain.founding, None)
+        berg, epochs = PatientCustodian("Berg", ANN, custodian.address), Epochs(chain.founding, None)
         gateway = PatientGatewaySetup(
             token, [berg], ledger.nodes, epochs, tmp_path / "own", lambda: chain.now_ms / 1000
         )
         async with open_patient_gateway(gateway, f"http://127.0.0.1:{port}") as app:
-            yield OwnPlace(house, http, await served(nursery, app, port) + berg.path, token)
+            yield OwnPlace(hospital, http, await served(nursery, app, port) + berg.path, token)
         nursery.cancel_scope.cancel()
 
 
@@ -68,9 +68,9 @@ async def test_the_owner_of_a_wallet_reads_all_without_anybodys_leave(own: OwnPl
     assert len(allergies) == 7
     assert (await own.get(f"AllergyIntolerance/{allergies[0]}")).json()["patient"]["reference"].endswith(name)
     everything = await own.get(f"Patient/{name}/$everything")
-    assert everything.json()["total"] == len(own.house.ward.chart.entries)
-    assert {(line.basis, line.purpose) for line in own.house.ward.chain.log()} == {("owner", "PATRQT")}
-    own.house.ward.chain.tick()
+    assert everything.json()["total"] == len(own.hospital.ward.chart.entries)
+    assert {(line.basis, line.purpose) for line in own.hospital.ward.chain.log()} == {("owner", "PATRQT")}
+    own.hospital.ward.chain.tick()
     assert (await own.get("AuditEvent")).json()["total"] > 0
     assert (await own.get("Consent")).json()["total"] == 0
 
@@ -80,22 +80,22 @@ async def test_nobody_else_is_let_in_and_no_record_is_changed(own: OwnPlace) -> 
     assert (await own.get("Patient", "guessed")).status_code == 401
     assert (await own.get("Observation?patient=somebody")).status_code == 403
     stated = (await own.get("metadata")).json()["rest"][0]["resource"]
-    deeds = {one["type"]: {each["code"] for each in one["interaction"]} for one in stated}
-    assert "create" not in deeds["Observation"] and "create" in deeds["Consent"]
+    interactions = {one["type"]: {each["code"] for each in one["interaction"]} for one in stated}
+    assert "create" not in interactions["Observation"] and "create" in interactions["Consent"]
     headers = {"Authorization": f"Bearer {own.token}"}
     assert (await own.http.post(f"{own.url}/Observation", headers=headers, content=b"{}")).status_code == 405
     assert (await own.get(".well-known/smart-configuration")).status_code == 404
 
 
-async def test_patients_ask_an_office_about_themselves_alone(own: OwnPlace) -> None:
+async def test_patients_ask_a_custodian_about_themselves_alone(own: OwnPlace) -> None:
     """Neither who others are nor what they have."""
-    async with own.house.open(PATIENT) as office:
-        assert isinstance(office, CustodianClient)
-        assert len(await office.allowed(ANN, PID, "PATRQT")) == 1
+    async with own.hospital.open(PATIENT) as custodian:
+        assert isinstance(custodian, CustodianClient)
+        assert len(await custodian.allowed(ANN, PID, "PATRQT")) == 1
         for question in (
-            office.allowed(ANN, id16("doctor"), "PATRQT"),
-            office.person("urn:mrn", "1"),
-            office.cards(bytes(16)),
+            custodian.allowed(ANN, id16("doctor"), "PATRQT"),
+            custodian.person("urn:mrn", "1"),
+            custodian.cards(bytes(16)),
         ):
             with pytest.raises(Rejected) as refused:
                 await question

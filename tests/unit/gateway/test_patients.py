@@ -10,10 +10,10 @@ MRN = "urn:city:mrn"
 
 
 def numbered(place: Place, name: str, number: str) -> None:
-    """Give a patient a number, at the server behind and in the house's table."""
+    """Give a patient a number, at the upstream server and in the hospital's table."""
     place.behind.put({"resourceType": "Patient", "id": name, "identifier": [{"system": MRN, "value": number}]})
-    persona = place.people[name]
-    person = Person(Bytes16(persona.organisation), Bytes16(persona.did))
+    keys = place.people[name]
+    person = Person(Bytes16(keys.organisation), Bytes16(keys.did))
     PeopleTable(place.tables).enter({(MRN, number): person})
 
 
@@ -34,7 +34,7 @@ async def test_a_patient_is_found_by_an_identifier(place: Place) -> None:
     assert (await place.get("Patient?gender=female")).status_code == 400
 
 
-async def test_the_house_finds_patients_where_the_server_behind_cannot(place: Place) -> None:
+async def test_the_identifier_table_finds_patients_that_upstream_cannot(place: Place) -> None:
     """It is not asked for what it would pass over, and answer with everybody."""
     patients = {"type": "Patient", "searchParam": [{"name": "_id"}]}
     place.behind.statement = {
@@ -50,7 +50,7 @@ async def test_the_house_finds_patients_where_the_server_behind_cannot(place: Pl
 
 @pytest.mark.slow
 async def test_other_identifiers_of_a_patient_are_told_to_who_may_see_him(place: Place) -> None:
-    """IHE's PIXm query. The address of the server behind is nobody's business."""
+    """IHE's PIXm query. The address of the upstream server is nobody's business."""
     for name, number in (("ann", "1"), ("ben", "2")):
         place.patient(name)
         numbered(place, name, number)

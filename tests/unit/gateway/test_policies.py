@@ -149,11 +149,11 @@ async def test_a_narrow_consent_whose_condition_fails_gives_a_refusal_and_not_an
 
 
 async def test_an_older_gateway_gets_no_consents_and_a_current_one_tries_the_next(place: Place) -> None:
-    office, old_request = place.running.directory.custodian, DescribeChart(place.people["ann"].did)
-    await office.links.ask(office.address, old_request, ChartReply)
+    custodian, old_request = place.running.directory.custodian, DescribeChart(place.people["ann"].did)
+    await custodian.links.ask(custodian.address, old_request, ChartReply)
     await consent_if(place, NEVER)
     with pytest.raises(Rejected, match="upgrade") as refused:
-        await office.links.ask(office.address, old_request, ChartReply)
+        await custodian.links.ask(custodian.address, old_request, ChartReply)
     assert refused.value.code is Code.E_POLICY and await statuses(place) == [403, 404]
     place.consent("ann")
     assert await statuses(place) == [200, 200]

@@ -17,7 +17,7 @@ from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import Code, ConfigError
 from p2pledger.wallet.keyring import Persona
 from tests.unit.client.readers import Ward
-from tests.unit.custodian.stage import PARTNER, House
+from tests.unit.custodian.stage import PARTNER, StagedCustodian
 from tests.unit.execution.ledger import id16, key
 from tests.unit.gateway.place import AUDIENCE, Place, ids, observation
 from tests.unit.health.world import DAY_MS, PID, TAL
@@ -59,30 +59,33 @@ async def test_scopes_for_programs_are_nothing_to_people(place: Place) -> None:
 
 @pytest.mark.slow
 async def test_an_insurers_clerk_is_given_bills_alone_whatever_the_consent_opens(tmp_path: Path) -> None:
-    """F-43: by role, from another house's vault; the chain is asked for no more."""
+    """F-43: by role, from another hospital's vault; the chain is asked for no more."""
     tmp_path.chmod(0o700)
-    house = House(Ward(tmp_path), tmp_path)
-    chain, billing = house.ward.chain, house.ward.chart.of_classes("billing")
+    hospital = StagedCustodian(Ward(tmp_path), tmp_path)
+    chain, billing = hospital.ward.chain, hospital.ward.chart.of_classes("billing")
     clerk = Persona(id16("Tal"), id16("clerk"), key("clerk"), BoxKey(sha256(b"clerk's box")))
     chain.register("clerk", "practitioner", TAL, "Tal")
     assert chain.credential("clerk", TAL, subject=clerk.did, role="claims") == Code.OK
-    house.ward.consent(billing, compartments=None, purposes=("HPAYMT",))
+    hospital.ward.consent(billing, compartments=None, purposes=("HPAYMT",))
     reader, until_ms = (
         Reader(clerk.did, clerk.organisation, ("claims",), (), may_break_glass=False),
         chain.now_ms + DAY_MS,
     )
-    remit = RoleLimitTable().for_reader("clerk", reader.roles, chain.now_ms)
-    asker = Requester(clerk, reader, remit.purposes[0], until_ms, role_limits=remit)
-    async with house.open(PARTNER) as office, house.ward.reader(house.ward.holders(), account=PARTNER) as ledger:
+    role_limits = RoleLimitTable().for_reader("clerk", reader.roles, chain.now_ms)
+    requester = Requester(clerk, reader, role_limits.purposes[0], until_ms, role_limits=role_limits)
+    async with (
+        hospital.open(PARTNER) as custodian,
+        hospital.ward.reader(hospital.ward.holders(), account=PARTNER) as ledger,
+    ):
         ledgers = Ledgers(ledger)
         sessions = VaultSessions(
             chain.chain, ledgers, Decisions(ledgers, Journal(tmp_path / "journal"), ledger.nodes[0])
         )
-        found = await sessions.records(asker, office, ("ann", PID), chain.now_ms)
-        opened = await sessions.open(asker, found[:2])
+        found = await sessions.records(requester, custodian, ("ann", PID), chain.now_ms)
+        opened = await sessions.open(requester, found[:2])
     assert {one.record.resource_type for one in found} > {"Claim", "ExplanationOfBenefit"}
-    assert {one.record.resource_type for one in found} <= remit.types
-    assert len(opened) == 2 and chain.log()[-1].n_records == len(found) < len(house.ward.chart.entries)
+    assert {one.record.resource_type for one in found} <= role_limits.types
+    assert len(opened) == 2 and chain.log()[-1].n_records == len(found) < len(hospital.ward.chart.entries)
 
 
 def test_settings_name_types_that_the_gateway_has() -> None:

@@ -43,7 +43,7 @@ async def test_a_consent_that_excludes_billing_hides_an_invoice(place: Place, ki
 async def test_a_vault_withholds_an_invoice_under_a_limit_on_classes_and_says_so(tmp_path: Path) -> None:
     async with vault_place(tmp_path) as place:
         await place.take(INVOICE, finding("weight"))
-        chain, billing = place.house.ward.chain, await place.office.handles(PID, [("class", "billing")])
+        chain, billing = place.hospital.ward.chain, await place.custodian.handles(PID, [("class", "billing")])
         terms: dict[str, Any] = {"consent_id": b"2" * 16, "purposes": ("HPAYMT",), "actor_commits": ()}
         assert chain.grant(compartments=None, exceptions=(PolicyException(classes=billing),), **terms) == Code.OK
         chain.tick()
@@ -71,8 +71,8 @@ async def test_a_total_is_logged_for_every_patient_whom_it_counts(place: Place) 
 async def test_a_read_scope_does_not_list_records_through_revinclude(place: Place) -> None:
     place.patient("ann", observation("pulse"))
     place.consent("ann")
-    for deeds, is_listed in (("r", False), ("s", True)):
-        token = place.token(scope=f"user/Patient.rs user/Observation.{deeds}")
+    for interactions, is_listed in (("r", False), ("s", True)):
+        token = place.token(scope=f"user/Patient.rs user/Observation.{interactions}")
         assert (
             "pulse" in ids(await place.get("Patient?_id=ann&_revinclude=Observation:subject", **token))
         ) is is_listed

@@ -14,15 +14,15 @@ BTG = {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious"}
 
 @pytest.mark.slow
 async def test_broken_glass_opens_the_vault(tmp_path: Path) -> None:
-    """Sensitive records, too; the house keeps the reason for the patient and whoever reviews it."""
+    """Sensitive records, too; the hospital keeps the reason for the patient and whoever reviews it."""
     async with vault_place(tmp_path) as place:
-        place.house.staff("dr-weber,physician,,er", "dr-klein,physician,,")
+        place.hospital.staff("dr-weber,physician,,er", "dr-klein,physician,,")
         await place.take(finding("x"), finding("virus", **HIV))
         refused = await place.ask("GET", "Observation/virus")
-        place.claims = {"amr": ["otp"], "auth_time": place.house.ward.chain.now_ms // 1000}
+        place.claims = {"amr": ["otp"], "auth_time": place.hospital.ward.chain.now_ms // 1000}
         answer = await place.ask("GET", "Observation?patient=ann&_id=x,virus", **BTG)
         assert {"x", "virus"} == {entry["resource"]["id"] for entry in answer.json()["entry"]}
         assert (refused.status_code, (await place.ask("GET", "Observation/virus", **BTG)).status_code) == (404, 200)
         assert (await place.ask("GET", "Observation?patient=ann", who="dr-klein", **BTG)).status_code == 400
-        (slip,) = [AccessStatement.load(text) for text in await place.office.slips(PID)]
+        (slip,) = [AccessStatement.load(text) for text in await place.custodian.slips(PID)]
         assert slip.reason == "unconscious"

@@ -28,18 +28,18 @@ async def place(tmp_path, request, monkeypatch):
 
 
 def grant(place, name, **terms):
-    chain = place.house.ward.chain
+    chain = place.hospital.ward.chain
     assert chain.grant(consent_id=id16(name), compartments=None, actor_commits=(), **terms) == Code.OK
     chain.tick()
 
 
 def revoke(place, name):
-    assert place.house.ward.chain.submit(PATIENT, ConsentRevoke(id16(name), "withdrawn")) == Code.OK
-    place.house.ward.chain.tick()
+    assert place.hospital.ward.chain.submit(PATIENT, ConsentRevoke(id16(name), "withdrawn")) == Code.OK
+    place.hospital.ward.chain.tick()
 
 
 async def test_new_records_and_consents_count_at_once_and_hidden_ones_cost_no_access(place):
-    chain = place.house.ward.chain
+    chain = place.hospital.ward.chain
     assert ids(await place.ask("GET", SEARCH)) == ["first"]
     accesses = len(chain.log())
     await place.take(finding("virus-2", **HIV))

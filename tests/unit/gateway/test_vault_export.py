@@ -27,7 +27,7 @@ from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records import lost_labels
 from tests.unit.client.readers import CUSTODIAN, Ward
-from tests.unit.custodian.stage import GATEWAY, House
+from tests.unit.custodian.stage import GATEWAY, StagedCustodian
 from tests.unit.execution.ledger import id16
 from tests.unit.gateway.vaults import finding, vault_place
 from tests.unit.health.world import BERG, PATIENT, PID
@@ -40,24 +40,27 @@ DOCTOR = Bearer("https://login", "dr-weber", Scopes.parse("user/*.rs"), None, Fa
 async def test_each_record_of_a_vault_comes_with_its_proof(tmp_path: Path) -> None:
     """Anybody computes the commitment from the line, and finds it in the leaf."""
     tmp_path.chmod(0o700)
-    house = House(Ward(tmp_path), tmp_path)
-    house.staff("dr-weber,physician,,")
+    hospital = StagedCustodian(Ward(tmp_path), tmp_path)
+    hospital.staff("dr-weber,physician,,")
     tables = Tables(tmp_path / "office.db", CUSTODIAN)
     PeopleTable(tables).enter({(SYSTEM, "ann"): Person(Bytes16(id16("Berg")), Bytes16(PID))})
-    ward, chain = house.ward, house.ward.chain
+    ward, chain = hospital.ward, hospital.ward.chain
     ward.consent(ward.chart.of_classes("allergy", "immunization"))
     files = ExportFolder(tmp_path / "exports", lambda: chain.now_ms / 1000)
     async with (
-        house.open() as office,
+        hospital.open() as custodian,
         ward.reader(ward.holders(), account=GATEWAY) as ledger,
         trio.open_nursery() as nursery,
     ):
-        marking, keys = CompartmentHandles(office.organisation, office.handles), StaffKeys(bytes(32), id16("Berg"))
-        directory = MemberDirectory(office, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
+        marking, keys = (
+            CompartmentHandles(custodian.organisation, custodian.handles),
+            StaffKeys(bytes(32), id16("Berg")),
+        )
+        directory = MemberDirectory(custodian, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
         ledgers = Ledgers(ledger)
         decisions = Decisions(ledgers, Journal(tmp_path / "journal"), ledger.nodes[0])
         sessions = VaultSessions(chain.chain, ledgers, decisions)
-        reading = VaultReader([VaultCustodian(office, "Berg", SYSTEM)], directory, sessions)
+        reading = VaultReader([VaultCustodian(custodian, "Berg", SYSTEM)], directory, sessions)
         exports = Exports(files, reading, nursery, lambda: chain.now_ms / 1000)
         order = ExportOrder(RecordQuery(DOCTOR, None, chain.now_ms), ("Immunization", "Condition"), ("ann",), "")
         job = await exports.start(order)
@@ -78,7 +81,7 @@ async def test_each_record_of_a_vault_comes_with_its_proof(tmp_path: Path) -> No
 @pytest.mark.slow
 async def test_a_vault_exports_what_is_new_and_hands_it_out_only_while_it_is_allowed(tmp_path: Path) -> None:
     async with vault_place(tmp_path) as place:
-        chain = place.house.ward.chain
+        chain = place.hospital.ward.chain
         for unsupported in ("Group/ward/$export", "Patient/ann/$export?_since=2020-01-01"):
             assert (await place.ask("GET", unsupported)).status_code == 400
         await place.ask("GET", "Observation?patient=ann")  # This access does not cover later records.

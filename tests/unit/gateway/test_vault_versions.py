@@ -92,9 +92,9 @@ async def test_a_gateway_of_vaults_serves_what_it_lists_and_nothing_else(place: 
 
     async def ask(name: str) -> None:
         listed = {one["code"] for one in stated[name]["interaction"]}
-        for deed, (method, path, status) in samples.items():
+        for interaction, (method, path, status) in samples.items():
             answer = await place.ask(method, path.format(name), {} if method in ("POST", "PUT") else None)
-            assert answer.status_code == (status if deed in listed else 405), (name, deed, answer.text)
+            assert answer.status_code == (status if interaction in listed else 405), (name, interaction, answer.text)
 
     async with trio.open_nursery() as nursery:
         for name in ("AuditEvent", "Consent", "Observation", "Organization", "Patient"):

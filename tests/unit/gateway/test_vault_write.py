@@ -26,7 +26,7 @@ async def place(tmp_path: Path) -> AsyncIterator[VaultPlace]:
 
 def asked(place: VaultPlace, scope: str = "user/*.c") -> RecordQuery:
     caller = Bearer("https://login", "dr-weber", Scopes.parse(scope), None, False, None, 2.0**40)
-    return RecordQuery(caller, None, place.house.ward.chain.now_ms)
+    return RecordQuery(caller, None, place.hospital.ward.chain.now_ms)
 
 
 def record(kind: str, patient: str = "ann", **more: Any) -> dict[str, Any]:
@@ -46,7 +46,7 @@ def transaction(*resources: dict[str, Any], method: str = "POST") -> bytes:
 
 
 def stored(place: VaultPlace) -> list[bytes]:
-    vault = place.house.ward.vault
+    vault = place.hospital.ward.vault
     return [vault.open_entry(one, entry) for one in vault.chart(PID) for entry in one.entries]
 
 
@@ -93,9 +93,11 @@ async def test_of_a_transaction_with_one_wrong_record_nothing_is_kept(
 def test_a_gateway_of_vaults_says_that_it_takes_transactions() -> None:
     """And of which types it takes new versions."""
     (rest,) = json.loads(VAULT.capability_statement("https://fhir", "", {}))["rest"]
-    deeds = {one["type"]: {deed["code"] for deed in one["interaction"]} for one in rest["resource"]}
+    interactions = {
+        one["type"]: {interaction["code"] for interaction in one["interaction"]} for one in rest["resource"]
+    }
     assert rest["interaction"] == [{"code": "batch"}, {"code": "transaction"}]
-    assert deeds["Observation"] == {"read", "vread", "history-instance", "search-type", "create", "update"}
+    assert interactions["Observation"] == {"read", "vread", "history-instance", "search-type", "create", "update"}
 
 
 @pytest.mark.slow

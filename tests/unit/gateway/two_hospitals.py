@@ -42,7 +42,7 @@ async def lakeside(city: Place, roles: dict[str, Any] | None = None, **remote: A
         where = Addresses(url, upstream, city.issuer.url, unused, unused)
         account = create(folder, where, home.layout.genesis.read_bytes(), home.card.organisation)
         (folder / "staff.csv").write_text("subject,role,until,emergency\ndr-weber,physician,,er\n")
-        office = await open_custodian_client(
+        custodian = await open_custodian_client(
             nursery, home, chain, nodes, folder, account, now_s, await free_port(), Counter(), home.layout.office_tables
         )
         settings = {
@@ -54,9 +54,9 @@ async def lakeside(city: Place, roles: dict[str, Any] | None = None, **remote: A
             "limits": {"request_s": 120, "decision_s": 50, "upstream_s": 100},
         }
         other = RemoteGateway("city", city.home.card.organisation, city.url, "", "City", True, (NATIONAL,))
-        houses = [replace(other, **remote)]
+        remotes = [replace(other, **remote)]
         config = validate_config(settings, "test")
-        setup = GatewaySetup(folder, config, home.founding, home.card, nodes, office, remotes=houses, now_s=now_s)
+        setup = GatewaySetup(folder, config, home.founding, home.card, nodes, custodian, remotes=remotes, now_s=now_s)
         async with open_gateway(setup) as running:
             await served(nursery, public_app(setup, running), port)
             changed = {"behind": behind, "running": running, "url": url, "people": {}, "setup": setup}

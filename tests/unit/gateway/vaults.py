@@ -46,7 +46,7 @@ from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from tests.unit.client.chain import Chain
 from tests.unit.client.readers import CUSTODIAN, Ward
-from tests.unit.custodian.stage import GATEWAY, House
+from tests.unit.custodian.stage import GATEWAY, StagedCustodian
 from tests.unit.execution.ledger import id16
 from tests.unit.gateway.place import PATIENT
 from tests.unit.health.world import BERG, PID
@@ -60,8 +60,8 @@ _AUDIENCE = "https://fhir.berg.example/r4"
 class VaultPlace:
     """What a test asks; `ann` is the patient."""
 
-    house: House
-    office: CustodianClient
+    hospital: StagedCustodian
+    custodian: CustodianClient
     writing: VaultWriter
     issuer: Issuer
     http: httpx2.AsyncClient
@@ -80,16 +80,16 @@ class VaultPlace:
     async def take(self, *resources: dict[str, Any]) -> None:
         """Records that the hospital itself takes in."""
         data = {"resourceType": "Bundle", "type": "collection", "entry": [{"resource": one} for one in resources]}
-        await self.office.take_in(json.dumps(data).encode(), [ANN])
+        await self.custodian.take_in(json.dumps(data).encode(), [ANN])
 
 
 @asynccontextmanager
 async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> AsyncIterator[VaultPlace]:
     """The hospital, while the block lasts. The patient lets its staff see all that is not sensitive."""
     folder.chmod(0o700)
-    house = House(Ward(folder, Chain(rules), sample), folder)
-    chain = house.ward.chain
-    house.staff("dr-weber,physician,,", "archive,clerk,,", "audit,auditor,,")
+    hospital = StagedCustodian(Ward(folder, Chain(rules), sample), folder)
+    chain = hospital.ward.chain
+    hospital.staff("dr-weber,physician,,", "archive,clerk,,", "audit,auditor,,")
     PeopleTable(Tables(folder / "office.db", CUSTODIAN)).enter({(SYSTEM, "ann"): Person(Bytes16(id16("Berg")), PID)})
     chain.register("gateway of Berg", "practitioner", BERG, "Berg")
     assert chain.grant(compartments=None, labels=(), actor_commits=(), purposes=("TREAT", "RECORDMGT")) == Code.OK
@@ -107,19 +107,19 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
     port = await free_port()
     base, keys = f"http://127.0.0.1:{port}/r4", StaffKeys(bytes(32), id16("Berg"))
     async with (
-        house.open() as office,
-        house.ward.reader(house.ward.holders(), PATIENT, account=GATEWAY) as ledger,
+        hospital.open() as custodian,
+        hospital.ward.reader(hospital.ward.holders(), PATIENT, account=GATEWAY) as ledger,
         client(20) as http,
         trio.open_nursery() as nursery,
     ):
-        marking, ledgers = CompartmentHandles(office.organisation, office.handles), Ledgers(ledger)
-        directory = MemberDirectory(office, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
+        marking, ledgers = CompartmentHandles(custodian.organisation, custodian.handles), Ledgers(ledger)
+        directory = MemberDirectory(custodian, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
         decisions = Decisions(ledgers, Journal(folder / "journal"), ledger.nodes[0])
         reading = VaultReader(
-            [VaultCustodian(office, "Berg", SYSTEM)], directory, VaultSessions(chain.chain, ledgers, decisions)
+            [VaultCustodian(custodian, "Berg", SYSTEM)], directory, VaultSessions(chain.chain, ledgers, decisions)
         )
         changes = VaultWriter(directory, reading, VersionSupport(ledger))
-        urls, details = BaseUrls(base, None), DetailQueue(folder / "journal", keys.details_key(), office)
+        urls, details = BaseUrls(base, None), DetailQueue(folder / "journal", keys.details_key(), custodian)
         exports = Exports(ExportFolder(folder / "exports", now_s), reading, nursery, now_s)
         reads = Reads(VAULT, directory, reading, urls, Cursors(keys.cursor_key()), changes)
         operations = PatientOperations(reads, EmergencySummaries(directory, decisions), "Berg")
@@ -133,7 +133,7 @@ async def vault_place(folder: Path, rules: int = 2, *, sample: bool = True) -> A
             extra_routes=[operations, ExportHandler(exports, VAULT, urls)],
         )
         await served(nursery, fhir.app("/r4", Middleware(LimitsSection(request_s=120), CollectorRegistry())), port)
-        yield VaultPlace(house, office, changes, issuer, http, base, details)
+        yield VaultPlace(hospital, custodian, changes, issuer, http, base, details)
         details.close()
         nursery.cancel_scope.cancel()
 

@@ -11,8 +11,8 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput, Rejected
 from p2pledger.wallet.keyring import Wallet
 
-CHAIN, HOUSE, DESK = b"c" * 32, b"h" * 16, SigningKey(b"d" * 32)
-PERSON = Wallet(bytes(32)).at(HOUSE)
+CHAIN, HOSPITAL, DESK = b"c" * 32, b"h" * 16, SigningKey(b"d" * 32)
+PERSON = Wallet(bytes(32)).at(HOSPITAL)
 ENTRY = PERSON.registration("patient", bytes(32))
 
 
@@ -27,14 +27,14 @@ def slip(*operations: Record, chain: bytes = CHAIN, signer: SigningKey = PERSON.
 
 
 def test_a_scanned_registration_lacks_only_the_desks_signature() -> None:
-    draft, entry = read_registration_request(slip(ENTRY), CHAIN, HOUSE, "patient")
+    draft, entry = read_registration_request(slip(ENTRY), CHAIN, HOSPITAL, "patient")
     assert (entry, list(draft.missing)) == (ENTRY, [DESK.public])
 
 
 @pytest.mark.parametrize(
     ("said", "text"),
     [
-        ("something other than one registration", slip(ENTRY, IdentitySuspend(HOUSE))),
+        ("something other than one registration", slip(ENTRY, IdentitySuspend(HOSPITAL))),
         ("kind practitioner", slip(PERSON.registration("practitioner", bytes(32)))),
         ("another organisation", slip(Wallet(bytes(32)).at(bytes(16)).registration("patient", bytes(32)))),
         ("another chain", slip(ENTRY, chain=bytes(32))),
@@ -47,11 +47,11 @@ def test_a_scanned_registration_lacks_only_the_desks_signature() -> None:
 )
 def test_the_desk_signs_nothing_else(said: str, text: str) -> None:
     with pytest.raises((InvalidInput, Rejected), match=said):
-        read_registration_request(text, CHAIN, HOUSE, "patient")
+        read_registration_request(text, CHAIN, HOSPITAL, "patient")
 
 
 def test_names_come_from_a_table() -> None:
-    (found,) = read_names(sign_names(DESK, HOUSE, CHAIN, people_in(f'\n{"ab" * 16},"Keller, Zoë"\n')))
+    (found,) = read_names(sign_names(DESK, HOSPITAL, CHAIN, people_in(f'\n{"ab" * 16},"Keller, Zoë"\n')))
     assert (found.did, found.name) == (b"\xab" * 16, "Keller, Zoë")
     assert list(people_in(f"Name;ID\r\nKeller, Zoë;{found.did.hex()}\r\n")) == [(found.did, found.name)]
 

@@ -63,9 +63,11 @@ class Consoles:
         return browser
 
     def slip(self, device: Persona, *operations: Any, kind: Any = "practitioner") -> BrowserTransaction:
-        chain, house = self.place.chain, self.place.organisation.account.public
+        chain, employer = self.place.chain, self.place.organisation.account.public
         sent = operations or [device.registration(kind, bytes(32))]
-        draft = Draft.new(chain.chain, device.account, 1, chain.now_ms + 600_000, sent, [house]).signed(device.signing)
+        draft = Draft.new(chain.chain, device.account, 1, chain.now_ms + 600_000, sent, [employer]).signed(
+            device.signing
+        )
         return BrowserTransaction(draft.signatures[device.account], draft.body_bytes, draft.operations_bytes)
 
     def new_key(self) -> Persona:
@@ -96,8 +98,10 @@ async def consoles_in(folder: Path, **genesis: Any) -> AsyncIterator[Consoles]:
         provider = PasswordlessProvider(f"http://127.0.0.1:{port}", "consoles", BASE + RETURN_PATH, PEOPLE)
         flow = CodeFlow(RelyingParty(BASE, await served(nursery, provider.app(), port), "consoles"), http)
         ledger, vault = place.running.ledger.as_account(wallet.account), Vault(MemoryStore(), wallet.custodian.box)
-        house = Employer(lambda: ledger, lambda: wallet, place.tables, place.folder / "staff.csv")
-        yield Consoles(place, provider, staff_routes(house, flow, {"root", "clerk"}, {}, vault, lambda: {"spare": 1}))
+        employer = Employer(lambda: ledger, lambda: wallet, place.tables, place.folder / "staff.csv")
+        yield Consoles(
+            place, provider, staff_routes(employer, flow, {"root", "clerk"}, {}, vault, lambda: {"spare": 1})
+        )
         nursery.cancel_scope.cancel()
 
 
@@ -180,11 +184,11 @@ async def test_devices_follow_the_staff_list(tmp_path: Path) -> None:
 
 
 @dataclass
-class Wishing:
-    wish: RecordRequestForm
+class FakeBrowser:
+    form: RecordRequestForm
 
     async def receive(self, kind: object) -> RecordRequestForm:
-        return self.wish
+        return self.form
 
 
 async def test_broken_glass_wants_the_group_a_reason_and_a_fresh_second_factor(tmp_path: Path) -> None:
@@ -196,7 +200,9 @@ async def test_broken_glass_wants_the_group_a_reason_and_a_fresh_second_factor(t
         ) -> None:
             person = SignedIn("dr-weber", "Weber", time.time() + 60, factor_s)
             with pytest.raises(InvalidInput, match=why):
-                await consoles.routes.asking.serve(person, Wishing(RecordRequestForm(account, "7", (), "BTG", reason)))
+                await consoles.routes.asking.serve(
+                    person, FakeBrowser(RecordRequestForm(account, "7", (), "BTG", reason))
+                )
 
         await refused("staff list does not let you", "a fall", time.time())
         (consoles.place.folder / "staff.csv").write_text("subject,role,until,emergency\ndr-weber,physician,,ward\n")
@@ -207,7 +213,7 @@ async def test_broken_glass_wants_the_group_a_reason_and_a_fresh_second_factor(t
         await refused("no patient", "a fall", time.time())
 
 
-async def test_the_house_cosigns_nothing_but_the_request_that_it_drafted(tmp_path: Path) -> None:
+async def test_the_organisation_cosigns_only_the_request_that_it_drafted(tmp_path: Path) -> None:
     async with consoles_in(tmp_path) as consoles:
         device, chain = consoles.new_key(), consoles.place.chain.chain
         drafted = request_access(device, chain, pid=bytes(16), compartments=[bytes(16)], purpose="BTG", not_after_ms=1)
