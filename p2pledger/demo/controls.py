@@ -20,7 +20,7 @@ class DemoControls:
     """The fields of `Demo` in web/src/network/demo.ts, apart from `running`."""
 
     def routes(self) -> list[Route]:
-        """Return the routes for `pages_app`."""
+        """Return the routes for `portal_app`."""
         return [
             Route("/demo.json", self._state),
             Route("/demo/nodes/{member}/{action}", self._switch, methods=["POST"]),

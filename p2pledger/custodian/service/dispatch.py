@@ -122,7 +122,7 @@ _AboutPatients: TypeAlias = GetLog | GetLine | GetConsents | GetAlerts | GetEras
 _ABOUT_PATIENTS: Shape[_AboutPatients] = Shape(_AboutPatients)
 
 _NOBODY = Bytes16(bytes(16))
-"""No patient has this pid."""
+"""A dummy pid that no patient has."""
 
 
 class CustodianDispatcher:

@@ -42,7 +42,7 @@ class Unopened:
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """What a source has opened for one page."""
+    """The records that a source has fetched or decrypted for one page, with their grants."""
 
     records: Sequence[GrantedRecord] = ()
     grants: Sequence[Grant] = ()

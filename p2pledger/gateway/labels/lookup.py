@@ -107,7 +107,7 @@ def _is_marked(item: ExtractedResource) -> bool:
 
 @dataclass(slots=True)
 class _Record:
-    """What labelling needs to know about one record."""
+    """One record's own labels, and its links to the records from which it may inherit more."""
 
     key: _Key
     related: RecordLinks

@@ -20,7 +20,7 @@ class PageCursor(msgspec.Struct, frozen=True, array_like=True):
     """The path that was requested, such as `Observation` or `Patient/7/$everything`."""
     types: tuple[str, ...]
     patient: str | None
-    """None if the search names no patient."""
+    """The patient's id, or None if the search names no patient."""
     parameters: tuple[tuple[str, str], ...]
     """The filters and `_sort`."""
     count: int

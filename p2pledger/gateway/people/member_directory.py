@@ -50,7 +50,7 @@ _CACHED_MAX, _STAFF_MAX = 10_000, 100_000
 _SIGNED_FOR_MS = 23 * 3_600_000
 """How long a signed registration stays valid. As for accesses, the chain allows a day, but clocks differ."""
 _NOBODY = bytes(16)
-"""No patient has this pid."""
+"""A dummy pid that no patient has."""
 _PRIVILEGED_ROLES = ("auditor", "clerk")
 """These roles see logs and consents without a decision by the chain, so a stale reply is never used for them."""
 

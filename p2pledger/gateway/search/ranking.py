@@ -20,7 +20,7 @@ T = TypeVar("T")
 Rank: TypeAlias = tuple[str, ...]
 """One string for each sort key, empty if the record has no value. The strings compare as the values do."""
 _MS_MAX = 10**15
-"""Every FHIR date is nearer to 1970 than this."""
+"""An upper bound on the distance of any FHIR date from 1970, in milliseconds."""
 _TEXT_MAX = 128
 
 

@@ -45,7 +45,7 @@ async def patient_records(
     parameters: Sequence[tuple[str, str]],
     fetched: UpstreamResult | None = None,
 ) -> tuple[list[ChartRecord], tuple[str, ...]]:
-    """Return a patient's matching records, and warnings. Raises STRANGERS if the server returns somebody else's."""
+    """Return a patient's matching records, and warnings. Raises WRONG_PATIENT if the server returns another's."""
     if tuple(resource_types) == ("Provenance",) and any(name == "target" for name, _ in parameters):
         # R4's `patient` parameter would find only those that have the Patient itself among their targets.
         # If the reader has named a patient as well, that stands for each of the patient's merged identities in turn.

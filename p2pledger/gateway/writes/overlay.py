@@ -311,7 +311,7 @@ class OverlayWriter:
     async def _require_identified(
         self, query: RecordQuery, patient: str, named: Sequence[tuple[str | None, str]]
     ) -> None:
-        """Raise REFERS unless each identifier belongs to a record that the caller may see.
+        """Raise BAD_REFERENCE unless each identifier belongs to a record that the caller may see.
 
         A record is as sensitive as what it refers to, so a writer who could not read it back would learn of a hidden
         one.
@@ -327,7 +327,7 @@ class OverlayWriter:
                 raise RequestError(BAD_REFERENCE)
 
     async def _require_visible(self, query: RecordQuery, named: set[tuple[str, str]], count_max: int) -> None:
-        """Raise REFERS if one of these records is hidden from the caller or does not exist."""
+        """Raise BAD_REFERENCE if one of these records is hidden from the caller or does not exist."""
         if len(named) > count_max or any(kind == _TEMPORARY for kind, _ in named):
             raise RequestError(BAD_REFERENCE)
         hidden = list[RequestError]()
@@ -431,7 +431,7 @@ def _creates_patient(request: EntryRequest) -> bool:
 
 
 def _references(value: Any) -> Iterator[tuple[str, str]]:
-    """Yield the patient records that a value refers to. Raises REFERS for a type that the gateway cannot check.
+    """Yield the patient records that a value refers to. Raises BAD_REFERENCE for a type that the gateway cannot check.
 
     Only the end of a URL counts, because the upstream server may treat any base URL as its own. A conditional
     reference is refused, because the server would search hidden records for it.

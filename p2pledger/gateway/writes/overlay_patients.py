@@ -25,7 +25,7 @@ from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import P2PLedgerError
 
 _NOBODY = bytes(16)
-"""No patient has this pid, so only the default policy applies to it."""
+"""A dummy pid that no patient has, so only the default policy applies to it."""
 _STAFF_ONLY = Fault(403, "forbidden", "Only staff can change a Patient. Creating one needs a token for all patients.")
 _NOT_ENROLLING = Fault(405, "not-supported", "This gateway enrols no patients (overlay.enrol), so it creates none.")
 _OTHERS_INSIDE = Fault(422, "invalid", "A new Patient cannot contain records about other patients.")
