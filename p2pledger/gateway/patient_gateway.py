@@ -48,6 +48,7 @@ from p2pledger.health.consent.evaluator import Reader
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import BAD_TOKEN, RequestError
+from p2pledger.moved import names_of
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.wallet.keyring import Persona
@@ -199,3 +200,6 @@ async def _fhir_id_of(custodian: CustodianClient, keys: Persona) -> str:
     parts = await custodian.allowed(keys, keys.did, "PATRQT")
     names = (one.resource_id for part in parts for one in part.records if one.resource_type == "Patient")
     return next(filter(None, names), keys.did.hex())
+
+
+__getattr__ = names_of(__name__)

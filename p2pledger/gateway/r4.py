@@ -8,6 +8,7 @@ from typing import Any, Literal, TypeAlias
 from p2pledger import __version__
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.matching import can_evaluate
+from p2pledger.moved import names_of
 
 Interaction: TypeAlias = Literal["read", "vread", "history-instance", "search-type", "create", "update", "delete"]
 Source: TypeAlias = Literal["chart", "directory", "ledger", "attachment"]
@@ -266,3 +267,6 @@ def _common(
     parameters = {name: kind for name, kind in one.parameters.items() if name in listed or name in own}
     added = {name: kind for name, kind in listed.items() if name in _US_CORE and kind in ("token", "date")}
     return replace(one, interactions=interactions, parameters=parameters | added)
+
+
+__getattr__ = names_of(__name__)

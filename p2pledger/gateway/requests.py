@@ -14,6 +14,7 @@ from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.paging import PAGE, PAGE_MAX
 from p2pledger.gateway.search.subsets import subset_in
 from p2pledger.http.errors import Fault, RequestError
+from p2pledger.moved import names_of
 
 _NAME = re.compile(r"[A-Za-z0-9.-]{1,64}")
 _THROUGH_OTHERS = frozenset({"_has", "_filter", "_text", "_content", "_query", "_list"})
@@ -217,3 +218,6 @@ def _include(interface: Interface, resource_type: str, name: str, value: str) ->
     if not is_supported:
         raise RequestError(_BAD_INCLUDE)
     return name, value
+
+
+__getattr__ = names_of(__name__)

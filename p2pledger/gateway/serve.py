@@ -24,6 +24,7 @@ from p2pledger.gateway.workers import Workers
 from p2pledger.http.memory import MemoryBudget, MemoryLimit
 from p2pledger.http.server import listen, serve_at, serve_on
 from p2pledger.http.websocket import BrowserRelay, RelayLimits
+from p2pledger.moved import names_of
 from p2pledger.network.tracing import start_tracing
 from p2pledger.node.systemd import run_watchdog
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError
@@ -150,3 +151,6 @@ def _server_config(listen: str, settings: GatewayConfig, *, is_public: bool) -> 
     if is_public and settings.certificate:
         config.certfile, config.keyfile = settings.certificate, settings.certificate_key or settings.certificate
     return config
+
+
+__getattr__ = names_of(__name__)

@@ -18,6 +18,7 @@ from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.links import Node
 from p2pledger.http.server import serve_at
 from p2pledger.http.websocket import BrowserRelay, visitor_of
+from p2pledger.moved import names_of
 from p2pledger.portal.assets_path import ASSETS
 from p2pledger.portal.compressed import CompressedFiles
 from p2pledger.portal.console import OperatorConsole
@@ -117,3 +118,6 @@ async def serve_portal(
     config = ServerConfig()
     config.bind, config.accesslog, config.errorlog = [listen], None, None
     await serve_at(app, config, task_status=task_status)
+
+
+__getattr__ = names_of(__name__)

@@ -3,6 +3,7 @@
 from importlib.util import find_spec
 from pathlib import Path
 
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import ConfigError
 
 ASSETS = Path(__file__).with_name("assets")
@@ -14,3 +15,6 @@ def require_portal(assets: Path = ASSETS) -> None:
         raise ConfigError("the portal is not built: run 'make pages' in a checkout, or install a wheel that has it")
     if not all(map(find_spec, ("anycorn", "httptools", "httpx2", "starlette"))):
         raise ConfigError("the portal needs a web server: run pip install 'p2pledger[gateway]'")
+
+
+__getattr__ = names_of(__name__)

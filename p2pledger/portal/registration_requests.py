@@ -6,6 +6,7 @@ The request is untrusted input that the organisation will cosign, so it must con
 from p2pledger.client.drafts import Draft
 from p2pledger.health.identity.directory import IdentityRegister
 from p2pledger.health.vocabulary import IdentityKind
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Record, decode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import ChainId, Signature
@@ -46,3 +47,6 @@ def read_registration_request(
             return draft, entry
         case _:
             raise InvalidInput("this code contains something other than one registration, so it was not signed")
+
+
+__getattr__ = names_of(__name__)

@@ -9,6 +9,7 @@ from starlette.websockets import WebSocket
 
 from p2pledger.client.links import Node
 from p2pledger.http.websocket import BrowserRelay, RelayLimits
+from p2pledger.moved import names_of
 from p2pledger.network.budget import Rates
 from p2pledger.network.transport import TLS_TO_VAULTS
 from p2pledger.portal.gateway_client import PortalGateway
@@ -60,3 +61,6 @@ def origin_of(address: str) -> str:
     if not _ORIGIN.fullmatch(origin):
         raise InvalidInput(f"server {address[:100]!r} is not https://HOST or https://HOST:PORT, without a path")
     return origin
+
+
+__getattr__ = names_of(__name__)

@@ -20,6 +20,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.identity.directory import Identity, IdentityRegister, IdentityResume, IdentitySuspend
 from p2pledger.health.vocabulary import Role
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Refused, Rejected, Unavailable
@@ -293,3 +294,6 @@ def _registration(draft: Draft, wallet: OrganisationWallet) -> IdentityRegister:
             if operation.organisation == wallet.organisation and operation.key == draft.body.sender:
                 return operation
     raise Rejected(Code.E_ROLE, "the organisation only cosigns registrations of its own staff, by their own keys")
+
+
+__getattr__ = names_of(__name__)

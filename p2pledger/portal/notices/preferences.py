@@ -19,6 +19,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Identity
 from p2pledger.health.identity.guardian_state import Guardianship
 from p2pledger.i18n import LANGUAGES
+from p2pledger.moved import names_of
 from p2pledger.portal.notices.addresses import AddressBook
 from p2pledger.portal.notices.messages import Letterhead
 from p2pledger.portal.notices.rate_limit import WindowRateLimiter
@@ -214,3 +215,6 @@ class PreferenceHandler:
         self.book.add(request.pid, waiting.address, waiting.language, length)
         self.on_confirmed(request.pid)
         return None
+
+
+__getattr__ = names_of(__name__)

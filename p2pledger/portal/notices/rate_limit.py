@@ -3,6 +3,8 @@
 from collections import OrderedDict
 from collections.abc import Hashable
 
+from p2pledger.moved import names_of
+
 KEYS_MAX = 100_000
 
 
@@ -32,3 +34,6 @@ class WindowRateLimiter:
         if key in self._used:
             since_s, times = self._used[key]
             self._used[key] = since_s, max(0, times - 1)
+
+
+__getattr__ = names_of(__name__)

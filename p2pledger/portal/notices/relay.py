@@ -10,6 +10,7 @@ from starlette.requests import ClientDisconnect, HTTPConnection, Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from p2pledger.moved import names_of
 from p2pledger.node.config import Address
 from p2pledger.portal.notices.preferences import NOTICE_REQUEST_BYTES_MAX
 from p2pledger.portal.notices.rate_limit import WindowRateLimiter
@@ -69,3 +70,6 @@ def _require_private(service: str) -> None:
         raise ConfigError(f"{service!r} is not a valid URL: {error}") from error
     if not place.host or not (parts.scheme == "https" or (parts.scheme == "http" and place.is_loopback)):
         raise ConfigError(f"the notice service must use https://, or http:// on this machine, but it is {service!r}")
+
+
+__getattr__ = names_of(__name__)

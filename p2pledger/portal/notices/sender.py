@@ -23,6 +23,7 @@ from p2pledger.health.access.log import decode_head, decode_line
 from p2pledger.health.enrolment.desk_recovery import DeskRecovery, RecoveryOffered
 from p2pledger.health.identity.guardian_state import Guardianship
 from p2pledger.health.identity.recovery import RecoveryStarted
+from p2pledger.moved import names_of
 from p2pledger.network.feed_api import Cursor
 from p2pledger.portal.notices.addresses import AddressBook
 from p2pledger.portal.notices.messages import Letterhead
@@ -218,3 +219,6 @@ class NoticeSender:
             if line is None or not ((entry := decode_line(line)).basis == "owner" or is_close(entry)):
                 return True
         return False
+
+
+__getattr__ = names_of(__name__)

@@ -16,6 +16,7 @@ from typing import Literal
 
 import trio
 
+from p2pledger.moved import names_of
 from p2pledger.node.config import Address
 from p2pledger.primitives.errors import ConfigError, Unavailable
 
@@ -174,3 +175,6 @@ def _cause(error: OSError) -> str:
             return f"it replied with code {error.smtp_code}"
         case _:
             return error.strerror or str(error)
+
+
+__getattr__ = names_of(__name__)

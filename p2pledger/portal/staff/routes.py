@@ -21,6 +21,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Route, WebSocketRoute
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
+from p2pledger.moved import names_of
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.staff.bodies import BODY_BYTES_MAX, read_body
 from p2pledger.portal.staff.chart_lookup import ChartLookup, FindCall, GatewayCall
@@ -299,3 +300,6 @@ def _error_response(error: Exception) -> tuple[int, str]:
             return 503, "the server cannot use its disk; tell your operator"
         case _:
             return 503, str(error) or f"no answer within {REQUEST_S_MAX:g} seconds"
+
+
+__getattr__ = names_of(__name__)

@@ -21,6 +21,7 @@ from p2pledger.http import client as http
 from p2pledger.http.auth.settings import TokensSection
 from p2pledger.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S, Provider
 from p2pledger.http.errors import BAD_TOKEN, NO_PROVIDER, RequestError
+from p2pledger.moved import names_of
 from p2pledger.portal.names import NAME_CHARACTERS_MAX
 from p2pledger.primitives.errors import ConfigError
 
@@ -185,3 +186,6 @@ def is_secure_url(url: str) -> bool:
         return False
     is_loopback = parts.hostname in ("localhost", "127.0.0.1", "::1")
     return bool(parts.hostname) and (parts.scheme == "https" or (is_loopback and parts.scheme == "http"))
+
+
+__getattr__ = names_of(__name__)

@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import TypeVar
 
+from p2pledger.moved import names_of
 from p2pledger.network.api import Hello, InNameOf
 from p2pledger.network.connection import AccountMultiplexer, authenticated, refusal
 from p2pledger.network.conversation import Conversation
@@ -55,3 +56,6 @@ async def open_vault_session(address: VaultAddress, key: SigningKey, chain: Chai
         yield VaultSession(
             address, multiplexer, Conversation(where, node, stream, MEMBER_FRAME_BYTES_MAX, ANSWER_S_MAX)
         )
+
+
+__getattr__ = names_of(__name__)
