@@ -139,7 +139,7 @@ def _search(data: bytes) -> Any:
 
 
 def _scopes(data: bytes) -> bool:
-    return Scopes.parse(data.decode(errors="replace")).let("c", _OBSERVATION)
+    return Scopes.parse(data.decode(errors="replace")).permit("c", _OBSERVATION)
 
 
 def _page(data: bytes) -> PageCursor:
@@ -153,7 +153,7 @@ def _sealed_page() -> bytes:
 
 def _written_consent(data: bytes) -> tuple[str, str | None]:
     written = WrittenConsent.parse(data)
-    return written.patient, written.names_records
+    return written.patient, written.record_reference
 
 
 def _written() -> list[bytes]:

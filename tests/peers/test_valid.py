@@ -93,7 +93,7 @@ async def of_a_vault(place: VaultPlace) -> Found:
     entry = {"resource": finding("weight"), "request": {"method": "POST", "url": "Observation"}}
     transaction = {"resourceType": "Bundle", "type": "transaction", "entry": [entry]}
     taken = body(await place.ask("POST", "", transaction))
-    place.house.ward.chain.tick()
+    place.hospital.ward.chain.tick()
     everything = json.loads(body(await place.ask("GET", "Patient/ann/$everything?_type=Immunization")))
     assert "Provenance" in {one["resource"]["resourceType"] for one in everything["entry"]}
     where = json.loads(taken)["entry"][0]["response"]["location"]

@@ -64,23 +64,22 @@ async def test_a_chart_at_two_hospitals_is_one_timeline(tmp_path: Path) -> None:
         other = setups[B]
         neighbour = RemoteCustodian(B, other.card.organisation, other.custodian_address, B)
         async with open_gateway(dataclasses.replace(setups[A], custodians=[neighbour])) as running:
-            enquiry = RecordQuery(DOCTOR, None, time.time_ns() // 1_000_000)
-            found = await running.fhir.records.search(enquiry, ["Observation"], "ann", [], WHOLE)
+            query = RecordQuery(DOCTOR, None, time.time_ns() // 1_000_000)
+            found = await running.fhir.reads.records.search(query, ["Observation"], "ann", [], WHOLE)
             for_ann, for_ben = (
-                dataclasses.replace(enquiry, caller=dataclasses.replace(DOCTOR, patient=name))
-                for name in ("ann", "ben")
+                dataclasses.replace(query, caller=dataclasses.replace(DOCTOR, patient=name)) for name in ("ann", "ben")
             )
-            one = await running.fhir.records.read(for_ann, "Observation", "on-2026-02-01")
+            one = await running.fhir.reads.records.read(for_ann, "Observation", "on-2026-02-01")
             with pytest.raises(RequestError) as hidden:  # the chart is open, and this token is for another one
-                await running.fhir.records.read(for_ben, "Observation", "on-2026-02-01")
+                await running.fhir.reads.records.read(for_ben, "Observation", "on-2026-02-01")
             at_home = await read_at_home(cluster, [await services[name].address() for name in (A, B)], wallet, tmp_path)
             services[B].process.kill()
-            cluster.kill(B)  # the whole house is down
-            enquiry = dataclasses.replace(enquiry, now_ms=enquiry.now_ms + DAY_MS)
-            partly = await running.fhir.records.search(enquiry, ["Observation"], "ann", [], WHOLE)
+            cluster.kill(B)  # the whole member is down
+            query = dataclasses.replace(query, now_ms=query.now_ms + DAY_MS)
+            partly = await running.fhir.reads.records.search(query, ["Observation"], "ann", [], WHOLE)
         assert [item.resource["id"] for item in partly.items] == ["on-2026-02-01", "on-2024-05-01"]
         assert (len(one.items), hidden.value.fault) == (1, NOT_FOUND)
-        assert B in partly.remarks[0].resource["issue"][0]["details"]["text"]
+        assert B in partly.warnings[0]
         assert [item.resource["id"] for item in found.items] == ["on-2026-02-01", "on-2025-03-01", "on-2024-05-01"]
         assert at_home == {A: {"on-2024-05-01", "on-2026-02-01"}, B: {"on-2025-03-01"}}
         assert [one.resource["agent"][0]["who"]["display"] for one in found.provenance] == [A, B, A]

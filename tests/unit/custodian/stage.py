@@ -1,4 +1,4 @@
-"""Berg's office behind the port of its vault, with a gateway of its own; its node serves a chain in memory."""
+"""Berg's custodian service behind the port of its vault, with a gateway of its own; its node serves a chain in memory."""
 
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
@@ -59,11 +59,11 @@ class StagedCustodian:
     ward: Ward
     folder: Path
     node: BergsNode = field(init=False)
-    office: CustodianDispatcher = field(init=False)
+    dispatcher: CustodianDispatcher = field(init=False)
     ledger: LedgerClient = field(init=False)
     port: ClientServer = field(init=False)
     asked: Counter[str] = field(default_factory=Counter)
-    """What of the office and the vault."""
+    """What of the custodian service and the vault."""
 
     def __post_init__(self) -> None:
         self.node = BergsNode(self.ward.chain, self.ward.keepers[0], "Berg")
@@ -75,7 +75,7 @@ class StagedCustodian:
 
     @asynccontextmanager
     async def open(self, account: SigningKey = GATEWAY) -> AsyncIterator[CustodianClient]:
-        """The office, as a program with this key sees it."""
+        """The custodian service, as a program with this key sees it."""
         chain = self.ward.chain
         async with (
             self.ward.reader([self.node], account=self.wallet.account) as self.ledger,
@@ -85,7 +85,7 @@ class StagedCustodian:
             replicas = Replicas(vault.store, [], VAULT, chain.chain, 1, vault.can_open)
             tables, labels = self.folder / "office.db", self.folder / "labels"
             more = (replicas, tables, labels, self.staff_list, own, self.folder / "emergency")
-            self.office = CustodianDispatcher(lambda: self.ledger, lambda: self.wallet, vault, *more)
+            self.dispatcher = CustodianDispatcher(lambda: self.ledger, lambda: self.wallet, vault, *more)
 
             records = RecordService(vault, replicas, self.judge, lambda ref, found: None)
 
@@ -94,7 +94,7 @@ class StagedCustodian:
                 if isinstance(question, FetchRecords):
                     return await records.fetch(caller.key, question)
                 assert isinstance(question, CustodianRequest)
-                return await self.office.answer(caller, question)
+                return await self.dispatcher.answer(caller, question)
 
             gateways = own | {AccountKey(PARTNER.public)}
             self.port = vault_port(VAULT, make_certificate(VAULT), chain.chain, {}, answer, gateways)

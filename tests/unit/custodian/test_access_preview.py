@@ -35,28 +35,28 @@ async def test_the_allowed_part_of_a_chart_in_one_request(hospital: StagedCustod
     """And the chain says yes to exactly that request; after a revocation there is nothing to see."""
     ward = hospital.ward
     ward.consent(ward.chart.of_classes("allergy", "immunization"))
-    async with hospital.open() as office, ward.reader(ward.holders()) as ledger:
-        parts = await office.allowed(PHYSICIAN, PID, "TREAT")
+    async with hospital.open() as service, ward.reader(ward.holders()) as ledger:
+        parts = await service.allowed(PHYSICIAN, PID, "TREAT")
         assert classes(parts) == [{"allergy", "immunization"}]
         assert {record.resource_type for record in parts[0].records} == {"AllergyIntolerance", "Immunization"}
         operation, _ = ask_for(PHYSICIAN, ward.chain.chain, parts[0].index, "TREAT", ward.chain.now_ms + DAY_MS)
         assert decision_of((await ledger.submit(operation)).executed).is_allowed
-        assert await office.allowed(PHYSICIAN, PID, "HRESCH") == []
-        assert await office.allowed(PHYSICIAN, id16("nobody"), "TREAT") == []
+        assert await service.allowed(PHYSICIAN, PID, "HRESCH") == []
+        assert await service.allowed(PHYSICIAN, id16("nobody"), "TREAT") == []
         assert ward.chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn")) == Code.OK
-        assert await office.allowed(PHYSICIAN, PID, "TREAT") == []
+        assert await service.allowed(PHYSICIAN, PID, "TREAT") == []
 
 
 async def test_a_gateway_reads_for_a_physician_over_its_own_sessions(hospital: StagedCustodian) -> None:
     """From the index to the opened records; the vault sees one connection."""
     ward = hospital.ward
     ward.consent(ward.chart.of_classes("allergy"))
-    async with hospital.open() as office, ward.reader(ward.holders(), account=GATEWAY) as gateway:
-        (part,) = await office.allowed(PHYSICIAN, PID, "TREAT")
+    async with hospital.open() as service, ward.reader(ward.holders(), account=GATEWAY) as gateway:
+        (part,) = await service.allowed(PHYSICIAN, PID, "TREAT")
         ledger = gateway.as_account(PHYSICIAN.signing)
         operation, ticket = ask_for(PHYSICIAN, ward.chain.chain, part.index, "TREAT", ward.chain.now_ms + DAY_MS)
         assert decision_of((await ledger.submit(operation)).executed).is_allowed
-        source = VaultSource(office.address, PHYSICIAN.signing, ward.chain.chain, office.links)
+        source = VaultSource(service.address, PHYSICIAN.signing, ward.chain.chain, service.links)
         opened = (await read_records(ledger, source, ticket)).records
         assert hospital.port.counters.sessions == 1
     items = extract_bundle(ward.source)
@@ -64,12 +64,12 @@ async def test_a_gateway_reads_for_a_physician_over_its_own_sessions(hospital: S
 
 
 async def test_somebody_else_at_the_same_gateway_sees_nothing(hospital: StagedCustodian) -> None:
-    """The office judges whoever has signed, not the gateway."""
+    """The service evaluates whoever has signed, not the gateway."""
     hospital.ward.consent(hospital.ward.chart.of_classes("allergy"))
     nurse = Persona(id16("Tal"), id16("nurse"), NURSE, BoxKey(sha256(b"nurse")))
-    async with hospital.open() as office:
-        assert await office.allowed(nurse, PID, "TREAT") == []
-        assert len(await office.allowed(PHYSICIAN, PID, "TREAT")) == 1
+    async with hospital.open() as service:
+        assert await service.allowed(nurse, PID, "TREAT") == []
+        assert len(await service.allowed(PHYSICIAN, PID, "TREAT")) == 1
 
 
 async def test_an_exception_that_only_two_parts_touch_together_makes_two_requests(hospital: StagedCustodian) -> None:
@@ -86,8 +86,8 @@ async def test_an_exception_that_only_two_parts_touch_together_makes_two_request
     exception = PolicyException(classes=(shut.class_handle,), encounters=(shut.encounter,))
     assert ward.chain.grant(compartments=None, actor_commits=(), exceptions=(exception,)) == Code.OK
     ward.chain.tick()
-    async with hospital.open() as office:
-        parts = await office.allowed(PHYSICIAN, PID, "TREAT")
+    async with hospital.open() as service:
+        parts = await service.allowed(PHYSICIAN, PID, "TREAT")
         told = [record.ref for part in parts for record in part.records]
         hidden = {
             str(entry.ref)
@@ -121,13 +121,13 @@ async def test_a_consent_that_means_the_reader_needs_its_card(hospital: StagedCu
     _, false = grant_consent(RepresentedPatient(PID, id16("Berg")), PHYSICIAN.did, [], ["TREAT"], now, now + DAY_MS)
     assert ward.chain.submit(PATIENT, grant) == Code.OK
     ward.chain.tick()
-    async with hospital.open() as office:
-        assert await office.allowed(PHYSICIAN, PID, "TREAT") == []
+    async with hospital.open() as service:
+        assert await service.allowed(PHYSICIAN, PID, "TREAT") == []
         with pytest.raises(Rejected, match="no consent"):
-            await office.keep_card(false)
-        await office.keep_card(card)
-        assert await office.cards(PID) == [card]
-        (part,) = await office.allowed(PHYSICIAN, PID, "TREAT")
+            await service.keep_card(false)
+        await service.keep_card(card)
+        assert await service.cards(PID) == [card]
+        (part,) = await service.allowed(PHYSICIAN, PID, "TREAT")
         assert part.card == card and classes([part]) == [{"allergy"}]
     assert b"consent-card" not in (hospital.folder / "office.db").read_bytes()
 
@@ -139,12 +139,12 @@ async def test_a_patient_hands_in_its_own_cards_and_nobody_else_does(hospital: S
     grant, card = grant_consent(patient, PHYSICIAN.did, [], ["TREAT"], chain.now_ms, until_ms)
     assert chain.submit(PATIENT, grant) == Code.OK
     chain.tick()
-    async with hospital.open(PHYSICIAN.signing) as office:
+    async with hospital.open(PHYSICIAN.signing) as service:
         with pytest.raises(Rejected, match="only for this organisation's gateways"):
-            await office.keep_card(card)
-    async with hospital.open(PATIENT) as office:
-        await office.keep_card(card)
-        assert await office.cards(PID) == [card]
+            await service.keep_card(card)
+    async with hospital.open(PATIENT) as service:
+        await service.keep_card(card)
+        assert await service.cards(PID) == [card]
 
 
 async def test_records_that_the_chain_does_not_have_yet_are_not_there(hospital: StagedCustodian) -> None:
@@ -154,11 +154,11 @@ async def test_records_that_the_chain_does_not_have_yet_are_not_there(hospital: 
     patient = Patient(PID, PATIENT_BOX.public)
     more = prepare_bundle(bundle("Luigi_Wiegand"), IngestContext(CUSTODIAN, capsules=ward.capsules), patient)
     ward.vault.put_batch(more.operation.batch_id, more.sealed_manifest, more.objects)
-    async with hospital.open() as office:
-        (before,) = await office.allowed(PHYSICIAN, PID, "TREAT")
+    async with hospital.open() as service:
+        (before,) = await service.allowed(PHYSICIAN, PID, "TREAT")
         assert ward.chain.submit(BERG, more.operation) == Code.OK
         ward.chain.tick()
-        (after,) = await office.allowed(PHYSICIAN, PID, "TREAT")
+        (after,) = await service.allowed(PHYSICIAN, PID, "TREAT")
     assert len(before.records) == len(ward.chart.entries)
     assert len(after.records) == len(before.records) + more.operation.n
 
@@ -175,15 +175,15 @@ async def test_one_record_that_nobody_can_be_given_does_not_shut_the_others(hosp
     ward.chain.tick()
     (hospital.folder / "withheld").write_text(f"{withheld}\n")
     ward.vault = Vault(hospital.folder / "vault", CUSTODIAN.box, withheld=hospital.folder / "withheld")
-    async with hospital.open() as office:
-        (part,) = await office.allowed(PHYSICIAN, PID, "TREAT")
+    async with hospital.open() as service:
+        (part,) = await service.allowed(PHYSICIAN, PID, "TREAT")
     assert {str(ref) for ref in ward.chart.refs} - {str(ref) for ref in part.index.refs} == {str(erased), str(withheld)}
 
 
 async def test_a_whole_chart_costs_few_questions(hospital: StagedCustodian) -> None:
     hospital.ward.consent(hospital.ward.chart, compartments=None)
-    async with hospital.open() as office:
-        (part,) = await office.allowed(PHYSICIAN, PID, "TREAT")
+    async with hospital.open() as service:
+        (part,) = await service.allowed(PHYSICIAN, PID, "TREAT")
         assert len(part.records) == len(hospital.ward.chart.entries)
         kinds = {(one.compartments, one.labels) for one in part.records}
         assert hospital.node.foreseen == len(kinds) + 1 < len(part.records)
@@ -191,12 +191,12 @@ async def test_a_whole_chart_costs_few_questions(hospital: StagedCustodian) -> N
 
 async def test_only_listed_gateways_ask_and_partners_for_their_readers_alone(hospital: StagedCustodian) -> None:
     hospital.ward.consent(hospital.ward.chart.of_classes("allergy"))
-    async with hospital.open(PARTNER) as office:
-        assert len(await office.allowed(PHYSICIAN, PID, "TREAT")) == 1
+    async with hospital.open(PARTNER) as service:
+        assert len(await service.allowed(PHYSICIAN, PID, "TREAT")) == 1
         with pytest.raises(Rejected) as refused:
-            await office.cards(PID)
+            await service.cards(PID)
         assert refused.value.code is Code.E_ROLE
-    async with hospital.open(STRANGER) as office:
+    async with hospital.open(STRANGER) as service:
         with pytest.raises(Rejected) as refused:
-            await office.allowed(PHYSICIAN, PID, "TREAT")
+            await service.allowed(PHYSICIAN, PID, "TREAT")
         assert refused.value.code is Code.E_ROLE

@@ -23,16 +23,16 @@ async def test_partners_hand_in_the_reason_that_the_chain_has_once_and_read_none
     chain.run(chain.signed(PHYSICIAN.signing, request))
     chain.tick()
     slip = AccessStatement(request.access_id, salt, (), "a fall")
-    async with hospital.open(STRANGER) as office:
+    async with hospital.open(STRANGER) as service:
         with pytest.raises(Rejected, match="gateways"):
-            await office.keep_slip(slip.access_id, slip.dump())
-    async with hospital.open(PARTNER) as office:
-        await office.keep_slip(slip.access_id, slip.dump())
-        await office.keep_slip(slip.access_id, slip.dump() + " ")
+            await service.keep_slip(slip.access_id, slip.dump())
+    async with hospital.open(PARTNER) as service:
+        await service.keep_slip(slip.access_id, slip.dump())
+        await service.keep_slip(slip.access_id, slip.dump() + " ")
         with pytest.raises(Rejected) as refused:
-            await office.keep_slip(slip.access_id, replace(slip, reason="a crash").dump())
+            await service.keep_slip(slip.access_id, replace(slip, reason="a crash").dump())
         assert refused.value.code is Code.E_COMMIT_MISMATCH
         with pytest.raises(Rejected, match="gateways"):
-            await office.slips(PID)
-    async with hospital.open() as office:
-        assert await office.slips(PID) == (slip.dump(),)
+            await service.slips(PID)
+    async with hospital.open() as service:
+        assert await service.slips(PID) == (slip.dump(),)

@@ -38,7 +38,7 @@ TAL, ALLERGIES = key("vault of Tal"), 7
 
 @dataclass
 class Outage:
-    """Berg's vault answers nobody; `office` is how a partner's gateway asks it all the same."""
+    """Berg's vault answers nobody; `client` is how a partner's gateway asks it all the same."""
 
     ward: Ward
     stand_in: FailoverReplica
@@ -46,14 +46,14 @@ class Outage:
     """The stand-in's."""
     address: VaultAddress
     briefer: FailoverUpdater
-    office: CustodianClient
+    client: CustodianClient
 
     async def brief(self) -> None:
         async with open_vault(self.address, VAULT, self.ward.chain.chain) as connection:
             await self.briefer.brief(connection)
 
     async def listed(self) -> int:
-        return sum(len(part.records) for part in await self.office.allowed(PHYSICIAN, PID, "TREAT"))
+        return sum(len(part.records) for part in await self.client.allowed(PHYSICIAN, PID, "TREAT"))
 
 
 @pytest.fixture
@@ -91,14 +91,14 @@ async def outage(tmp_path: Path, nursery: trio.Nursery) -> AsyncIterator[Outage]
 
 async def test_a_stand_in_gives_what_the_custodian_would(outage: Outage, tmp_path: Path) -> None:
     """The committed bytes; nothing to another reader, of what is withheld, or after a revocation."""
-    ward, office = outage.ward, outage.office
+    ward, client = outage.ward, outage.client
     await outage.brief()
-    (part,) = await office.allowed(PHYSICIAN, PID, "TREAT")
+    (part,) = await client.allowed(PHYSICIAN, PID, "TREAT")
     refs = part.index.refs
     async with ward.reader(ward.holders()) as ledger:
         ticket = await ward.allowed(ledger, part.index)
         hers, other = (
-            VaultSource(office.address, who, ward.chain.chain, office.links) for who in (PHYSICIAN.signing, STRANGER)
+            VaultSource(client.address, who, ward.chain.chain, client.links) for who in (PHYSICIAN.signing, STRANGER)
         )
         opened = (await read_records(ledger, hers, ticket)).records
     assert len(refs) == ALLERGIES and [one.data for one in opened] == [ward.vault.open_record(ref) for ref in refs]

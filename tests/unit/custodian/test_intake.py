@@ -56,9 +56,9 @@ async def test_charts_of_two_patients_are_one_transaction(hospital: StagedCustod
     chain.register("other", "patient", BERG, "Berg")
     chain.tick()
     data = together(patient("a", "1"), finding("x", "a"), patient("b", "2"), finding("y", "b"))
-    async with hospital.open() as office:
+    async with hospital.open() as service:
         height = chain.height
-        taken = await office.take_in(data, [("a", PID), ("b", id16("other"))])
+        taken = await service.take_in(data, [("a", PID), ("b", id16("other"))])
         assert [(one.pid, one.resource_type, one.resource_id) for one in taken] == [
             (PID, "Patient", "a"),
             (PID, "Observation", "x"),
@@ -67,39 +67,39 @@ async def test_charts_of_two_patients_are_one_transaction(hospital: StagedCustod
         ]
         heights = {executed.receipt.height for executed in chain.receipts.values() if executed.receipt.height > height}
         assert len(heights) == 1 and len(batches(taken)) == 2
-        assert await office.person("urn:mrn", "2") == (id16("Berg"), id16("other"))
-        assert await office.person("urn:mrn", "3") is None
-        again = await office.take_in(data, [("a", PID), ("b", id16("other"))])
+        assert await service.person("urn:mrn", "2") == (id16("Berg"), id16("other"))
+        assert await service.person("urn:mrn", "3") is None
+        again = await service.take_in(data, [("a", PID), ("b", id16("other"))])
         assert again == taken
 
 
 async def test_what_is_there_already_is_not_taken_in_again(hospital: StagedCustodian) -> None:
     """A changed Bundle with the same records has the new one only."""
-    async with hospital.open() as office:
-        await office.take_in(together(patient("a", "1"), finding("x", "a")), [("a", PID)])
-        more = await office.take_in(together(patient("a", "1"), finding("x", "a"), finding("z", "a")), [("a", PID)])
+    async with hospital.open() as service:
+        await service.take_in(together(patient("a", "1"), finding("x", "a")), [("a", PID)])
+        more = await service.take_in(together(patient("a", "1"), finding("x", "a"), finding("z", "a")), [("a", PID)])
     assert [one.resource_id for one in more] == ["z"]
 
 
 async def test_nothing_is_kept_of_what_is_refused(hospital: StagedCustodian) -> None:
-    """By the office, for a record about somebody else or an unknown patient; or by the chain."""
+    """By the service, for a record about somebody else or an unknown patient; or by the chain."""
     vault, before = hospital.ward.vault, set(hospital.ward.vault.batches())
     foreign = together(patient("a", "1"), finding("x", "a"), finding("y", "b"))
-    async with hospital.open() as office:
+    async with hospital.open() as service:
         for patients, code in (
             ([("a", PID)], Code.E_FHIR_INVALID),
             ([("a", PID), ("b", id16("no"))], Code.E_NOT_FOUND),
         ):
             with pytest.raises(Rejected) as refused:
-                await office.take_in(foreign, patients)
+                await service.take_in(foreign, patients)
             assert refused.value.code is code
         assert set(vault.batches()) == before
         data = together(patient("a", "1"), finding("x", "a"))
-        (lost,) = batches(await office.take_in(data, [("a", PID)]))
+        (lost,) = batches(await service.take_in(data, [("a", PID)]))
         for _ in range(2):  # the chain has it, at the last checkpoint or since then
             vault.store.delete(lost)
             with pytest.raises(Rejected) as refused:
-                await office.take_in(data, [("a", PID)])
+                await service.take_in(data, [("a", PID)])
             assert refused.value.code is Code.E_DUP
             assert set(vault.batches()) == before
             hospital.ward.chain.tick()
@@ -110,25 +110,25 @@ async def test_a_whole_bundle_of_a_hospital(hospital: StagedCustodian) -> None:
     data = bundle("Luigi_Wiegand")
     resources = [entry["resource"] for entry in json.loads(data)["entry"]]
     name = next(one["id"] for one in resources if one["resourceType"] == "Patient")
-    async with hospital.open() as office:
-        taken = await office.take_in(data, [(name, PID)])
+    async with hospital.open() as service:
+        taken = await service.take_in(data, [(name, PID)])
     assert len(taken) == len(resources)
 
 
 async def test_the_house_asks_its_node_about_its_own_patients(hospital: StagedCustodian) -> None:
     hospital.ward.consent(hospital.ward.chart.of_classes("allergy"))
-    async with hospital.open() as office:
-        reply = await office.ask_node(GetConsents(1, PID))
+    async with hospital.open() as service:
+        reply = await service.ask_node(GetConsents(1, PID))
         assert isinstance(reply, ConsentsReply) and len(reply.consents) == 1
         for question in (GetConsents(1, id16("doctor")), GetAccount(1)):
             with pytest.raises(Rejected):
-                await office.ask_node(question)
+                await service.ask_node(question)
 
 
 async def test_what_another_program_of_the_house_commits_meanwhile_stays(
     hospital: StagedCustodian, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """`record ingest` goes on with a batch that it finds in the vault, just before the office's transaction."""
+    """`record ingest` goes on with a batch that it finds in the vault, just before the service's transaction."""
     keep = Replicas.keep
 
     async def and_commit(replicas: Replicas, names: list[bytes]) -> None:
@@ -138,7 +138,7 @@ async def test_what_another_program_of_the_house_commits_meanwhile_stays(
 
     monkeypatch.setattr(Replicas, "keep", and_commit)
     data = together(patient("a", "1"), finding("x", "a"))
-    async with hospital.open() as office:
+    async with hospital.open() as service:
         with pytest.raises(Rejected):
-            await office.take_in(data, [("a", PID)])
-        assert [one.resource_id for one in await office.take_in(data, [("a", PID)])] == ["a", "x"]
+            await service.take_in(data, [("a", PID)])
+        assert [one.resource_id for one in await service.take_in(data, [("a", PID)])] == ["a", "x"]

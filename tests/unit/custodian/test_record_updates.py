@@ -32,14 +32,14 @@ def weight(value: str, **more: Any) -> bytes:
 
 async def test_of_two_writers_one_is_refused(hospital: StagedCustodian) -> None:
     """Who asks again because no answer came gets the first one's; the version before stays as it was."""
-    async with hospital.open() as office:
-        (first,) = await office.take_in(weight("70 kg"), [ANN])
-        second = await office.revise(weight("71 kg"), ANN, first.ref)
-        assert await office.revise(weight("71 kg"), ANN, first.ref) == second
+    async with hospital.open() as service:
+        (first,) = await service.take_in(weight("70 kg"), [ANN])
+        second = await service.revise(weight("71 kg"), ANN, first.ref)
+        assert await service.revise(weight("71 kg"), ANN, first.ref) == second
         with pytest.raises(Rejected) as refused:
-            await office.revise(weight("72 kg"), ANN, first.ref)
+            await service.revise(weight("72 kg"), ANN, first.ref)
         assert refused.value.code is Code.E_STATE
-        third = await office.revise(weight("70 kg"), ANN, second.ref)
+        third = await service.revise(weight("70 kg"), ANN, second.ref)
     state, vault = hospital.ward.chain.state, hospital.ward.vault
     versions = [version_of(one.ref, state) for one in (first, second, third)]
     assert [one and (one.number, one.later) for one in versions] == [(1, second.ref), (2, third.ref), (3, None)]
@@ -65,33 +65,33 @@ TWO = b'{"resourceType":"Bundle","type":"collection","entry":[{"resource":%b},{"
 )
 async def test_a_version_is_of_the_same_record(hospital: StagedCustodian, data: bytes, code: Code) -> None:
     """By its type, its id and its patient; else nothing is kept."""
-    async with hospital.open() as office:
-        (first,) = await office.take_in(weight("70 kg"), [ANN])
+    async with hospital.open() as service:
+        (first,) = await service.take_in(weight("70 kg"), [ANN])
         before = set(hospital.ward.vault.batches())
         with pytest.raises(Rejected) as refused:
-            await office.revise(data, ANN, first.ref)
+            await service.revise(data, ANN, first.ref)
         with pytest.raises(Rejected):
-            await office.revise(weight("71 kg"), ANN, RecordRef(bytes(16), 0))
+            await service.revise(weight("71 kg"), ANN, RecordRef(bytes(16), 0))
     assert (refused.value.code, set(hospital.ward.vault.batches())) == (code, before)
 
 
 async def test_on_a_chain_of_rules_1_there_are_no_versions(tmp_path: Path) -> None:
     tmp_path.chmod(0o700)
-    async with StagedCustodian(Ward(tmp_path), tmp_path).open() as office:
-        (first,) = await office.take_in(weight("70 kg"), [ANN])
+    async with StagedCustodian(Ward(tmp_path), tmp_path).open() as service:
+        (first,) = await service.take_in(weight("70 kg"), [ANN])
         with pytest.raises(Rejected) as refused:
-            await office.revise(weight("71 kg"), ANN, first.ref)
+            await service.revise(weight("71 kg"), ANN, first.ref)
     assert refused.value.code is Code.E_UNKNOWN_KIND
 
 
 async def test_earlier_versions_are_for_those_who_keep_records(hospital: StagedCustodian) -> None:
     """The newest first; for everybody else there is the last one."""
-    async with hospital.open() as office:
-        (first,) = await office.take_in(weight("70 kg"), [ANN])
-        second = await office.revise(weight("71 kg"), ANN, first.ref)
+    async with hospital.open() as service:
+        (first,) = await service.take_in(weight("70 kg"), [ANN])
+        second = await service.revise(weight("71 kg"), ANN, first.ref)
         purposes = ("TREAT", "RECORDMGT")
         assert hospital.ward.chain.grant(compartments=None, actor_commits=(), purposes=purposes) == Code.OK
         hospital.ward.chain.tick()
-        found = [(await office.versions(PHYSICIAN, PID, purpose, first.ref))[1] for purpose in purposes]
+        found = [(await service.versions(PHYSICIAN, PID, purpose, first.ref))[1] for purpose in purposes]
         assert found == [(second.ref,), (second.ref, first.ref)]
-        assert await office.versions(PHYSICIAN, PID, "HRESCH", first.ref) == ([], ())
+        assert await service.versions(PHYSICIAN, PID, "HRESCH", first.ref) == ([], ())

@@ -18,8 +18,8 @@ from p2pledger.gateway.disclosure.leases.closer import LeaseCloser
 from p2pledger.gateway.disclosure.leases.open_leases import Leases
 
 _CALLS = {
-    "planning": (Leases, "_requests", 1),
-    "opening": (Decisions, "on", 1),
+    "planning": (Leases, "_plan_requests", 1),
+    "opening": (Decisions, "decide", 1),
     "first-sync": (DetailQueue, "keep", 1),
     "second-sync": (DetailQueue, "keep", 2),
     "delivery": (CustodianClient, "keep_details", 1),

@@ -9,11 +9,10 @@ import httpx2
 import pytest
 import trio
 
-from p2pledger.gateway.operations.export_files import KEPT_S, Bounds, ExportFolder, ExportManifest
+from p2pledger.gateway.operations.export_files import LIFETIME_S, ExportFolder, ExportLimits, ExportManifest
 from p2pledger.gateway.operations.export_jobs import owner_of
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
-from p2pledger.gateway.operations.export_files import LIFETIME_S, ExportFolder, ExportLimits, ExportManifest
 from p2pledger.http.errors import RequestError
 from tests.unit.gateway.place import Place, observation
 
@@ -154,7 +153,7 @@ def test_finished_exports_outlive_a_restart_and_end_after_a_day(tmp_path: Path) 
 
 def test_exports_are_bounded(tmp_path: Path) -> None:
     """For each person, for everybody, in bytes, and by what the journal needs of the disk."""
-    files = ExportFolder(tmp_path, Days(), ExportLimits(exports=3, of_one=2, size=1000))
+    files = ExportFolder(tmp_path, Days(), ExportLimits(exports=3, per_caller=2, size=1000))
     job, _ = files.begin("ann"), files.begin("ann")
     with pytest.raises(RequestError, match="429"):
         files.begin("ann")
@@ -165,11 +164,10 @@ def test_exports_are_bounded(tmp_path: Path) -> None:
     with pytest.raises(RequestError, match="507"):
         files.write("ann", job, "second", bytes(100))
     with pytest.raises(RequestError, match="507"):
-        ExportFolder(tmp_path, Days(), Bounds(left_free=2**62)).write("ann", job, "third", b"")
+        ExportFolder(tmp_path, Days(), ExportLimits(free_bytes_min=2**62)).write("ann", job, "third", b"")
 
 
 def test_an_export_has_the_owner_that_release_0_3_0_stored():
     caller = Bearer("https://id", "ann", Scopes.parse("user/*.rs"), None, False, None, 0, False)
     scope = "SmartScope(who='user', type='*', deeds='rs', conditions=())"
     assert json.loads(owner_of(SimpleNamespace(caller=caller))) == ["https://id", "ann", None, [scope]]
-        ExportFolder(tmp_path, Days(), ExportLimits(left_free=2**62)).write("ann", job, "third", b"")

@@ -112,7 +112,7 @@ async def test_a_binary_is_hidden_by_a_document_that_nobody_has_asked_for(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also if the server cannot search documents by their attachment's URL."""
-    monkeypatch.setattr(files, "finds", lambda *_: False)
+    monkeypatch.setattr(files, "supports_search", lambda *_: False)
     place.patient("ann", document("open", "both"), document("secret", "both", **HIV))
     place.behind.put(binary("both"))
     place.consent("ann")

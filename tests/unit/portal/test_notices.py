@@ -93,7 +93,7 @@ def test_each_language_has_its_own_letters() -> None:
     codes = {HEAD.code(READER, language, "012345").text for language in LANGUAGES}
     notices = {HEAD.notice(READER, language).text for language in LANGUAGES}
     assert len(codes) == len(notices) == len(LANGUAGES)
-    assert all("012345" in text for text in codes) and all(HEAD.pages in text for text in notices)
+    assert all("012345" in text for text in codes) and all(HEAD.portal_url in text for text in notices)
 
 
 def test_an_address_is_kept_encrypted_and_leaves_nothing_behind(tmp_path: Path) -> None:

@@ -81,7 +81,7 @@ class Hospital:
 async def hospital_in(folder: Path) -> AsyncIterator[Hospital]:
     async with consoles_in(folder) as consoles:
         routes, place = consoles.routes, consoles.place
-        calls = OfficerCalls(routes.sessions.employer, routes.devices, routes.papers.vault, place.home)
+        calls = OfficerCalls(routes.sessions.employer, routes.devices, routes.documents.vault, place.home)
         yield Hospital(consoles, place, calls, await consoles.approved("audit", "auditor"))
 
 
@@ -216,7 +216,7 @@ async def test_an_officer_deletes_exactly_the_records_that_are_not_kept(tmp_path
         place, routes = hospital.place, hospital.consoles.routes
         luigi, custodian, ledger = place.enrol("luigi"), place.organisation.custodian, routes.sessions.employer.ledger()
         batch = prepare_bundle(bundle_of("Luigi"), IngestContext(custodian), luigi.patient)
-        routes.papers.vault.put_batch(batch.operation.batch_id, batch.sealed_manifest, batch.objects)
+        routes.documents.vault.put_batch(batch.operation.batch_id, batch.sealed_manifest, batch.objects)
         await ledger.submit(batch.operation)
         letter, other = (EraseLetter.of(luigi.did, [batch.manifest.ref(n) for n in some]) for some in ((4, 5, 6), (7,)))
         place.submit(luigi, letter.request("patient"), other.request("patient"))

@@ -200,7 +200,7 @@ async def test_broken_glass_wants_the_group_a_reason_and_a_fresh_second_factor(t
         ) -> None:
             person = SignedIn("dr-weber", "Weber", time.time() + 60, factor_s)
             with pytest.raises(InvalidInput, match=why):
-                await consoles.routes.asking.serve(
+                await consoles.routes.requests.serve(
                     person, FakeBrowser(RecordRequestForm(account, "7", (), "BTG", reason))
                 )
 
