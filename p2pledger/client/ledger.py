@@ -34,6 +34,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.access.break_glass import EmergencyAccess, decode_emergency_access
 from p2pledger.health.access.log import EMPTY, decode_head
 from p2pledger.health.consent.contracts import Consent, decode_consent
+from p2pledger.health.consent.restrictions import Restrict
 from p2pledger.health.key_release.policy import ReleaseRequest
 from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.health.records.erasure import Erasure, decode_erasure
@@ -67,7 +68,7 @@ from p2pledger.network.api import (
     StateReply,
 )
 from p2pledger.network.dry_run_api import JudgeAccess
-from p2pledger.network.patient_api import GetMergedConsents, MergedConsentsReply
+from p2pledger.network.patient_api import ConsentStateReply, GetConsentState, GetMergedConsents, MergedConsentsReply
 from p2pledger.network.status_api import ConditionReply, GetCondition, GetStatus, StatusReply
 from p2pledger.network.transport import TLS_OVER_TCP, Transport
 from p2pledger.primitives.codec import Record
@@ -205,8 +206,13 @@ class LedgerClient(Submitter):
                 error.code is not Code.E_POLICY
             ):  # Nodes refuse that request to keep old gateways from ignoring policies.
                 raise
-            found = (await self.ask_unverified(GetMergedConsents(_ID, pid), MergedConsentsReply)).identities[0].consents
+            found = (await self._merged_consents(pid)).identities[0].consents
         return [decode_consent(data) for data in found]
+
+    async def _merged_consents(self, pid: bytes) -> MergedConsentsReply:
+        if self.epochs.can(Restrict):
+            return (await self.ask_unverified(GetConsentState(_ID, pid), ConsentStateReply)).consents
+        return await self.ask_unverified(GetMergedConsents(_ID, pid), MergedConsentsReply)
 
     async def organisations(self) -> dict[bytes, tuple[str, str]]:
         """Return the (public name, kind) of every organisation, by id.

@@ -1,27 +1,32 @@
 """Read a patient's enrolment status, history and consents, including those of merged identities."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from p2pledger.client.fresh import has_operation
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import decode_consent
+from p2pledger.health.consent.older_form import AFTER_EVERY_BLOCK
+from p2pledger.health.consent.patient_consents import PatientConsents
+from p2pledger.health.consent.restrictions import Restrict, decode_detail
 from p2pledger.health.enrolment.contracts import PatientEnrol
-from p2pledger.health.enrolment.decisions import PatientConsents
 from p2pledger.health.enrolment.policy import decode_policy
 from p2pledger.health.enrolment.status import NO_STATUS, HistoryEntry, PatientStatus, decode_entry, decode_status
 from p2pledger.health.identity.directory import Identity
 from p2pledger.health.policies.conditions import decode_conditions
 from p2pledger.network.api import ConsentsReply, GetConsents
-from p2pledger.network.patient_api import GetMergedConsents, IdentityState, MergedConsentsReply
+from p2pledger.network.patient_api import (
+    ConsentStateReply,
+    GetConsentState,
+    GetMergedConsents,
+    IdentityState,
+    MergedConsentsReply,
+)
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Rejected
-from p2pledger.primitives.ids import Bytes16, Height
-
-_AFTER_EVERY_BLOCK = Height(2**63 - 1)
-"""The height of a merge that the chain has yet to confirm. No existing consent is newer, so none overrides it."""
+from p2pledger.primitives.ids import Bytes16
 
 
 async def patient_status(ledger: LedgerClient, pid: bytes) -> PatientStatus:
@@ -30,10 +35,13 @@ async def patient_status(ledger: LedgerClient, pid: bytes) -> PatientStatus:
 
 
 async def patient_consents(ledger: LedgerClient, pid: bytes, unconfirmed: Sequence[bytes] = ()) -> PatientConsents:
-    """Return the input of `decisions.decide` for a patient, without a proof. Members only; any protocol version.
+    """Return what decides about a patient, without a proof. Before protocol version 4, only members may ask.
 
     `unconfirmed` lists identities that the custodian has merged with this one, even if the chain has not yet.
     """
+    if ledger.epochs.can(Restrict):
+        asked = GetConsentState(0, Bytes16(pid), tuple(map(Bytes16, unconfirmed)))
+        return decode_consent_state(await ledger.ask_unverified(asked, ConsentStateReply))
     try:
         return await _without_policies(ledger, pid, unconfirmed)
     except Rejected as error:
@@ -64,6 +72,19 @@ async def _identity_state(ledger: LedgerClient, pid: bytes) -> IdentityState:
     return IdentityState(Bytes16(pid), status, reply.consents)
 
 
+def decode_consent_state(reply: ConsentStateReply) -> PatientConsents:
+    """Return what decides about the first identity of a reply."""
+    held = with_details(decode_consents(reply.consents), reply.details)
+    return replace(held, enforces_restrictions=reply.enforces_restrictions, is_deceased=reply.is_deceased)
+
+
+def with_details(held: PatientConsents, encoded: Iterable[tuple[bytes, bytes]]) -> PatientConsents:
+    """Add the details of its consents to each identity. Consent ids are unique, so all can share one table."""
+    details = {consent_id: decode_detail(data) for consent_id, data in encoded}
+    merged = [(height, replace(other, details=details)) for height, other in held.merged]
+    return replace(held, details=details, merged=merged)
+
+
 def decode_consents(reply: MergedConsentsReply) -> PatientConsents:
     """Return the input of `decisions.decide` for the first identity of a reply. The others count as merged with it."""
     statuses = {one.pid: decode_status(one.status) for one in reply.identities}
@@ -81,7 +102,7 @@ def decode_consents(reply: MergedConsentsReply) -> PatientConsents:
         for one in reply.identities
     )
     heights = {bytes(merge.pid): merge.height for merge in statuses[reply.identities[0].pid].merged}
-    return replace(own, merged=[(heights.get(other.pid, _AFTER_EVERY_BLOCK), other) for other in others])
+    return replace(own, merged=[(heights.get(other.pid, AFTER_EVERY_BLOCK), other) for other in others])
 
 
 @dataclass(frozen=True, slots=True)

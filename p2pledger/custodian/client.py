@@ -7,9 +7,10 @@ from typing import Literal, TypeVar
 import trio
 
 from p2pledger.client.drafts import Draft
+from p2pledger.client.patients import with_details
 from p2pledger.health.consent.contracts import AccessRequest, Consent, decode_consent
+from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.purposes import Purpose
-from p2pledger.health.enrolment.decisions import PatientConsents
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.network.api import Question, Reply
 from p2pledger.network.dry_run_api import FORESEE_MAX, CheckPolicies, PoliciesReply, PolicyCheck
@@ -82,6 +83,8 @@ from p2pledger.vault.details_wire import AccessDetail, DetailsReply, KeepDetails
 from p2pledger.vault.enrolment_wire import (
     ENTRIES_MAX,
     WAIT_MS_MAX,
+    ConsentsDescription,
+    DescribeConsents,
     DescribePatient,
     DescribePatientOf,
     EnrolledPatient,
@@ -134,24 +137,30 @@ class RequestableRecords:
         return replace(self, index=index, records=tuple(self.records[place] for place in kept)) if kept else None
 
 
+_NO_CONSENTS = PatientConsents(bytes(16), ())
+
+
 @dataclass(frozen=True, slots=True)
 class DescribedChart:
     """The consents and consent cards that govern access to a patient's records."""
 
     pid: bytes | None
     """The patient id, or None if this is not one of the organisation's patients."""
-    consents: Sequence[Consent]
-    cards: Sequence[ConsentCard]
-    held: PatientConsents | None = None
-    """The same consents with those of merged identities, if the patient has blocks, paper forms, merges or policies."""
+    held: PatientConsents = _NO_CONSENTS
+    cards: Sequence[ConsentCard] = ()
     is_waiting: bool = False
     """Whether the chain has yet to confirm the patient's enrolment."""
 
+    @property
+    def consents(self) -> Sequence[Consent]:
+        return self.held.consents
+
     @staticmethod
-    def of_patient(reply: PatientReply) -> "DescribedChart":
-        """Decode the custodian service's reply to `DescribePatient`."""
+    def of_patient(description: ConsentsDescription) -> "DescribedChart":
+        """Decode the custodian service's reply to `DescribeConsents`."""
+        reply = description.patient
         if reply.own is None:
-            return DescribedChart(None, (), ())
+            return DescribedChart(None)
 
         def decoded(one: IdentityConsents) -> PatientConsents:
             consents = [decode_consent(data) for data in one.consents]
@@ -165,14 +174,18 @@ class DescribedChart:
             )
 
         held = replace(decoded(reply.own), merged=[(height, decoded(other)) for height, other in reply.merged])
-        cards = [ConsentCard.load(text) for text in reply.cards]
-        return DescribedChart(held.pid, held.consents, cards, None if held.is_plain else held, reply.is_waiting)
+        held = replace(
+            with_details(held, description.details),
+            enforces_restrictions=description.enforces_restrictions,
+            is_deceased=description.is_deceased,
+        )
+        return DescribedChart(held.pid, held, [ConsentCard.load(text) for text in reply.cards], reply.is_waiting)
 
     @staticmethod
     def of(reply: ChartReply) -> "DescribedChart":
-        """Decode the custodian service's reply."""
-        cards = [ConsentCard.load(text) for text in reply.cards]
-        return DescribedChart(reply.pid, [decode_consent(data) for data in reply.consents], cards)
+        """Decode the reply of a vault service of release 0.2.0."""
+        held = PatientConsents(reply.pid or _NO_CONSENTS.pid, [decode_consent(data) for data in reply.consents])
+        return DescribedChart(reply.pid, held, [ConsentCard.load(text) for text in reply.cards])
 
 
 @dataclass(frozen=True, slots=True)
@@ -230,15 +243,21 @@ class CustodianClient:
 
     async def chart(self, pid: bytes) -> DescribedChart:
         """Return the consents and consent cards of one of the organisation's patients, or nothing for anybody else."""
-        if (reply := await self._ask_if_supported(DescribePatient(Bytes16(pid)), PatientReply)) is not None:
-            return DescribedChart.of_patient(reply)
-        return DescribedChart.of(await self.links.ask(self.address, DescribeChart(Bytes16(pid)), ChartReply))
+        return await self._described(DescribePatient(Bytes16(pid)), DescribeChart(Bytes16(pid)))
 
     async def chart_of(self, system: str, value: str) -> DescribedChart:
         """Return the consents and consent cards of the patient with this hospital identifier, like `chart`."""
-        if (reply := await self._ask_if_supported(DescribePatientOf(system, value), PatientReply)) is not None:
-            return DescribedChart.of_patient(reply)
-        return DescribedChart.of(await self.links.ask(self.address, DescribeChartOf(system, value), ChartReply))
+        return await self._described(DescribePatientOf(system, value), DescribeChartOf(system, value))
+
+    async def _described(
+        self, question: DescribePatient | DescribePatientOf, oldest: DescribeChart | DescribeChartOf
+    ) -> DescribedChart:
+        """Ask in the newest way that the service's release knows."""
+        if (description := await self._ask_if_supported(DescribeConsents(question), ConsentsDescription)) is not None:
+            return DescribedChart.of_patient(description)
+        if (reply := await self._ask_if_supported(question, PatientReply)) is not None:
+            return DescribedChart.of_patient(ConsentsDescription(reply))
+        return DescribedChart.of(await self.links.ask(self.address, oldest, ChartReply))
 
     async def enrol_patients(
         self, system: str, entries: Sequence[PatientEntry], wait_s: float
@@ -261,7 +280,7 @@ class CustodianClient:
         self, question: EnrolmentRequest | ListChanged, kind: type[R], reader: SigningKey | None = None
     ) -> R | None:
         """Send a request that older releases do not know. Return None if the service runs one of those."""
-        key = self.address, isinstance(question, ListChanged)  # Enrolment came with release 0.3.0, stamps later.
+        key = self.address, isinstance(question, ListChanged | DescribeConsents)  # These are newer than 0.3.0.
         if trio.current_time() < self._old_until_s.get(key, float("-inf")):
             return None
         try:

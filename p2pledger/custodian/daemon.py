@@ -219,7 +219,6 @@ class VaultProcess:
         self.replicas = replicas = replicas_of(home, vault)
         self.reload_members()
         self._erasures = ErasureRepeater(node, vault, replicas)
-        self._records = RecordService(vault, replicas, node.judge, self._note)
         self._own = OwnRecords(vault, self._current, node.now_ms)
         self._tell, self._alarms = trio.open_memory_channel[IntegrityAlert](ALARMS_MAX)
         self._told: set[tuple[bytes, int]] = set()
@@ -242,6 +241,7 @@ class VaultProcess:
             own,
             layout.root / "emergency",
         )
+        self._records = RecordService(vault, replicas, self._dispatcher.restricted(node.judge), self._note)
         gateways, tables = (
             own | gateways_of("vault.partners", settings.partners),
             Tables(layout.office_tables, custodian),

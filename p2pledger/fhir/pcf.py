@@ -93,6 +93,8 @@ class PcfConsent:
     """End of the validity period, exclusive."""
     default_policy: str | None
     """Which of IHE PCF's four default policies the Consent names in `policy`, if any."""
+    is_dissent: bool = False
+    """Whether the document's own base denies. `base` can also deny in order to list several permissions."""
 
     @property
     def is_own(self) -> bool:
@@ -133,6 +135,7 @@ def read_consent(data: bytes) -> PcfConsent:
         valid_from_ms=given_ms if start is None else start,
         valid_to_ms=FOREVER_MS if end is None else end,
         default_policy=_default_policy(resource["policy"]),
+        is_dissent=base == "deny",
     )
     nested = [
         (one, f"{element}.provision[{number}]") for number, one in enumerate(_listed(provision, "provision", element))

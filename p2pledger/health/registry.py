@@ -19,7 +19,7 @@ from p2pledger.execution.steps import Metered
 from p2pledger.health import pruning, trials, vitals
 from p2pledger.health.access import break_glass, emergency, leases
 from p2pledger.health.access import contracts as access_contracts
-from p2pledger.health.consent import blocks, proxies
+from p2pledger.health.consent import blocks, proxies, restrictions
 from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.deployed import calls, changes
 from p2pledger.health.deployed import proposals as contract_proposals
@@ -98,6 +98,9 @@ Operation: TypeAlias = (
     | desk_recovery.RecoveryOffer
     | desk_recovery.PatientReclaim
     | blocks.ReaderBlock
+    | restrictions.Restrict
+    | restrictions.PermissionGrant
+    | restrictions.DefaultRestore
     | conditions.ConsentGrantIf
     | merges.PatientMerge
     | merges.PatientSeparate
@@ -152,6 +155,7 @@ Event: TypeAlias = (
     | batches.BatchRecorded
     | consent_contracts.ConsentGranted
     | consent_contracts.ConsentRevoked
+    | restrictions.DefaultRestored
     | access_contracts.AccessDecided
     | proxies.ProxyGranted
     | proxies.ProxyRevoked

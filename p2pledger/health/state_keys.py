@@ -30,6 +30,8 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x35   | pid (16)                          | Deceased                                          |
 | 0x36   | pid (16)                          | empty: the patient has blocked a reader           |
 | 0x37   | code key (32)                     | RecoveryCode: a pending code from the desk        |
+| 0x38   | pid (16) ‖ consent (16)           | ConsentDetail: a restriction's terms, and the like |
+| 0x39   | –                                 | empty: the chain enforces restrictions            |
 | 0x40   | access (16)                       | Access: the request with its decision             |
 | 0x41   | access (16)                       | EmergencyAccess: an emergency access and its review   |
 | 0x42   | due (8, BE) ‖ access (16)         | empty: index of open reviews                      |
@@ -111,6 +113,8 @@ PROXY_FOR = b"\x34"
 DECEASED = b"\x35"
 HAS_BLOCKS = b"\x36"
 RECOVERY_CODE = b"\x37"
+CONSENT_DETAIL = b"\x38"
+CONSENT_RULE = b"\x39"
 CONDITIONS = b"\xc6"
 POLICY_RESULT = b"\xc7"
 ACCESS = b"\x40"
@@ -272,6 +276,15 @@ def consents(pid: bytes) -> bytes:
 
 def consent(pid: bytes, identifier: bytes) -> bytes:
     return CONSENT + pid + identifier
+
+
+def consent_details(pid: bytes) -> bytes:
+    """Return the prefix of the details of all of a patient's consents."""
+    return CONSENT_DETAIL + pid
+
+
+def consent_detail(pid: bytes, identifier: bytes) -> bytes:
+    return CONSENT_DETAIL + pid + identifier
 
 
 def consent_pid(identifier: bytes) -> bytes:

@@ -46,7 +46,7 @@ from p2pledger.network.ledger_api import SubmitMany as SubmitMany
 from p2pledger.network.ledger_api import Welcome as Welcome
 from p2pledger.network.lines_api import LineAnswer, LineQuery
 from p2pledger.network.medicine_api import HoldersReply, MedicineQuery, PackContentsReply
-from p2pledger.network.patient_api import GetMergedConsents, MergedConsentsReply
+from p2pledger.network.patient_api import ConsentStateReply, GetConsentState, GetMergedConsents, MergedConsentsReply
 from p2pledger.network.settings_api import Compact, CompactReply, Reload, ReloadReply
 from p2pledger.network.share_api import CountShares, ProbeShare, ShareCountsReply
 from p2pledger.network.status_api import (
@@ -193,6 +193,7 @@ Query: TypeAlias = (
     | GetAccount
     | GetConsents
     | GetMergedConsents
+    | GetConsentState
     | GetLine
     | GetOrganisations
     | GetReviews
@@ -347,6 +348,7 @@ Reply: TypeAlias = (
     | AccountReply
     | ConsentsReply
     | MergedConsentsReply
+    | ConsentStateReply
     | LineReply
     | FeedReply
     | OrganisationsReply

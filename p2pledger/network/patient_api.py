@@ -13,7 +13,8 @@ from p2pledger.primitives.ids import U64, Bytes16
 class GetMergedConsents(Record, frozen=True, tag=86):
     """Get the latest state that decides about a patient, without a proof. Members only. Reply: MergedConsentsReply.
 
-    An unknown patient gets a reply too. Nodes of release 0.2.0 and earlier end the session when they receive it.
+    An unknown patient gets a reply too. Nodes of release 0.2.0 and earlier end the session when they receive it. From
+    protocol version 4 on, the reply has restrictions in a form that release 0.3.0 enforces (`consent/older_form.py`).
     """
 
     id: U64
@@ -43,3 +44,28 @@ class MergedConsentsReply(Record, frozen=True, tag=87):
     """The organisation that keeps the records of these identities, or None if the chain has none of them."""
     outage_rule: Outage | None = None
     """How the strictest consortium-wide policy treats an outage. None if there are no such policies."""
+
+
+class GetConsentState(Record, frozen=True, tag=150):
+    """Like `GetMergedConsents`, with what protocol version 4 adds. Reply: ConsentStateReply.
+
+    Patients and their proxies may ask too. Nodes of release 0.3.0 and earlier end the session when they receive it.
+    """
+
+    id: U64
+    pid: Bytes16
+    unconfirmed: Annotated[tuple[Bytes16, ...], Meta(max_length=limits.MERGED_PATIENTS_MAX)] = ()
+    """For members only."""
+
+
+class ConsentStateReply(Record, frozen=True, tag=151):
+    """Everything that decides about a patient, all at the same height."""
+
+    id: U64
+    consents: MergedConsentsReply
+    details: tuple[tuple[Bytes16, bytes], ...]
+    """The id and the state value of each `ConsentDetail` of these identities."""
+    enforces_restrictions: bool
+    is_deceased: bool
+    withheld: U64 = 0
+    """How many merged identities were left out, because this key may not see them."""

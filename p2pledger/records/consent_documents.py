@@ -6,7 +6,7 @@ rejected and the element is named: a consent is never granted with a part left o
 
 import secrets
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, TypeVar, get_args
 
 from p2pledger.fhir.clinical_dates import MONTH_FIRST
@@ -22,6 +22,7 @@ from p2pledger.records.consent_names import SEVERAL, Names, unenforceable
 from p2pledger.records.manifest import LASTING, copies_name, encounter_name
 from p2pledger.records.multi_month import lasting_mark
 from p2pledger.records.uncovered_labels import unopened
+from p2pledger.wallet.consent_entries import ConsentDocument, ConsentEntry, entries_of
 from p2pledger.wallet.consent_replacement import mark_of
 from p2pledger.wallet.consents import ConsentCard
 
@@ -42,6 +43,17 @@ class PreparedConsent:
     """The identifier that all versions of this FHIR Consent share."""
     unopened: tuple[str, ...] = ()
     """Warnings about sensitive labels that the consent names but does not actually give access to."""
+    is_dissent: bool = False
+
+    def entries(self, sets_aside: Sequence[Bytes16] = ()) -> tuple[tuple[ConsentEntry, ...], tuple[ConsentCard, ...]]:
+        """Return the operations for protocol version 4, and the cards. A reader who is only excluded needs none."""
+        openings = [card.actor for card in self.cards if card.actor is not None]
+        entries = entries_of(ConsentDocument(self.operation, openings, self.is_dissent, sets_aside=sets_aside))
+        terms = self.operation
+        kept = terms.exceptions if terms.base == "deny" else ()
+        named = {*terms.actor_commits, *terms.btg_commits, *(commit for one in kept for commit in one.actor_commits)}
+        cards = tuple(card for card in self.cards if card.actor is None or actor_commit(card.actor) in named)
+        return entries, cards or (replace(self.cards[0], actor=None),)
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +115,7 @@ def grant_of_document(
     cards = tuple(
         _card(operation, patient.custodian, opening, salt, document) for opening in openings.values() or [None]
     )
-    return PreparedConsent(operation, cards, read.name, tuple(unopened(read, names.handles)))
+    return PreparedConsent(operation, cards, read.name, tuple(unopened(read, names.handles)), read.is_dissent)
 
 
 def _card(

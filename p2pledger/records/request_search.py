@@ -108,7 +108,10 @@ class RequestSearch:
     variants: Sequence[RequestVariant]
     """Each is tried on the records that no earlier one has covered."""
     named: AbstractSet[bytes] = frozenset()
-    """The handles of records that a consent names. Each of these is a kind of its own."""
+    """The handles of records that a consent names. Each of these is a kind of its own.
+
+    If it is not known which they are, every record is one in a request that lists them.
+    """
 
     def run(self, is_allowed: Callable[[RecordGroup], bool]) -> list[RecordGroup]:
         """Return the allowed groups, given a function that judges one."""
@@ -147,7 +150,8 @@ class RequestSearch:
         """Group the records that a request cannot tell apart, and split the groups that are too large for one."""
         kinds: dict[object, list[int]] = {}
         for place in places:
-            kinds.setdefault(place if variant.by_name else self._declaration(place, variant), []).append(place)
+            is_alone = variant.by_name and not self.named
+            kinds.setdefault(place if is_alone else self._declaration(place, variant), []).append(place)
         most = BREAK_GLASS_RECORDS_MAX if self.purpose == "BTG" else _NAMED_MAX if self.named else len(places)
         for kind in kinds.values():
             yield from (RecordGroup(variant, tuple(kind[at : at + most])) for at in range(0, len(kind), most))

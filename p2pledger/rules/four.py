@@ -3,8 +3,10 @@
 This version is still open: its operations may change until a release closes it.
 """
 
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.execution.contract import Contracts
 from p2pledger.execution.governance import Governance, Periods, Ready
+from p2pledger.health.consent import granting
 from p2pledger.health.deployed.proposals import ContractVoting
 from p2pledger.health.threshold_key import holder_rules
 from p2pledger.rules import three, two
@@ -14,9 +16,13 @@ from p2pledger.state.view import StateView, Writes
 class FourthApplication(three.ThirdApplication):
     """The application for protocol version 4."""
 
+    def genesis_writes(self, founding: VerifiedGenesis) -> Writes:
+        """Return the initial state of a chain that enforces restrictions from its first block."""
+        return {**super().genesis_writes(founding), **granting.OPENING_WRITES}
+
     def opening_writes(self, state: StateView) -> Writes:
         """Return the writes for an upgrade from protocol version 3. Those of the upgrade to 3 are not repeated."""
-        return {}
+        return granting.OPENING_WRITES
 
 
 def rules_with(periods: Periods) -> FourthApplication:
@@ -29,6 +35,7 @@ def _contracts(periods: Periods) -> Contracts:
         **three.CONTRACTS,
         **_governance_contracts(periods),
         **holder_rules.CONTRACTS,
+        **granting.CONTRACTS,
     }
 
 

@@ -118,5 +118,27 @@ class PatientReply(Record, frozen=True, tag=96):
     """Whether the chain has yet to confirm the patient's enrolment."""
 
 
-EnrolmentRequest: TypeAlias = EnrolPatients | ListWaitingPatients | DescribePatient | DescribePatientOf
-EnrolmentReply: TypeAlias = PatientsReply | WaitingReply | PatientReply
+class DescribeConsents(Record, frozen=True, tag=202):
+    """Like its question, but with what protocol version 4 adds. Reply: ConsentsDescription.
+
+    Release 0.3.0 and earlier refuse it with E_FORMAT. The question alone gets restrictions in the form that those
+    releases enforce.
+    """
+
+    question: DescribePatient | DescribePatientOf
+
+
+class ConsentsDescription(Record, frozen=True, tag=203):
+    """The reply to DescribeConsents."""
+
+    patient: PatientReply
+    details: tuple[tuple[Bytes16, bytes], ...] = ()
+    """The id and the state value of each `ConsentDetail`."""
+    enforces_restrictions: bool = False
+    is_deceased: bool = False
+
+
+EnrolmentRequest: TypeAlias = (
+    EnrolPatients | ListWaitingPatients | DescribePatient | DescribePatientOf | DescribeConsents
+)
+EnrolmentReply: TypeAlias = PatientsReply | WaitingReply | PatientReply | ConsentsDescription

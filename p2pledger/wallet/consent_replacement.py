@@ -25,7 +25,7 @@ from p2pledger.health.consent.blocks import is_block
 from p2pledger.health.consent.contracts import Consent, ConsentGrant, PolicyException
 from p2pledger.health.consent.purposes import Purpose, covers
 
-_MARK_BYTES = 8
+MARK_BYTES = 8
 
 
 def mark_of(name: str, secret: bytes) -> bytes:
@@ -33,13 +33,13 @@ def mark_of(name: str, secret: bytes) -> bytes:
 
     Without the patient's secret, the prefix looks random.
     """
-    return blake2b(name.encode(), key=secret, digest_size=_MARK_BYTES, person=b"p2pl/consent/1").digest()
+    return blake2b(name.encode(), key=secret, digest_size=MARK_BYTES, person=b"p2pl/consent/1").digest()
 
 
 def versions_of(name: str, secrets: Sequence[bytes], held: Sequence[Consent], now_ms: int) -> list[Consent]:
     """Return the unexpired, unrevoked consents that were made from this FHIR Consent with any of these box secrets."""
     marks = {mark_of(name, secret) for secret in secrets}
-    return [one for one in _lasting(held, now_ms) if one.terms.consent_id[:_MARK_BYTES] in marks]
+    return [one for one in _lasting(held, now_ms) if one.terms.consent_id[:MARK_BYTES] in marks]
 
 
 def contradicted(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> list[Consent]:

@@ -7,7 +7,7 @@ import pytest
 from p2pledger.execution.evidence import ValidatorEvidence
 from p2pledger.health.registry import AnyOperation
 from p2pledger.primitives.errors import Code
-from p2pledger.rules import one, three, two
+from p2pledger.rules import four, one, three, two
 from tests.rules.replay import reached
 
 RELEASED = {*range(13), *range(20, 28), *range(40, 56), 58, *range(60, 64), 67, 70, 80, *range(85, 90), *range(96, 103)}
@@ -52,4 +52,10 @@ def test_the_chains_give_every_code_that_contracts_have() -> None:
 
 def test_every_operation_is_one_of_some_rules() -> None:
     """What `catalogue.py` lists can be read by clients, so some chain must be able to carry it out."""
-    assert set(get_args(AnyOperation)) == {*one.CONTRACTS, *two.CONTRACTS, *three.CONTRACTS, ValidatorEvidence}
+    assert set(get_args(AnyOperation)) == {
+        *one.CONTRACTS,
+        *two.CONTRACTS,
+        *three.CONTRACTS,
+        *four.CONTRACTS,
+        ValidatorEvidence,
+    }

@@ -4,10 +4,14 @@ from collections.abc import Iterable
 
 from p2pledger.client.fresh import has_operation, require_tip
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.patients import patient_consents
 from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
 from p2pledger.custodian.ingest.existing import earlier_identifiers, earlier_records, earlier_stays
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.seal import Capsules, IngestContext
+from p2pledger.health.consent.contracts import Consent
+from p2pledger.health.consent.older_form import with_exclusions
+from p2pledger.health.consent.restrictions import Restrict
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.records.vault import Vault
 from p2pledger.wallet.keyring import Custodian, Patient
@@ -27,7 +31,7 @@ async def ingest_context(
     Pass None as `capsules` if nobody but the custodian and the patient may ever read the records.
     """
     await require_tip(ledger)  # Records are marked for the exclusions in these consents, so none may be missing.
-    consents = {patient.pid: await ledger.consents(patient.pid) for patient in patients}
+    consents = {patient.pid: await excluding_consents(ledger, patient.pid) for patient in patients}
     return IngestContext(
         custodian,
         capsules=capsules,
@@ -40,3 +44,10 @@ async def ingest_context(
         excluded={pid: excluded(held) for pid, held in consents.items()},
         excluded_months={pid: excluded_months(held) for pid, held in consents.items()},
     )
+
+
+async def excluding_consents(ledger: LedgerClient, pid: bytes) -> list[Consent]:
+    """Return a patient's consents, with her restrictions in the form that `exclusions` reads."""
+    if await has_operation(ledger, Restrict):
+        return with_exclusions(await patient_consents(ledger, pid))
+    return await ledger.consents(pid)

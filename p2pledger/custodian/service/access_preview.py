@@ -1,12 +1,14 @@
 """Preview which records a reader would be allowed now, by asking the organisation's own node."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
 import trio
+from msgspec.structs import replace
 
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.service.known_restrictions import KnownRestrictions
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.network.dry_run_api import FORESEE_MAX, Foresee, ForeseeReply
@@ -29,6 +31,9 @@ class AccessPreview:
     organisation: bytes
     """The reader's organisation."""
     purpose: Purpose
+    known: KnownRestrictions | None = None
+    first_versions: Mapping[bytes, bytes] = field(default_factory=dict)
+    """The handle of each record's first version, if `known` names records."""
     codes: set[int] = field(default_factory=set)
     """The decision codes that the node has given so far."""
 
@@ -37,21 +42,26 @@ class AccessPreview:
         return await RequestSearch(chart, self.purpose, variants).run_remotely(partial(self._are_allowed, chart))
 
     async def _are_allowed(self, chart: ChartIndex, groups: Sequence[RecordGroup]) -> list[bool]:
-        # A preview of breaking the glass lacks its cosigner, who is added later.
-        allowing = {Code.OK, Code.E_COSIGNERS} if self.purpose == "BTG" else {Code.OK}
         found: list[bool] = []
         for start in range(0, len(groups), FORESEE_MAX):
             requests = await trio.to_thread.run_sync(self._requests, chart, groups[start : start + FORESEE_MAX])
-            codes = iter(await self._codes(tuple(filter(None, requests))))
-            found += [request is not None and next(codes) in allowing for request in requests]
+            verdicts = iter(await self._verdicts(tuple(filter(None, requests))))
+            found += [request is not None and next(verdicts) for request in requests]
         return found
 
-    async def _codes(self, requests: tuple[AccessRequest, ...]) -> list[int]:
+    async def _verdicts(self, requests: tuple[AccessRequest, ...]) -> list[bool]:
         if not requests:
             return []
         reply = await self.ledger.ask_unverified(Foresee(0, self.reader, requests), ForeseeReply)
         self.codes.update(one.code for one in reply.decisions)
-        return [one.code for one in reply.decisions]
+        # A preview of breaking the glass lacks its cosigner, who is added later.
+        allowing = {Code.OK, Code.E_COSIGNERS} if self.purpose == "BTG" else {Code.OK}
+        pairs = zip(requests, reply.decisions, strict=True)
+        return [one.code in allowing and not self._is_restricted(request, one.consent_id) for request, one in pairs]
+
+    def _is_restricted(self, request: AccessRequest, permission: bytes | None) -> bool:
+        records = tuple(self.first_versions.get(one, one) for one in request.records)
+        return self.known is not None and self.known.forbid(replace(request, records=records), permission)
 
     def _requests(self, chart: ChartIndex, groups: Sequence[RecordGroup]) -> list[AccessRequest | None]:
         """Build a request for each group, or None for one whose declarations do not fit into a request."""

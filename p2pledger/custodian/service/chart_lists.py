@@ -13,7 +13,10 @@ from p2pledger.custodian.service.access_preview import AccessPreview
 from p2pledger.custodian.service.chart_pages import page_of
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.external_readers import ReaderDirectory
+from p2pledger.custodian.service.known_restrictions import KnownRestrictions
 from p2pledger.health import state_keys
+from p2pledger.health.consent.older_form import with_exclusions
+from p2pledger.health.records.commitments import record_handle
 from p2pledger.health.records.erasure import NOTHING, ErasedOf
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
 from p2pledger.primitives import limits
@@ -59,26 +62,25 @@ class ChartLists:
 
     async def allowed(self, reader: AccountKey, request: ListAllowed) -> AllowedReply:
         """Return the records that the reader would be allowed. Raises Unavailable or StoreError."""
-        return await self._allowed(self._preview(reader, request), request.pid)
+        return await self._allowed(reader, request, set())
 
     async def changed(self, reader: AccountKey, request: ListChanged) -> ChangedReply:
-        """Return the allowed records, or only the stamp if the reader's list is still current.
-
-        Raises like `allowed`.
-        """
-        pid, preview = request.question.pid, self._preview(reader, request.question)
-        stamp = await self._stamp(reader, pid)  # First, so that a change during the listing is noticed next time.
+        """Return the same records, unless the reader's list still holds. Raises Unavailable or StoreError."""
+        stamp = await self._stamp(reader, request.question.pid)  # First, so that a later change is noticed next time.
         if stamp == request.stamp:
             return ChangedReply(None, stamp)
-        allowed = await self._allowed(preview, pid)
-        return ChangedReply(allowed, stamp if allowed.parts and Code.E_POLICY not in preview.codes else b"")
+        codes = set[int]()
+        allowed = await self._allowed(reader, request.question, codes)
+        return ChangedReply(allowed, stamp if allowed.parts and Code.E_POLICY not in codes else b"")
 
-    async def _allowed(self, preview: AccessPreview, pid: Bytes16) -> AllowedReply:
+    async def _allowed(self, reader: AccountKey, request: ListAllowed, codes: set[int]) -> AllowedReply:
         async with self._listing:
-            chart, manifests = await self._chart(pid)
+            chart, manifests = await self._chart(request.pid)
             if not chart.entries:
                 return AllowedReply(())
-            parts = await preview.allowed(chart, await self._variants(pid))
+            preview = await self._preview(reader, request, manifests)
+            parts = await preview.allowed(chart, await self._variants(request.pid))
+            codes.update(preview.codes)
         entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
         return AllowedReply(tuple(_allowed_part(part, chart, entries) for part in parts))
 
@@ -93,7 +95,7 @@ class ChartLists:
         )
         self._batches[pid] = batches = known.union([one for one in new if await self._is_committed(one)])
         held, now_ms = await patient_consents(ledger, pid), ledger.time.now_ms()
-        identities = (held, *(other for _, other in held.merged))
+        identities = held.identities
         consents = [(one.terms.consent_id, one.is_in_force(now_ms)) for each in identities for one in each.consents]
         try:
             described = encode(await ReaderDirectory(self._ledger).describe(reader))
@@ -106,14 +108,19 @@ class ChartLists:
             consents,
             [one.pid for one in identities],
             held.paper_only_for,
+            (sorted(held.details), held.enforces_restrictions, held.is_deceased),
             [card.dump() for card in await self._cards.of(pid)],
             ledger.epochs.charters.newest.parameters.default_policy,
             described,
         )
         return sha256(encode(facts))
 
-    def _preview(self, reader: AccountKey, request: ListAllowed | ListPage | ListVersions) -> AccessPreview:
-        return AccessPreview(self._ledger(), reader, request.organisation, request.purpose)
+    async def _preview(
+        self, reader: AccountKey, request: ListAllowed | ListPage | ListVersions, manifests: Sequence[Manifest]
+    ) -> AccessPreview:
+        known = await KnownRestrictions.of(self._ledger(), self._cards, request.pid, reader)
+        first = _first_versions(manifests) if known is not None and known.names_records else {}
+        return AccessPreview(self._ledger(), reader, request.organisation, request.purpose, known, first)
 
     async def page(self, reader: AccountKey, request: ListPage, coverage: Mapping[str, Coverage]) -> PageReply:
         """Return some of the records that the reader would be allowed. Raises Unavailable or StoreError."""
@@ -124,10 +131,10 @@ class ChartLists:
             if not chart.entries:
                 parts = []
             elif request.purpose == "BTG":  # Breaking the glass opens all records or none, so one stands for all.
-                sample = await self._parts(reader, request, replace(chart, entries=chart.entries[:1]))
+                sample = await self._parts(reader, request, replace(chart, entries=chart.entries[:1]), manifests)
                 parts = [replace(one, places=tuple(range(len(chart.entries)))) for one in sample]
             else:
-                parts = await self._parts(reader, request, chart)
+                parts = await self._parts(reader, request, chart, manifests)
 
             def cut() -> PageReply:
                 entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
@@ -160,16 +167,17 @@ class ChartLists:
             chart, manifests = await self._chart(request.pid, with_earlier=request.purpose in OLD_VERSION_PURPOSES)
             refs = Lineage(manifests).all_of(request.record)[::-1]
             chart = replace(chart, entries=tuple(entry for entry in chart.entries if entry.ref in refs))
-            parts = await self._parts(reader, request, chart) if chart.entries else []
+            parts = await self._parts(reader, request, chart, manifests) if chart.entries else []
         entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
         allowed = {chart.entries[place].ref for part in parts for place in part.places}
         allowed_parts = tuple(_allowed_part(part, chart, entries) for part in parts)
         return VersionsReply(allowed_parts, tuple(ref for ref in refs if ref in allowed))
 
     async def _parts(
-        self, reader: AccountKey, request: ListPage | ListVersions, chart: ChartIndex
+        self, reader: AccountKey, request: ListPage | ListVersions, chart: ChartIndex, manifests: Sequence[Manifest]
     ) -> list[RecordGroup]:
-        return await self._preview(reader, request).allowed(chart, await self._variants(request.pid))
+        preview = await self._preview(reader, request, manifests)
+        return await preview.allowed(chart, await self._variants(request.pid))
 
     async def _chart(self, pid: Bytes16, *, with_earlier: bool = False) -> tuple[ChartIndex, list[Manifest]]:
         """Return the index of the records that can be served, and their manifests."""
@@ -219,8 +227,15 @@ class ChartLists:
         return True
 
     async def _variants(self, pid: bytes) -> list[RequestVariant]:
-        cards = await self._cards.of(pid)
-        return variants(cards, by_name=any(names_records(one.terms) for one in await self._ledger().consents(pid)))
+        cards, consents = await self._cards.of(pid), with_exclusions(await patient_consents(self._ledger(), pid))
+        return variants(cards, by_name=any(names_records(one.terms) for one in consents))
+
+
+def _first_versions(manifests: Sequence[Manifest]) -> dict[bytes, bytes]:
+    """Map each record's handle to that of its first version."""
+    lineage = Lineage(manifests)
+    pairs = ((ref, lineage.first(ref)) for one in manifests for ref in (one.ref(entry.index) for entry in one.entries))
+    return {record_handle(ref.batch_id, ref.index): record_handle(first.batch_id, first.index) for ref, first in pairs}
 
 
 def _allowed_part(part: RecordGroup, chart: ChartIndex, entries: dict[tuple[bytes, int], ManifestEntry]) -> AllowedPart:

@@ -12,7 +12,8 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.patients import decode_consents, patient_consents
 from p2pledger.client.requests import FAULTS
 from p2pledger.custodian.trusted_ledger import TrustedLedger
-from p2pledger.health.enrolment.decisions import PatientConsents
+from p2pledger.health.consent.patient_consents import PatientConsents
+from p2pledger.health.consent.restrictions import Restrict
 from p2pledger.network.patient_api import GetMergedConsents, MergedConsentsReply
 from p2pledger.primitives.ids import Bytes16
 
@@ -21,7 +22,7 @@ RETRY_S = 60.0
 
 
 class ConsentLookup:
-    """Asks the organisation's own node, and falls back to separate requests while that node is down or outdated."""
+    """Makes do with one request before protocol version 4 too, unless the own node is down or outdated."""
 
     def __init__(self) -> None:
         self._retry_at = float("-inf")
@@ -33,7 +34,7 @@ class ConsentLookup:
         """
         node = ledger.nodes[0]
         is_trusted = not isinstance(ledger, TrustedLedger) or node == ledger.own
-        if is_trusted and trio.current_time() >= self._retry_at:
+        if is_trusted and not ledger.epochs.can(Restrict) and trio.current_time() >= self._retry_at:
             request = GetMergedConsents(0, Bytes16(pid), tuple(map(Bytes16, unconfirmed)))
             try:
                 return decode_consents(await ledger.ask_one(node, request, MergedConsentsReply))

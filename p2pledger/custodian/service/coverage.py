@@ -13,8 +13,12 @@ from msgspec.structs import replace
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.patients import patient_consents
 from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.service.known_restrictions import KnownRestrictions
 from p2pledger.fhir.compartments import CLASSES
+from p2pledger.fhir.dates import DAY_MS, civil
 from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.consent.denials import is_whole
+from p2pledger.health.consent.older_form import with_exclusions
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.network.dry_run_api import Foresee, ForeseeReply
 from p2pledger.primitives.crypto import BoxKey, SigningKey
@@ -41,14 +45,17 @@ class CoverageQuery:
     async def of(self, pid: bytes) -> dict[str, Coverage]:
         """Return the coverage of each class of a patient's records. Raises Unavailable or StoreError."""
         ordinary, sensitive = set[str](), set[str]()
+        known = await KnownRestrictions.of(self.ledger, self.cards, pid, self.reader)
+        may_exclude, unknown = await self._may_exclude_records(pid), (token_bytes(16),)
         for card in (None, *await self.cards.of(pid)):
             probes = self._probes(pid, card)
-            ordinary |= await self._allowed(probes)
+            ordinary |= await self._allowed(probes, known)
+            if may_exclude:  # One excluded visit denies every request that does not declare its visits.
+                ordinary |= await self._allowed([_declared(one, self.ledger.time.now_ms()) for one in probes], known)
+                continue
             # Only a permission for all labels and compartments covers ones that nobody knows.
-            unknown = (token_bytes(16),)
-            sensitive |= await self._allowed([replace(one, labels=unknown, compartments=unknown) for one in probes])
-        if sensitive and await self._may_exclude_records(pid):
-            sensitive.clear()
+            wide = [replace(one, labels=unknown, compartments=unknown) for one in probes]
+            sensitive |= await self._allowed(wide, known)
         return {
             name: "none" if name not in ordinary else "full" if name in sensitive else "limited" for name in CLASSES
         }
@@ -72,17 +79,28 @@ class CoverageQuery:
             for name in CLASSES
         ]
 
-    async def _allowed(self, probes: list[AccessRequest]) -> set[str]:
+    async def _allowed(self, probes: list[AccessRequest], known: KnownRestrictions | None) -> set[str]:
         reply = await self.ledger.ask_unverified(Foresee(0, self.reader, tuple(probes)), ForeseeReply)
         # An emergency request gets its cosigner later.
         allowing = (Code.OK, Code.E_COSIGNERS) if self.purpose == "BTG" else (Code.OK,)
-        return {name for name, one in zip(CLASSES, reply.decisions, strict=True) if one.code in allowing}
+        return {
+            name
+            for name, probe, one in zip(CLASSES, probes, reply.decisions, strict=True)
+            if one.code in allowing and not (known is not None and known.forbid(probe, one.consent_id))
+        }
 
     async def _may_exclude_records(self, pid: bytes) -> bool:
         """Return whether records could be missing that no probe stands for: excepted ones, or those of a duplicate."""
         held = await patient_consents(self.ledger, pid, ())
         if held.has_policies and self.purpose != "BTG":  # A policy can allow the probes and deny a real request.
             return True
-        terms = [one.terms for one in held.consents if one.revoked is None and self.purpose != "BTG"]
-        objections = [one for one in terms if one.base == "deny" and (one.labels or one.compartments)]
+        terms = [one.terms for one in with_exclusions(held) if one.revoked is None and self.purpose != "BTG"]
+        objections = [one for one in terms if one.base == "deny" and (one.labels or not is_whole(one))]
         return bool(held.merged or objections) or any(one.exceptions for one in terms)
+
+
+def _declared(probe: AccessRequest, now_ms: int) -> AccessRequest:
+    """Return the request for a record of this month whose author and visit no consent names."""
+    year, month, _ = civil(now_ms // DAY_MS)
+    unknown = (token_bytes(16),)
+    return replace(probe, months=(year * 100 + month,) * 2, records=unknown, authors=unknown, encounters=unknown)

@@ -19,6 +19,7 @@ from p2pledger.custodian.service.emergency_summaries import Summaries
 from p2pledger.custodian.service.enrolment import PatientRegistry
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.intake import RecordIntake
+from p2pledger.custodian.service.known_restrictions import RestrictedJudge
 from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.custodian.service.pending_consents import Proposals
 from p2pledger.custodian.service.privacy import PrivacyRequests
@@ -26,7 +27,8 @@ from p2pledger.custodian.service.reader_notes import ReaderNotes
 from p2pledger.custodian.service.spare_keys import SpareKeys
 from p2pledger.custodian.service.staff import Staff
 from p2pledger.health import state_keys
-from p2pledger.health.enrolment.decisions import PatientConsents
+from p2pledger.health.consent import older_form
+from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.enrolment.status import decode_status
 from p2pledger.health.identity.directory import Identity
 from p2pledger.network.api import ConsentsReply, GetAlerts, GetConsents, GetErasures, GetGuardians, GetLine, GetLog
@@ -37,6 +39,7 @@ from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.own_records import patient_with_key
 from p2pledger.records.vault import Vault
+from p2pledger.records.vault_service import Judge
 from p2pledger.vault.custodian_wire import (
     AskNode,
     CardsReply,
@@ -82,6 +85,8 @@ from p2pledger.vault.custodian_wire import (
 )
 from p2pledger.vault.details_wire import KeepDetails, ListDetails
 from p2pledger.vault.enrolment_wire import (
+    ConsentsDescription,
+    DescribeConsents,
     DescribePatient,
     DescribePatientOf,
     EnrolmentReply,
@@ -158,6 +163,10 @@ class CustodianDispatcher:
         self._notes, self._spare_keys = ReaderNotes(tables, ledger), SpareKeys(tables, ledger, custodian)
         self._privacy = PrivacyRequests(tables, ledger, custodian)
         self.summaries = Summaries(emergency, ledger, self._wallet, self.staff, self._readers)
+
+    def restricted(self, judge: Judge) -> Judge:
+        """Return a judge for the vault that also applies the restrictions which only the custodian knows of."""
+        return RestrictedJudge(judge, self._ledger, self._cards)
 
     async def answer(self, caller: Caller, request: CustodianRequest) -> Answer:
         """Check that the caller may make this request, and handle it. Raises Rejected, Unavailable or StoreError."""
@@ -281,23 +290,31 @@ class CustodianDispatcher:
                 return PatientsReply(tuple(found))
             case ListWaitingPatients():
                 return WaitingReply(tuple(await self.patients.waiting(request.pids)))
-            case DescribePatient():
-                return await self._describe(request.pid)
-            case DescribePatientOf():
-                person = await trio.to_thread.run_sync(self._people.find, request.system, request.value)
-                return await self._describe(_NOBODY if person is None else person.pid)
+            case DescribePatient() | DescribePatientOf():
+                return (await self._describe(request, older_form.for_version_three)).patient
+            case DescribeConsents():
+                return await self._describe(request.question, lambda held: held)
         assert_never(request)
 
-    async def _describe(self, pid: Bytes16) -> PatientReply:
+    async def _describe(
+        self, request: DescribePatient | DescribePatientOf, form: Callable[[PatientConsents], PatientConsents]
+    ) -> ConsentsDescription:
         """Describe a patient. An unknown pid takes the same steps, so that timing does not reveal who is a patient."""
+        if isinstance(request, DescribePatient):
+            pid = request.pid
+        else:
+            person = await trio.to_thread.run_sync(self._people.find, request.system, request.value)
+            pid = _NOBODY if person is None else person.pid
         # This order matters: an enrolment stops waiting only after the chain has it.
         is_waiting, is_ours = bool(await self.patients.waiting([pid])), await self._is_ours(pid)
         unconfirmed = await self.patients.unconfirmed_group(pid)  # The same holds for a merge.
-        held, cards = await self._consents.of(self._ledger(), pid, unconfirmed), await self._cards_of(pid)
+        held, cards = form(await self._consents.of(self._ledger(), pid, unconfirmed)), await self._cards_of(pid)
         if not is_ours and not is_waiting:
-            return PatientReply(None)
+            return ConsentsDescription(PatientReply(None))
         merged = tuple((height, _encoded(other)) for height, other in held.merged)
-        return PatientReply(_encoded(held), cards, merged, held.paper_only_for, is_waiting=not is_ours)
+        patient = PatientReply(_encoded(held), cards, merged, held.paper_only_for, is_waiting=not is_ours)
+        details = tuple((consent_id, encode(detail)) for consent_id, detail in held.details.items())
+        return ConsentsDescription(patient, details, held.enforces_restrictions, held.is_deceased)
 
     async def _chart(self, pid: Bytes16) -> ChartReply:
         """Describe a chart. An unknown pid takes the same steps, so that timing does not reveal who is a patient."""
@@ -385,8 +402,8 @@ def _patient_in(request: CustodianRequest) -> Bytes16 | None:
     match request:
         case ListAllowed() | ListVersions() | DescribeChart() | DescribePatient():
             return request.pid
-        case ListChanged():
-            return request.question.pid
+        case ListChanged() | DescribeConsents():
+            return _patient_in(request.question)
         case ListCards() | ListSlips() | ListDetails():
             return request.pid
         case ListProposed() | ProposeConsent() | ProposeEnd():

@@ -14,6 +14,7 @@ from p2pledger.custodian.service.chart_lists import ChartLists
 from p2pledger.custodian.service.consent_cards import TABLE as CARDS
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.known_restrictions import RestrictedJudge
 from p2pledger.custodian.service.replica_vault import CopiedVault
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.vault_service import Judge, hand_out
@@ -40,8 +41,8 @@ class FailoverReplica:
     def __init__(self, copies: ObjectStore, tables: Tables, ledger: Callable[[], LedgerClient], judge: Judge) -> None:
         """Serve `copies`, using `tables` for this custodian only. `ledger` and `judge` query our own node."""
         self.vault = CopiedVault(copies, tables)
-        self._tables, self._ledger, self._judge = tables, ledger, judge
-        self._lists = ChartLists(ledger, self.vault, Cards(tables, ledger))
+        self._tables, self._ledger, cards = tables, ledger, Cards(tables, ledger)
+        self._lists, self._judge = ChartLists(ledger, self.vault, cards), RestrictedJudge(judge, ledger, cards)
         self._updating = trio.Lock()
 
     async def learn(self, update: Briefing) -> Answer:

@@ -14,6 +14,7 @@ import trio
 
 from p2pledger.client.drafts import Draft
 from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.patients import patient_consents
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.execution import keys as accounts
@@ -21,6 +22,8 @@ from p2pledger.execution.windows import EMPTY, UsedNumbers
 from p2pledger.fhir.pcf import NamedReference, PcfConsent, read_consent
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import Consent
+from p2pledger.health.consent.patient_consents import PatientConsents
+from p2pledger.health.consent.restrictions import PermissionDetail, Restrict
 from p2pledger.health.identity.directory import Identity
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.health.registry import decode_operations
@@ -90,20 +93,22 @@ class Proposals:
                 if any(ConsentCard.load(card).document == request.document for card in one.cards):
                     return one.consent_id
             made = grant_of_document(request.document.encode(), patient, names, policy)
+            entries, cards = made.entries() if await self.ledger().can(Restrict) else ((made.operation,), made.cards)
             ended = []
             is_unsigned = any(one.consent_id == request.replaces and one.cards for one in waiting)
             if request.replaces is not None and not is_unsigned:
-                await self._require_in_force(request.pid, request.replaces)
-                ended.append(revoke_consent(request.replaces, "superseded"))
+                held = await self._require_in_force(request.pid, request.replaces)
+                earlier = (request.replaces, *(one.consent_id for one in _made_with(request.replaces, held)))
+                ended = [revoke_consent(one, "superseded") for one in earlier]
             waiting = [one for one in waiting if one.consent_id != request.replaces]
-            new = self._new(made.operation.consent_id, (*ended, made.operation), made.cards)
+            new = self._new(made.operation.consent_id, (*ended, *entries), cards)
             await self._keep(request.pid, [*waiting, new])
         return new.consent_id
 
     async def propose_end(self, pid: bytes, consent_id: bytes) -> bool:
         """Queue a revocation and return True, or delete the consent and return False if it is still unsigned.
 
-        Raises Rejected(E_NOT_FOUND).
+        What a permitting Consent excluded stays excluded. Raises Rejected(E_NOT_FOUND).
         """
         await self.settle(pid)
         async with self.tables.locks.hold(TABLE, pid):
@@ -112,8 +117,8 @@ class Proposals:
             if any(one.consent_id == consent_id and one.cards for one in waiting):
                 await self._keep(pid, others)
                 return False
-            await self._require_in_force(pid, consent_id)
-            ending = self._new(Bytes16(consent_id), (revoke_consent(consent_id),), ())
+            ended = (consent_id, *_dissent_of(consent_id, await self._require_in_force(pid, consent_id)))
+            ending = self._new(Bytes16(consent_id), [*map(revoke_consent, ended)], ())
             await self._keep(pid, [*others, ending])
         return True
 
@@ -188,10 +193,11 @@ class Proposals:
         is_reader = data is not None and decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).kind != "patient"
         return found if is_reader else None
 
-    async def _require_in_force(self, pid: bytes, consent_id: bytes) -> None:
-        consents = await self.ledger().consents(pid)
-        if not any(one.terms.consent_id == consent_id and one.revoked is None for one in consents):
+    async def _require_in_force(self, pid: bytes, consent_id: bytes) -> PatientConsents:
+        held = await patient_consents(self.ledger(), pid)
+        if not any(one.terms.consent_id == consent_id and one.revoked is None for one in held.consents):
             raise Rejected(Code.E_NOT_FOUND, "this patient has no such consent in force")
+        return held
 
     def _new(self, consent_id: Bytes16, operations: Sequence[Record], cards: Sequence[ConsentCard]) -> ConsentProposal:
         until_ms = Millis(self.ledger().time.now_ms() + _PROPOSAL_LIFETIME_MS)
@@ -205,6 +211,19 @@ class Proposals:
         if len(waiting) > PROPOSALS_MAX:
             raise Rejected(Code.E_QUOTA, f"{PROPOSALS_MAX} consents wait for this patient's signature already")
         await trio.to_thread.run_sync(self.tables.put, TABLE, {pid: encode(tuple(waiting))})
+
+
+def _made_with(consent_id: bytes, held: PatientConsents) -> list[Restrict]:
+    """Return the unrevoked restrictions that came from the same document as a permission."""
+    found = (held.restriction(one) for one in held.consents if one.revoked is None)
+    return [one for one in found if one is not None and one.made_with == consent_id]
+
+
+def _dissent_of(consent_id: bytes, held: PatientConsents) -> list[bytes]:
+    """Return the restriction that is the base of a denying Consent with exceptions, and so must end with it."""
+    detail = held.details.get(consent_id)
+    set_aside = detail.sets_aside if isinstance(detail, PermissionDetail) else ()
+    return [one.consent_id for one in _made_with(consent_id, held) if one.consent_id in set_aside and not one.condition]
 
 
 def _actors(read: PcfConsent) -> Iterator[NamedReference]:

@@ -126,9 +126,9 @@ class Authoriser:
         if visit is None or lease is None:
             return None
         pid, rules, handles = lease.request.pid, lease.last_chart, self.directory.handles
-        if not handles.has(pid) or not is_plain(rules.all_consents):
+        if not handles.has(pid) or not is_plain(rules.all_scopes):
             return None
-        allowed = rules.predict(visit.requester, handles.draft_index(pid, lookup.items, rules.consents, lookup.own))
+        allowed = rules.predict(visit.requester, handles.draft_index(pid, lookup.items, rules.scopes, lookup.own))
         return None if allowed.isdisjoint(decidable(rules, visit.requester, lookup.items)) else pid
 
     async def _screen(self, requester: Requester, patient: str, lookup: LabelLookup) -> bytes:

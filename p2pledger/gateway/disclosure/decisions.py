@@ -108,7 +108,7 @@ class Decisions:
             self.is_degraded = True
             _log.warning("decisions_missing")
             requests = [await _check_without_quorum(one, requester) for one in requests]
-        if not may_wait:
+        if not may_wait or any(one.needs_chain for one in requests):
             raise RequestError(NO_LEDGER)
         await self._write_to_journal(requester, signed, requests)
         return _outcome(requests, [request.should_allow for request in requests], is_journalled=True)

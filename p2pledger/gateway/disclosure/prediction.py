@@ -42,7 +42,7 @@ class Prediction:
         chart, index = self.chart, self.index.at(places)
         if chart.is_plain and any(entry.labels for entry in index.entries):  # The entries may have placeholders.
             items, labels = [self.items[place] for place in places], [self.labels[place] for place in places]
-            return await chart.directory.handles.plain_index(chart.pid, items, chart.rules.consents, labels)
+            return await chart.directory.handles.plain_index(chart.pid, items, chart.rules.scopes, labels)
         return index
 
 
@@ -66,7 +66,7 @@ class PatientChart:
     @staticmethod
     async def for_lease(directory: MemberDirectory, pid: bytes, resource_type: str, rules: Chart) -> "PatientChart":
         """Return a chart with this state, which asks the custodian service as little as its consents permit."""
-        if not is_plain(rules.all_consents):
+        if not is_plain(rules.all_scopes):
             return PatientChart(directory, pid, rules, await directory.ordinary(pid, resource_type))
         return PatientChart(directory, pid, rules, await directory.handles.plain_of_type(pid, resource_type), True)
 
@@ -128,18 +128,18 @@ class PatientChart:
             return set()
         own = lookup.own
         items, labels = [lookup.items[place] for place in places], [own[place] for place in places]
-        index = await self._index(items, self.rules.consents, labels)
+        index = await self._index(items, self.rules.scopes, labels)
         return {places[number] for number in self.rules.predict(requester, index)}
 
 
 def deciding_consents(chart: Chart, requester: Requester) -> Sequence[Consent]:
     """Return the consents whose scopes apply to this reader's request. None do when the glass is broken."""
-    return () if requester.purpose == "BTG" else chart.consents
+    return () if requester.purpose == "BTG" else chart.scopes
 
 
 def decidable(chart: Chart, requester: Requester, items: Sequence[ExtractedResource]) -> list[int]:
     """Return the positions of all records, except those with an unreadable date if a consent depends on dates."""
-    consents = () if requester.purpose == "BTG" else chart.all_consents
+    consents = () if requester.purpose == "BTG" else chart.all_scopes
     terms = [one.terms for one in consents if one.revoked is None]
     needs_dates = any(one.months or any(part.months for part in one.exceptions) for one in terms)
     return [place for place, item in enumerate(items) if not needs_dates or has_readable_date(item)]

@@ -6,7 +6,7 @@ the staff list. While the custodian service is down, the last reply counts for u
 
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Generic, TypeVar
 
@@ -32,7 +32,6 @@ from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.consent.evaluator import EvaluationContext, Reader
 from p2pledger.health.identity.directory import Organisation
-from p2pledger.health.identity.personal_groups import personal_among
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives import limits
@@ -141,20 +140,25 @@ class MemberDirectory:
             if error.code is Code.E_ROLE:
                 raise RequestError(NOT_ENROLLED) from error
             raise
-        self._enrolments[caller.subject] = found
-        groups = () if found.is_waiting else await self._personal_groups(keys)
+        earlier, self._enrolments[caller.subject] = self._enrolments.get(caller.subject), found
+        is_changed = earlier is not None and (earlier.until_ms, earlier.may_break_glass) != (
+            found.until_ms,
+            found.may_break_glass,
+        )
+        groups = () if found.is_waiting else await self._groups_of(keys, is_changed=is_changed)
         reader = Reader(keys.did, keys.organisation, (found.role,), groups, may_break_glass=found.may_break_glass)
         return min(found.until_ms, now_ms + _CACHED_MS), Practitioner(keys, reader, found.is_waiting)
 
-    async def _personal_groups(self, keys: Persona) -> tuple[bytes, ...]:
-        """Return the group by which consents and blocks name this person. It never changes, so it is fetched once.
+    async def _groups_of(self, keys: Persona, *, is_changed: bool) -> tuple[bytes, ...]:
+        """Return the groups by which consents and restrictions can name this person.
 
-        While it cannot be fetched, the precheck works without it. The chain still decides with it.
+        They are fetched again only if the staff list has changed. While they are unknown, only the chain decides about
+        a patient who has named people.
         """
-        if not self._groups.get(keys.did):
+        if is_changed or not self._groups.get(keys.did):
             with trio.move_on_after(REPLY_TIMEOUT_S), suppress(P2PLedgerError):
                 described = await self.custodian.reader(keys.account)
-                self._groups[keys.did] = personal_among(described.groups, keys.organisation)
+                self._groups[keys.did] = described.groups
         return self._groups.get(keys.did, ())
 
     async def _recheck(self, subject: str, keys: Persona, now_ms: int) -> EnrolledReply | None:
@@ -283,8 +287,10 @@ class MemberDirectory:
 def chart_from_reply(found: DescribedChart, ledger: LedgerClient, custodian: CustodianClient) -> Chart:
     """Build the state that decides access to a patient from the custodian service's reply."""
     policy = ledger.epochs.charters.newest.parameters.default_policy
-    setting = EvaluationContext(policy, ledger.time.now_ms())
     held, policies = found.held, None
-    if held is not None and held.has_policies:
-        policies = ChartPolicies(custodian.check_policies, held.conditional, may_journal=held.outage_rule != "deny")
-    return Chart(ledger.founding.chain, found.consents, found.cards, setting, held, found.is_waiting, policies)
+    setting = EvaluationContext(policy, ledger.time.now_ms(), held.is_deceased)
+    if held.has_policies:
+        may_journal = held.outage_rule != "deny" and not held.has_conditional_restrictions
+        policies = ChartPolicies(custodian.check_policies, held.conditional, may_journal)
+    chart = Chart.of(ledger.founding.chain, held, found.cards, setting)
+    return replace(chart, is_waiting=found.is_waiting, policies=policies)

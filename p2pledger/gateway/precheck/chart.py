@@ -5,7 +5,7 @@ together go into one request, so usually only one is sent. The prediction grants
 does.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from msgspec import structs
@@ -14,11 +14,13 @@ from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.access_marks import gateway_access_id
 from p2pledger.gateway.precheck.policies import ChartPolicies
 from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.health.consent.blocks import is_block
 from p2pledger.health.consent.contracts import AccessRequest, Consent, ConsentGrant, PolicyException
 from p2pledger.health.consent.evaluator import Decision, EvaluationContext
-from p2pledger.health.enrolment.decisions import PatientConsents
-from p2pledger.health.policies import forecast
-from p2pledger.health.policies.forecast import Case
+from p2pledger.health.consent.older_form import with_exclusions
+from p2pledger.health.consent.patient_consents import PatientConsents
+from p2pledger.health.consent.reach import ReachQuery
+from p2pledger.health.policies.forecast import Case, Forecast
 from p2pledger.network.dry_run_api import PolicyCheck
 from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.primitives.ids import ChainId
@@ -51,6 +53,8 @@ class Request:
     """Whether the chain would refuse it, because the patient's enrolment has to be sent first."""
     governed_by: "Chart | None" = None
     """The patient's chart if policies apply. They must then agree before anything is shown without the chain."""
+    needs_chain: bool = False
+    """Whether a restriction may name a group of the reader's that only the chain knows of."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,19 +91,32 @@ class Chart:
     """The state that decides access to one patient's records: consents, cards, merges and policies."""
 
     chain: ChainId
-    consents: Sequence[Consent]
+    forecast: Forecast
     cards: Sequence[ConsentCard]
     """The consent cards that the organisation has received. Without its card, a reader cannot prove that a consent
     names them.
     """
     setting: EvaluationContext
-    held: PatientConsents | None = None
-    """The same consents with those of merged identities, if the patient has paper consents or merges."""
+    scopes: Sequence[Consent]
+    """The consents in the form that tells which handles records need: see `older_form.with_exclusions`."""
     is_waiting: bool = False
     """Whether the chain has yet to confirm the patient's enrolment."""
-
     policies: ChartPolicies | None = None
     """None if no policy or condition applies. What policies refuse is known only after `with_policies`."""
+
+    @staticmethod
+    def of(chain: ChainId, held: PatientConsents, cards: Sequence[ConsentCard], setting: EvaluationContext) -> "Chart":
+        """Prepare the decisions about a patient who is on the chain, and to whom no policy applies."""
+        forecast = Forecast.of(held, [card.actor for card in cards if card.actor is not None])
+        return Chart(chain, forecast, cards, setting, with_exclusions(held))
+
+    @property
+    def held(self) -> PatientConsents:
+        return self.forecast.rule.held
+
+    @property
+    def consents(self) -> Sequence[Consent]:
+        return self.held.consents
 
     async def with_policies(self, requester: Requester, index: ChartIndex) -> "Chart":
         """Return a copy of this chart that knows which of these records the policies refuse. Raises NO_LEDGER."""
@@ -142,40 +159,10 @@ class Chart:
 
         `ordinary` is the index of an imaginary record without labels, such as any chart might have.
         """
-        return any(self._may_allow_anything(requester, ordinary, card) for card in (None, *self.cards))
-
-    def _may_allow_anything(self, requester: Requester, ordinary: ChartIndex, card: ConsentCard | None) -> bool:
-        request = _unsigned(requester, ordinary, RequestVariant(card))
-        if requester.purpose == "BTG":  # Breaking the glass needs no consent.
-            return self._allows(requester, request)
-        if self._is_objected_to(requester, ordinary, card):
-            return False
-        if card is None:
-            meant = [consent for consent in self._candidates(requester) if not consent.terms.actor_commits]
-        else:
-            meant = [consent for consent in self._candidates(requester) if consent.terms.consent_id == card.consent_id]
-        if not meant:
-            if self.held is not None:  # A merged identity's excluded period denies any request that declares no months.
-                request = _unsigned(requester, ordinary, RequestVariant(card, declared=True))
-            return self._allows(requester, request)
-        return any(
-            forecast.may_permit_part(consent, request, requester.reader, self.setting.time_ms) for consent in meant
-        )
-
-    def _is_objected_to(self, requester: Requester, ordinary: ChartIndex, card: ConsentCard | None) -> bool:
-        """Return whether a paper objection, or one under a merged identity, denies even an ordinary record."""
-        if self.held is None:
-            return False
-        request = _unsigned(requester, ordinary, RequestVariant(card, declared=True))
-        return self.decide(requester, request).code is Code.E_OBJECTION
-
-    def _candidates(self, requester: Requester) -> Sequence[Consent]:
-        """Return the consents that can permit something to this reader."""
-        held = self.held
-        if held is None:
-            return self.consents
-        paper_counts = held.paper_only_for in (None, requester.reader.organisation)
-        return [one for one in held.candidates if paper_counts or not held.is_paper(one)]
+        if requester.purpose == "BTG":
+            return bool(self.trials(requester, ordinary))
+        query = ReachQuery(self.forecast.rule, requester.reader, requester.purpose, self.setting)
+        return query.normal().extent != "none" or query.sensitive().extent != "none"
 
     def plan(self, requester: Requester, index: ChartIndex) -> list[Request]:
         """Return signed requests for all allowed records.
@@ -204,33 +191,64 @@ class Chart:
                 allowed[group.places] = Trial(operation, frozenset(group.places), group.variant)
             return is_ok
 
-        named = NamedByConsents.of(self.consents).records
-        groups = RequestSearch(index, requester.purpose, variants(self.cards), named).run(is_allowed)
+        named = NamedByConsents.of(self.scopes).records
+        groups = RequestSearch(index, requester.purpose, variants(self.cards, by_name=bool(named)), named).run(
+            is_allowed
+        )
         return [allowed[group.places] for group in groups]
 
     def _denied_trial(self, requester: Requester, index: ChartIndex) -> Trial:
         if self.policies is not None and (by_consents := replace(self, policies=None).trials(requester, index)):
             return by_consents[0]  # The log then names the policy, and not a missing consent.
-        variant = RequestVariant(None)
-        return Trial(_unsigned(requester, index, variant), frozenset(range(len(index.entries))), variant)
+        tried = list(self._refusable(requester, index))
+        decided = [(one, self.forecast.on_chain(one.operation, requester.reader, self.setting)) for one in tried]
+        ours = {self.decide(requester, one.operation).consent_id for one in tried}
+        return min(decided, key=lambda pair: _obscurity(pair[1], ours))[0]
+
+    def _refusable(self, requester: Requester, index: ChartIndex) -> Iterator[Trial]:
+        """Yield the requests for these records that could be sent to get a denial into the log. They show nothing.
+
+        Before protocol version 4, the chain denies a request for a restriction only if it names that consent.
+        """
+        plain = RequestVariant(None)
+        request = _unsigned(requester, index, plain)
+        yield Trial(request, frozenset(), plain)
+        for variant in map(RequestVariant, self.cards):
+            yield Trial(_unsigned(requester, index, variant), frozenset(), variant)
+        if not self.held.enforces_restrictions and requester.purpose != "BTG":
+            for denial in self.forecast.rule.against(request, requester.reader, self.setting.time_ms):
+                yield Trial(structs.replace(request, basis=denial.id), frozenset(), plain)
 
     def _sign(self, requester: Requester, index: ChartIndex, trial: Trial) -> Request:
         operation, ticket = ask_for(
             requester.keys,
             self.chain,
-            index.at(sorted(trial.places)),
+            index.at(sorted(trial.places)) if trial.places else index,
             requester.purpose,
             requester.not_after_ms,
             card=trial.variant.card,
             reason=requester.reason,
             declared=trial.variant.declared,
+            by_name=trial.variant.by_name,
             access_id=gateway_access_id(),
         )
+        operation = structs.replace(operation, basis=trial.operation.basis)
         statement = statement_of(ticket, requester.reason, with_records=False)  # The records' refs are temporary.
         governed_by = None if self.policies is None else self
-        return Request(
-            operation, trial.places, self._allows(requester, operation), statement, self.is_waiting, governed_by
-        )
+        should_allow = bool(trial.places) and self._allows(requester, operation)
+        needs_chain = should_allow and self._may_name_unknown_group(requester)
+        return Request(operation, trial.places, should_allow, statement, self.is_waiting, governed_by, needs_chain)
+
+    def _may_name_unknown_group(self, requester: Requester) -> bool:
+        """Return whether the patient has named people in public, and this reader's groups could not be looked up."""
+        if requester.reader.groups or requester.purpose == "BTG":
+            return False
+        for identity in self.held.identities:
+            for consent in (one for one in identity.consents if one.is_in_force(self.setting.time_ms)):
+                terms = identity.restriction(consent)
+                if is_block(consent) or (terms and any(one.kind in ("person", "group") for one in terms.readers)):
+                    return True
+        return False
 
     def _allows(self, requester: Requester, operation: AccessRequest) -> bool:
         return self.decide(requester, operation).code is Code.OK
@@ -238,13 +256,19 @@ class Chart:
     def decide(self, requester: Requester, operation: AccessRequest) -> Decision:
         """Return the decision that the chain should make on a request, signed or not."""
         refused = () if self.policies is None else self.policies.refused
-        return forecast.decide(operation, requester.reader, self.held or self.consents, self.setting, refused)
+        return self.forecast.decide(operation, requester.reader, self.setting, refused)
 
     @property
-    def all_consents(self) -> list[Consent]:
-        """The consents of this identity and of those merged with it."""
-        merged = () if self.held is None else self.held.merged
-        return [*self.consents, *(one for _, other in merged for one in other.consents)]
+    def all_scopes(self) -> list[Consent]:
+        """Like `scopes`, with those of the merged identities."""
+        return [*self.scopes, *(one for _, other in self.held.merged for one in with_exclusions(other))]
+
+
+def _obscurity(decision: Decision, causes: Collection[bytes | None]) -> tuple[bool, ...]:
+    """Rank the chain's decisions by how little they would tell the patient about why a request was refused."""
+    is_objection = decision.code is Code.E_OBJECTION
+    is_about_reader = decision.consent_id is not None and decision.code is not Code.E_ACTOR
+    return decision.code is Code.OK, not is_objection, not is_about_reader, decision.consent_id not in causes
 
 
 def _unsigned(requester: Requester, index: ChartIndex, variant: RequestVariant) -> AccessRequest:

@@ -18,10 +18,8 @@ from p2pledger.audit.disclosures import AccessStatement, DescribedLine, LogConte
 from p2pledger.audit.readers import roles_of
 from p2pledger.audit.report import to_html
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.client.times import instant
 from p2pledger.client.verify import VerifiedLog
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.access_log import proven_log
@@ -33,18 +31,10 @@ from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.paging import Slice
-from p2pledger.health.consent.contracts import Consent
+from p2pledger.gateway.sources.consent_resources import consent_resources
 from p2pledger.http.errors import RequestError
 from p2pledger.vault.custodian_wire import ProposedConsent
 from p2pledger.vault.details_wire import AccessDetail
-from p2pledger.wallet.consents import ConsentCard
-
-_ACT_CODE = "http://terminology.hl7.org/CodeSystem/v3-ActCode"
-_ACT_REASON = "http://terminology.hl7.org/CodeSystem/v3-ActReason"
-_CONFIDENTIALITY = "http://terminology.hl7.org/CodeSystem/v3-Confidentiality"
-_SCOPE = "http://terminology.hl7.org/CodeSystem/consentscope"
-_ROLES = "http://terminology.hl7.org/CodeSystem/v3-ParticipationType"
-_CLASS = "urn:p2pledger:compartment"
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,17 +49,7 @@ class LedgerRecords:
     ) -> list[ExtractedResource]:
         """Return a patient's consents or audit events, newest first."""
         if resource_type == "Consent":
-            by_id = {card.consent_id: card for card in chart.cards}
-            found = [
-                _consent(
-                    one, by_id.get(one.terms.consent_id), patient, self.custodian.organisation, chart.setting.time_ms
-                )
-                for one in sorted(chart.consents, key=lambda one: -one.granted)
-            ]
-            for one in found:
-                if chart.held is not None and bytes.fromhex(one["id"]) in chart.held.conditional:
-                    # A system that read only the provision would take the consent for wider than it is.
-                    one["modifierExtension"] = [{"url": "urn:p2pledger:fhir:has-condition", "valueBoolean": True}]
+            found = consent_resources(chart, patient, self.custodian.organisation)
             waiting = [one for one in await self.custodian.proposed(pid) if one.document is not None]
             found = [proposed_consent(one) for one in waiting] + found
         else:
@@ -130,49 +110,3 @@ async def authorised_pid(directory: PeopleDirectory, query: RecordQuery, patient
 def proposed_consent(one: ProposedConsent) -> dict[str, Any]:
     """Return the Consent resource for a proposal that is waiting for the patient's signature."""
     return {**json.loads(one.document or "{}"), "id": one.consent_id.hex(), "status": "proposed"}
-
-
-def _consent(
-    consent: Consent, card: ConsentCard | None, patient: str, organisation: bytes, now_ms: int
-) -> dict[str, Any]:
-    """Return the granted document, or else a Consent built from the chain. An ended consent is `inactive`."""
-    terms = consent.terms
-    is_over = consent.revoked is not None or now_ms >= terms.valid_to_ms
-    state = {"id": terms.consent_id.hex(), "status": "inactive" if is_over else "active"}
-    if card is not None and card.document is not None:
-        return {**json.loads(card.document), **state}
-    end = {"end": instant(terms.valid_to_ms)} if terms.valid_to_ms < FOREVER_MS else {}
-    provision: dict[str, Any] = {
-        "type": terms.base,
-        "period": {"start": instant(terms.valid_from_ms), **end},
-        "purpose": [{"system": _ACT_REASON, "code": purpose} for purpose in terms.purposes],
-    }
-    if terms.compartments is not None:
-        known = {} if card is None else {one.handle: str(one) for one in card.compartments}
-        codes = [known.get(handle, handle.hex()) for handle in terms.compartments]
-        provision["class"] = [{"system": _CLASS, "code": code} for code in codes]
-    if card is not None and card.actor is not None:
-        reference = _ledger_reference(card.actor.kind, card.actor.handle)
-        provision["actor"] = [{"role": {"coding": [{"system": _ROLES, "code": "IRCP"}]}, "reference": reference}]
-    subject = {"reference": f"Patient/{patient}"}
-    if terms.labels == ():
-        sensitive = {"system": _CONFIDENTIALITY, "code": "R"}
-        provision["provision"] = [{"type": "deny", "securityLabel": [sensitive]}]
-    return {
-        "resourceType": "Consent",
-        **state,
-        "scope": {"coding": [{"system": _SCOPE, "code": "patient-privacy"}]},
-        "category": [{"coding": [{"system": "http://loinc.org", "code": "59284-0"}]}],
-        "patient": subject,
-        "dateTime": instant(terms.valid_from_ms),
-        "performer": [subject if terms.capacity == "patient" else {"display": f"the patient's {terms.capacity}"}],
-        "organization": [_ledger_reference("organisation", organisation)],
-        "sourceReference": _ledger_reference("document", terms.doc_commit),
-        "policyRule": {"coding": [{"system": _ACT_CODE, "code": "OPTIN" if terms.base == "permit" else "OPTOUT"}]},
-        "provision": provision,
-    }
-
-
-def _ledger_reference(kind: str, identifier: bytes) -> dict[str, Any]:
-    """Return a FHIR Reference that identifies something by its id on the ledger."""
-    return {"identifier": {"system": f"urn:p2pledger:{kind}", "value": identifier.hex()}}

@@ -111,16 +111,23 @@ def evaluate(
 
     Nothing is changed, and the access does not count towards the consent's use limit.
     """
-    patient = directory.identity_of(request.pid, state)
-    if patient is not None and patient.key == author:
-        return _decide_for_patient(request, time_ms, state)
-    if request.purpose in proxies.READING and _is_proxy(request, author, time_ms, state):
-        return Decision(Code.OK, "proxy")
+    if (personal := for_patient_or_proxy(request, author, time_ms, state)) is not None:
+        return personal
     reader = reader_of(request, author, time_ms, state, cosigners)
     if isinstance(reader, Code):
         return Decision(reader, "none")
     setting = EvaluationContext(parameters.of(state).default_policy, time_ms, proxies.is_deceased(request.pid, state))
     return evaluator.decide(request, reader, consents_for(request, state), setting)
+
+
+def for_patient_or_proxy(request: AccessRequest, author: AccountKey, time_ms: int, state: StateView) -> Decision | None:
+    """Decide a request that needs no consent, because the patient or her proxy makes it. Return None for any other."""
+    patient = directory.identity_of(request.pid, state)
+    if patient is not None and patient.key == author:
+        return _decide_for_patient(request, time_ms, state)
+    if request.purpose in proxies.READING and _is_proxy(request, author, time_ms, state):
+        return Decision(Code.OK, "proxy")
+    return None
 
 
 def _decide_for_patient(request: AccessRequest, time_ms: int, state: StateView) -> Decision:

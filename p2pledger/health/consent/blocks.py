@@ -4,7 +4,7 @@ An ordinary denying consent cannot do that: it names its reader with a secret sa
 chooses to present that salt. A block is stored as a denying consent whose salt is public, so anybody who decides a
 request can test whether it names the reader. Being a consent, it is listed, proven and revoked like any other.
 
-`enrolment.decisions` enforces blocks. They never prevent breaking the glass.
+Blocks never prevent breaking the glass.
 """
 
 from collections.abc import Iterable
@@ -69,19 +69,27 @@ def block(operation: ReaderBlock, call: Call, state: StateView) -> Outcome:
 
 
 def _blocked_actors(operation: ReaderBlock, state: StateView) -> tuple[Bytes32, ...]:
-    named = _commit(operation.kind, operation.handle)
-    if operation.kind == "organisation" and directory.organisation_of(operation.handle, state) is None:
+    groups = require_reader(operation.kind, operation.handle, state)
+    return (public_commit(operation.kind, operation.handle), *(public_commit("group", one) for one in groups))[
+        :_ACTORS_MAX
+    ]
+
+
+def require_reader(kind: ActorKind, handle: bytes, state: StateView) -> tuple[Handle, ...]:
+    """Refuse an unknown organisation or staff member (E_UNKNOWN_ACTOR), and return a person's personal groups."""
+    if kind == "organisation" and directory.organisation_of(handle, state) is None:
         raise Refused(Code.E_UNKNOWN_ACTOR)
-    if operation.kind != "person":
-        return (named,)
-    person = directory.identity_of(operation.handle, state)
+    if kind != "person":
+        return ()
+    person = directory.identity_of(handle, state)
     if person is None or person.kind == "patient":
         raise Refused(Code.E_UNKNOWN_ACTOR)
     groups = (group.handle for held in credentials.credentials_of(person.did, state) for group in held.groups)
-    return (named, *(_commit("group", one) for one in personal_among(groups, person.organisation)))[:_ACTORS_MAX]
+    return personal_among(groups, person.organisation)
 
 
-def _commit(kind: ActorKind, handle: bytes) -> Bytes32:
+def public_commit(kind: ActorKind, handle: bytes) -> Bytes32:
+    """Return the commitment to an actor that anybody can compute."""
     return actor_commit(ActorOpening(BLOCK_MARK, kind, handle))
 
 
@@ -100,8 +108,8 @@ def blocking(consents: Iterable[Consent], reader: Reader, time_ms: int) -> Conse
     in_force = [one for one in consents if is_block(one) and one.is_in_force(time_ms)]
     if not in_force:
         return None
-    own = {_commit("person", reader.did), _commit("organisation", reader.organisation)}
-    own.update(_commit("group", group) for group in reader.groups)
+    own = {public_commit("person", reader.did), public_commit("organisation", reader.organisation)}
+    own.update(public_commit("group", group) for group in reader.groups)
     return next((one for one in in_force if not own.isdisjoint(one.terms.actor_commits)), None)
 
 

@@ -1,8 +1,8 @@
-"""Evaluate an access request against a patient's consents. `decide` is the only place where this is done.
+"""Evaluate an access request against one consent (`judge`), and against all of them up to protocol version 3.
 
-The contract, the client and the tests all call `decide`. It is a pure function of the request, the reader's verified
-attributes, the patient's consents, the chain's default policy, block time, and whether the patient has died. The rules
-are explained in docs/consents.md, and the tests compare this code with an independent, set-based evaluator.
+`rule` builds version 4's decision from the same parts. `decide` is a pure function of the request, the reader's
+verified attributes, the patient's consents, the chain's default policy, block time, and whether the patient has died.
+The tests compare it with an independent, set-based evaluator.
 
 - If the request names a consent, only that consent is evaluated. If there are several reasons to deny, the first of
   these is reported: revoked, expired, not yet valid, actor, purpose, scope, label, uses. A consent that does not exist
@@ -73,9 +73,11 @@ class Decision(Value, frozen=True):
     code: Code
     basis: BasisKind
     consent_id: bytes | None = None
+    conditions: tuple[bytes, ...] = ()
+    """The restrictions whose conditions must still agree to an allowed request."""
 
 
-class _Scope(Protocol):
+class Scope(Protocol):
     """The fields, common to consents and their exceptions, that select part of a patient's chart."""
 
     @property
@@ -100,9 +102,9 @@ def decide(request: AccessRequest, reader: Reader, consents: Sequence[Consent], 
         return _break_glass(request, reader, actor, own, setting)
     if request.basis is not None:
         return _by_name(request, actor, own, setting.time_ms)
-    candidates = [consent for consent in own if _means(consent.terms.actor_commits, actor)]
+    candidates = [consent for consent in own if is_named(consent.terms.actor_commits, actor)]
     if not candidates:
-        return _by_default(request, reader, setting)
+        return by_default(request, reader, setting)
     return _by_candidates(request, actor, candidates, setting.time_ms)
 
 
@@ -128,7 +130,8 @@ def _by_candidates(
     return Decision(code, "consent", consent_id)
 
 
-def _by_default(request: AccessRequest, reader: Reader, setting: EvaluationContext) -> Decision:
+def by_default(request: AccessRequest, reader: Reader, setting: EvaluationContext) -> Decision:
+    """Decide a request by the chain's default policy alone."""
     policy, asked = setting.default_policy, request.purpose
     is_normal = not request.labels
     is_clinical = not CLINICAL_ROLES.isdisjoint(reader.roles)
@@ -156,7 +159,7 @@ def _break_glass(
         and request.reason_commit != _ZERO
         and request.n_records <= limits.BREAK_GLASS_RECORDS_MAX
         and not any(terms.btg == "never" for terms in said)
-        and _means(named, actor)
+        and is_named(named, actor)
     )
     if not is_allowed:
         return Decision(Code.E_BTG_FORBIDDEN, "none")
@@ -174,11 +177,11 @@ def judge(consent: Consent, request: AccessRequest, actor: Bytes32 | None, time_
         return Code.E_EXPIRED
     if time_ms < terms.valid_from_ms:
         return Code.E_NOT_YET
-    if not _means(terms.actor_commits, actor):
+    if not is_named(terms.actor_commits, actor):
         return Code.E_ACTOR
-    if not _serves(terms.purposes, request.purpose):
+    if not serves(terms.purposes, request.purpose):
         return Code.E_PURPOSE
-    if not _holds(terms, request):
+    if not contains(terms, request):
         return Code.E_SCOPE
     refusal = _refusal(terms, request, actor)
     if refusal is not None:
@@ -207,18 +210,20 @@ def presented_actor(opening: ActorOpening | None, reader: Reader) -> Bytes32 | N
     return actor_commit(opening) if is_true else None
 
 
-def _means(commits: Sequence[Bytes32], actor: Bytes32 | None) -> bool:
+def is_named(commits: Sequence[Bytes32], actor: Bytes32 | None) -> bool:
+    """Return whether a list of actors includes this one. An empty list includes everybody."""
     return not commits or actor in commits
 
 
-def _serves(granted: Sequence[Purpose], asked: Purpose) -> bool:
+def serves(granted: Sequence[Purpose], asked: Purpose) -> bool:
+    """Return whether a list of purposes covers this one. An empty list covers all."""
     return not granted or asked in granted or any(covers(purpose, asked) for purpose in granted)
 
 
 # Containment and overlap of scopes
 
 
-def _holds(scope: _Scope, request: AccessRequest) -> bool:
+def contains(scope: Scope, request: AccessRequest) -> bool:
     """Return whether everything requested lies within the scope, ignoring labels."""
     return (
         _is_inside(request.compartments, scope.compartments)
@@ -236,11 +241,11 @@ def _is_within(asked: Months | None, limit: Months | None) -> bool:
     return limit is None or (asked is not None and limit[0] <= asked[0] and asked[1] <= limit[1])
 
 
-def _named(scope: _Scope | AccessRequest) -> tuple[tuple[Handle, ...], ...]:
+def _named(scope: Scope | AccessRequest) -> tuple[tuple[Handle, ...], ...]:
     return scope.records, scope.authors, scope.encounters
 
 
-def _names(scope: _Scope, request: AccessRequest) -> bool:
+def _names(scope: Scope, request: AccessRequest) -> bool:
     """Return whether the scope's lists cover the request. As in FHIR, a match by record, author or
     encounter suffices.
     """
@@ -250,7 +255,7 @@ def _names(scope: _Scope, request: AccessRequest) -> bool:
     return any(_is_inside(asked, limit) for limit, asked in pairs if limit)
 
 
-def _overlaps(exception: PolicyException, base: _Scope, request: AccessRequest) -> bool:
+def overlaps(exception: Scope, base: Scope, request: AccessRequest) -> bool:
     """Return whether any requested record could lie within both the exception and its consent."""
     return (
         _shares(request.compartments, base.compartments, exception.compartments)
@@ -263,7 +268,7 @@ def _overlaps(exception: PolicyException, base: _Scope, request: AccessRequest) 
 _Named = tuple[Sequence[Handle] | None, ...]
 
 
-def _alternatives(scope: _Scope) -> list[_Named]:
+def _alternatives(scope: Scope) -> list[_Named]:
     """Split a scope into alternatives that are each limited by one list: records, authors or encounters.
 
     A scope without such lists gives a single, unlimited alternative.
@@ -312,9 +317,9 @@ def _denying(terms: ConsentGrant, request: AccessRequest, actor: Bytes32 | None)
     """Yield the denial code of each deny exception that matches any part of the request."""
     for exception in terms.exceptions:
         if (
-            _means(exception.actor_commits, actor)
-            and _serves(exception.purposes, request.purpose)
-            and _overlaps(exception, terms, request)
+            is_named(exception.actor_commits, actor)
+            and serves(exception.purposes, request.purpose)
+            and overlaps(exception, terms, request)
             and (exception.labels is None or not set(exception.labels).isdisjoint(request.labels))
         ):
             yield Code.E_SCOPE if exception.labels is None else Code.E_LABEL
@@ -326,9 +331,9 @@ def _why_not_permitted(exception: PolicyException, request: AccessRequest, actor
     Otherwise return E_LABEL if only a label is not covered, and E_SCOPE in all other cases.
     """
     if not (
-        _means(exception.actor_commits, actor)
-        and _serves(exception.purposes, request.purpose)
-        and _holds(exception, request)
+        is_named(exception.actor_commits, actor)
+        and serves(exception.purposes, request.purpose)
+        and contains(exception, request)
     ):
         return Code.E_SCOPE
     if exception.labels is not None and not set(request.labels) <= set(exception.labels):
@@ -342,7 +347,7 @@ def _denial(consent: Consent, request: AccessRequest, actor: Bytes32 | None, tim
     The exception must match the request, and its consent must be in force and cover the purpose.
     """
     terms = consent.terms
-    is_about_this = terms.base == "permit" and consent.is_in_force(time_ms) and _serves(terms.purposes, request.purpose)
+    is_about_this = terms.base == "permit" and consent.is_in_force(time_ms) and serves(terms.purposes, request.purpose)
     return min(_denying(terms, request, actor), default=None) if is_about_this else None
 
 
@@ -353,8 +358,8 @@ def denies(consent: Consent, request: AccessRequest, actor: Bytes32 | None, time
         return _denial(consent, request, actor, time_ms) is not None
     return (
         consent.is_in_force(time_ms)
-        and _means(terms.actor_commits, actor)
-        and _serves(terms.purposes, request.purpose)
-        and _overlaps(PolicyException(), terms, request)
+        and is_named(terms.actor_commits, actor)
+        and serves(terms.purposes, request.purpose)
+        and overlaps(PolicyException(), terms, request)
         and judge(consent, request, actor, time_ms) != Code.OK
     )

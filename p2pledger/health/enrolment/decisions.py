@@ -1,7 +1,7 @@
-"""Decide an access request for a patient who has blocks, paper consents or merged identities (docs/consents.md).
+"""Decide an access request by a patient's consents, under the rule of the chain's protocol version (docs/consents.md).
 
-`policies/judge.py` calls `decide` before it asks any policy. It adds four rules to those of
-`consent/evaluator.py`, and gives the evaluator's result for a patient to whom none of them applies.
+`policies/judge.py` calls `evaluate` before it asks any policy. From version 4 on, `consent/rule.py` decides everything
+but breaking the glass. Version 3 adds these rules to those of `consent/evaluator.py`:
 
 - A block, also one under a merged identity, overrides every consent and the default policy, but not breaking the glass.
 - A paper consent opens records only to the custodian's own staff, unless the consortium has voted otherwise. For other
@@ -18,70 +18,19 @@ from msgspec.structs import replace
 
 from p2pledger.health import parameters
 from p2pledger.health.access import contracts as access_contracts
-from p2pledger.health.consent import blocks, evaluator, proxies, record_versions
+from p2pledger.health.consent import blocks, evaluator, proxies, record_versions, restrictions
 from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.consent.contracts import AccessRequest, Consent, PolicyException
 from p2pledger.health.consent.evaluator import Decision, EvaluationContext, Reader
-from p2pledger.health.deployed.catalogue import Outage
+from p2pledger.health.consent.patient_consents import PatientConsents
+from p2pledger.health.consent.rule import ConsentRule
 from p2pledger.health.enrolment import claims
 from p2pledger.health.enrolment.policy import policy_of
-from p2pledger.health.enrolment.status import require_patient, status_of
+from p2pledger.health.enrolment.status import PatientStatus, require_patient, status_of
 from p2pledger.health.policies.conditions import conditions_of, used_up
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Height
 from p2pledger.state.view import StateView
-
-
-@dataclass(frozen=True, slots=True)
-class PatientConsents:
-    """Everything on the chain about one patient that decides an access request."""
-
-    pid: bytes
-    consents: Sequence[Consent]
-    """All of this identity's consents, including ended ones."""
-    paper: frozenset[bytes] = frozenset()
-    """The ids of those that the hospital recorded."""
-    paper_only_for: bytes | None = None
-    """The custodian, if paper consents open records only to its staff. None if they open them to anybody."""
-    merged: Sequence[tuple[Height, "PatientConsents"]] = ()
-    """The consents of each merged identity, with the height of the merge."""
-    conditional: frozenset[bytes] = frozenset()
-    """The ids of the consents that have a condition."""
-    outage_rule: Outage | None = None
-    """Tells a gateway that there are consortium-wide policies, and how the strictest of them treats an outage."""
-
-    @property
-    def has_policies(self) -> bool:
-        """Whether a policy or a condition can deny what `decide` allows."""
-        unrevoked = (one.terms.consent_id for one in self.consents if one.revoked is None)
-        return self.outage_rule is not None or not self.conditional.isdisjoint(unrevoked)
-
-    def is_paper(self, consent: Consent) -> bool:
-        """Return whether the hospital recorded this consent."""
-        return consent.terms.consent_id in self.paper
-
-    @property
-    def is_plain(self) -> bool:
-        """Whether none of this module's rules applies, so that the evaluator alone can decide."""
-        return not (self.paper or self.merged or self.has_policies or any(map(blocks.is_block, self.consents)))
-
-    @property
-    def candidates(self) -> list[Consent]:
-        """The consents that can permit an access, or take the place of the default policy.
-
-        A plain paper objection is not among them: it denies what it describes while it is in force, and nothing else.
-        Nor is a paper consent that was recorded in error.
-        """
-        return [one for one in self.consents if not (self.is_paper(one) and _permits_nothing(one))]
-
-    @property
-    def signed(self) -> list[Consent]:
-        """The consents that the patient or a proxy signed with their own key, without the blocks."""
-        return [one for one in self.consents if not (self.is_paper(one) or blocks.is_block(one))]
-
-
-def _permits_nothing(paper: Consent) -> bool:
-    return paper.revoke_reason == "error" or (paper.terms.base == "deny" and not paper.terms.exceptions)
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +62,8 @@ def decide(request: AccessRequest, reader: Reader, held: PatientConsents, settin
     question = _Question(request, reader, setting)
     if request.purpose == "BTG":
         return _break_glass(question, held)
+    if held.enforces_restrictions:
+        return ConsentRule.of(held).decide(request, reader, setting)
     for identity in (held, *(other for _, other in held.merged)):
         if block := blocks.blocking(identity.consents, reader, setting.time_ms):
             return _denial(block, identity)
@@ -210,15 +161,18 @@ def _break_glass(question: _Question, held: PatientConsents) -> Decision:
 
 
 def consents_of(pid: bytes, state: StateView) -> PatientConsents:
-    """Return what decides about a patient in this state. Raises Refused(E_NOT_FOUND)."""
-    only_for = None if policy_of(state).opens else require_patient(pid, state).organisation
+    """Return what decides about a patient in this state."""
+    own, enforces = status_of(pid, state), restrictions.is_in_effect(state)
+    is_limited = (own.paper or own.merged) and not policy_of(state).opens
+    only_for = require_patient(pid, state).organisation if is_limited else None
 
-    def load(member: bytes, merged: Sequence[tuple[Height, PatientConsents]] = ()) -> PatientConsents:
-        paper = frozenset(status_of(member, state).paper)
+    def load(member: bytes, status: PatientStatus, merged: Sequence[tuple[Height, PatientConsents]]) -> PatientConsents:
         consents, conditional = consent_contracts.load_all(member, state), frozenset(conditions_of(member, state))
-        return PatientConsents(member, consents, paper, only_for, merged, conditional)
+        details = restrictions.details_of(member, state) if consents else {}
+        paper = frozenset(status.paper)
+        return PatientConsents(member, consents, paper, only_for, merged, conditional, None, details, enforces)
 
-    return load(pid, [(merge.height, load(merge.pid)) for merge in status_of(pid, state).merged])
+    return load(pid, own, [(one.height, load(one.pid, status_of(one.pid, state), ())) for one in own.merged])
 
 
 def evaluate(
@@ -228,6 +182,8 @@ def evaluate(
 
     The result is right for every protocol version, because no patient has a status before version 3.
     """
+    if restrictions.is_in_effect(state):
+        return _evaluate_with_restrictions(request, author, time_ms, state, cosigners)
     status = status_of(request.pid, state)
     plain = record_versions.evaluate(request, author, time_ms, state, cosigners)
     if plain.basis == "proxy" and claims.is_frozen_owner(request.pid, author, time_ms, state):
@@ -238,5 +194,20 @@ def evaluate(
     reader = access_contracts.reader_of(request, author, time_ms, state, cosigners)
     if isinstance(reader, Code):
         return plain
+    return _for_staff(request, reader, time_ms, state)
+
+
+def _evaluate_with_restrictions(
+    request: AccessRequest, author: AccountKey, time_ms: int, state: StateView, cosigners: Sequence[AccountKey]
+) -> Decision:
+    personal = access_contracts.for_patient_or_proxy(request, author, time_ms, state)
+    if personal is not None:
+        is_frozen = personal.basis == "proxy" and claims.is_frozen_owner(request.pid, author, time_ms, state)
+        return Decision(Code.E_FROZEN, "none") if is_frozen else personal
+    reader = access_contracts.reader_of(request, author, time_ms, state, cosigners)
+    return Decision(reader, "none") if isinstance(reader, Code) else _for_staff(request, reader, time_ms, state)
+
+
+def _for_staff(request: AccessRequest, reader: Reader, time_ms: int, state: StateView) -> Decision:
     setting = EvaluationContext(parameters.of(state).default_policy, time_ms, proxies.is_deceased(request.pid, state))
     return decide(request, reader, consents_of(request.pid, state), setting)

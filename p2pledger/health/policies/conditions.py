@@ -52,7 +52,7 @@ def conditions_of(pid: bytes, state: Values) -> dict[bytes, Condition]:
 def used_up(consents: Iterable[Consent], ids: Collection[bytes]) -> list[Consent]:
     """Return the consents with some of them used up, which is what a failed condition makes of a consent.
 
-    Such a consent permits nothing. Its exceptions still deny, and it still keeps the chain's default from applying.
+    Such a consent permits nothing, and whatever it denies it still denies. A restriction then denies outright.
     """
     return [
         replace(one, terms=replace(one.terms, max_uses=1), uses=1) if one.terms.consent_id in ids else one

@@ -1,6 +1,8 @@
 """Decide an access request. Chain, validators, leases, custodian service and gateway all get their decisions here.
 
-    allowed = the consents allow it AND the deciding consent's condition agrees AND every policy agrees
+    allowed = the consents allow it AND the conditions agree AND every policy agrees
+
+The conditions are those of the deciding permission, and of the restrictions that cover the request.
 
 Policies run only after the consents have said yes, so they cannot widen anything. docs/guides/policies.md has the rules
 around this. The results are right for every protocol version, because nothing is deployed before version 3.
@@ -15,6 +17,7 @@ from p2pledger.health.access.contracts import Access
 from p2pledger.health.access.policy_notes import PolicyVerdict
 from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.consent.evaluator import Decision
+from p2pledger.health.consent.restrictions import only_denies
 from p2pledger.health.deployed import catalogue
 from p2pledger.health.deployed.catalogue import Outage
 from p2pledger.health.enrolment import decisions
@@ -50,21 +53,18 @@ def decide(question: Question, state: StateView) -> Judgement:
     if decision.code or decision.basis not in JUDGED:
         return Judgement(decision)
     conditions, policies = conditions_of(question.request.pid, state), hooks.in_force(None, state)
-    if not conditions and not policies:
+    if not (conditions or decision.conditions or policies):
         return Judgement(decision)
-    writes: dict[bytes, bytes | None] = {}
-    verdicts: list[PolicyVerdict] = []
     failed: list[bytes] = []
-    while decision.consent_id is not None and decision.consent_id in conditions:
-        template = hooks.load(conditions[decision.consent_id], state)
-        verdict = template.run(_BOTH, question.as_access(decision.consent_id, state), state, writes)
-        if verdict.reason is None:
-            verdicts.append(verdict)
+    while True:
+        writes: dict[bytes, bytes | None] = {}
+        verdicts, refusing = _ask_conditions(question, decision, state, writes)
+        if refusing is None:
             break
-        failed.append(decision.consent_id)
-        other = _by_consents(question, state, failed if len(failed) < CONDITIONS_MAX else conditions)
-        if other.code:
-            return _denied(question, decision, verdict)
+        failed.append(refusing)
+        other = _by_consents(question, state, failed if len(failed) < CONDITIONS_MAX else [*failed, *conditions])
+        if other.code or (other.conditions and len(failed) >= CONDITIONS_MAX):
+            return _denied(question, _blamed(decision, refusing), verdicts[-1])
         decision = other
     if policies:
         access = question.as_access(decision.consent_id, state)
@@ -78,6 +78,45 @@ def decide(question: Question, state: StateView) -> Judgement:
     return Judgement(decision, tuple(verdicts), writes)
 
 
+def _ask_conditions(
+    question: Question, decision: Decision, state: StateView, writes: dict[bytes, bytes | None]
+) -> tuple[list[PolicyVerdict], bytes | None]:
+    """Run the conditions of a decision until one refuses. Return their verdicts, and the consent whose one refused."""
+    verdicts = []
+    for consent_id in filter(None, (decision.consent_id, *decision.conditions)):
+        if (template := _template_of(consent_id, state)) is not None:
+            verdicts.append(template.run(_BOTH, question.as_access(consent_id, state), _with(writes, state), writes))
+            if verdicts[-1].reason is not None:
+                return verdicts, consent_id
+    return verdicts, None
+
+
+def _with(writes: Writes, state: StateView) -> StateView:
+    """Return the state after these writes, since two conditions of one request can have the same template."""
+    if not writes:
+        return state
+    changed = Overlay(state)
+    changed.apply(writes)
+    return changed
+
+
+def _template_of(consent_id: bytes, state: StateView) -> Policy | None:
+    """Return the condition of a consent, which may belong to a merged identity."""
+    condition = conditions_of(_owner_of(consent_id, state), state).get(consent_id)
+    return None if condition is None else hooks.load(condition, state)
+
+
+def _owner_of(consent_id: bytes, state: StateView) -> bytes:
+    pid = state.get(state_keys.consent_pid(consent_id))
+    assert pid is not None, "a decision refers to a missing consent"
+    return pid
+
+
+def _blamed(decision: Decision, refusing: bytes) -> Decision:
+    """Name the restriction in a decision, if it was not the permission's own condition that refused."""
+    return decision if refusing == decision.consent_id else Decision(decision.code, "consent", refusing)
+
+
 def recheck(decided: Access, time_ms: int, state: StateView) -> Code:
     """Return OK if an allowed access is still allowed. Only `holds` runs, because `admits` has counted it already."""
     question = Question(decided.request, decided.author, time_ms, decided.cosigners)
@@ -86,9 +125,16 @@ def recheck(decided: Access, time_ms: int, state: StateView) -> Code:
         return decision.code
     conditions = conditions_of(decided.request.pid, state)
     # Otherwise revoking the deciding consent would hand the access to a condition that has never admitted it.
-    unasked = [one for one in conditions if one != decided.consent_id]
-    if unasked and _by_consents(question, state, unasked).code:
+    unasked = [one for one in conditions if one != decided.consent_id and _can_permit(one, state)]
+    if unasked and (decision := _by_consents(question, state, unasked)).code:
         return Code.E_POLICY
+    for restriction in decision.conditions:
+        template = _template_of(restriction, state)
+        if (
+            template is None
+            or template.run(("holds",), question.as_access(restriction, state), state, {}).reason is not None
+        ):
+            return Code.E_POLICY
     if decided.basis not in JUDGED:  # The reader was a proxy then, so no policy has seen the access.
         return Code.E_POLICY if hooks.in_force(None, state) else Code.OK
     policies = _still_holding(decided, state)
@@ -98,6 +144,11 @@ def recheck(decided: Access, time_ms: int, state: StateView) -> Code:
         if policy.run(("holds",), question.as_access(decided.consent_id, state), state, {}).reason is not None:
             return Code.E_POLICY
     return Code.OK
+
+
+def _can_permit(consent_id: bytes, state: StateView) -> bool:
+    consent = consent_contracts.load(_owner_of(consent_id, state), consent_id, state)
+    return consent is not None and not only_denies(consent)
 
 
 def outage_rule(state: StateView) -> Outage | None:
@@ -114,9 +165,11 @@ def needs_quorum(judgement: Judgement, state: StateView) -> bool:
 def _by_consents(question: Question, state: StateView, failed: Collection[bytes] = ()) -> Decision:
     """Decide by the consents alone, counting those in `failed` as used up."""
     if failed:
-        pid, state = question.request.pid, Overlay(state)
-        consents = used_up(filter(None, (consent_contracts.load(pid, one, state) for one in failed)), failed)
-        state.apply({state_keys.consent(pid, one.terms.consent_id): encode(one) for one in consents})
+        state = Overlay(state)
+        held = filter(None, (consent_contracts.load(_owner_of(one, state), one, state) for one in failed))
+        state.apply(
+            {state_keys.consent(one.terms.pid, one.terms.consent_id): encode(one) for one in used_up(held, failed)}
+        )
     return decisions.evaluate(question.request, question.author, question.time_ms, state, question.cosigners)
 
 

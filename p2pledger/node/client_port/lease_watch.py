@@ -27,6 +27,7 @@ ABOUT_SOMEBODY = frozenset(
     + state_keys.CREDENTIAL
     + state_keys.PATIENT_STATUS
     + state_keys.CONSENT
+    + state_keys.CONSENT_DETAIL
     + state_keys.HAS_BLOCKS
     + state_keys.CONDITIONS
     + state_keys.PROXY
@@ -36,7 +37,11 @@ ABOUT_SOMEBODY = frozenset(
 )
 """The first bytes of the state keys that decide an access, and whose next 16 bytes say whom they are about."""
 ABOUT_EVERYBODY = frozenset(
-    state_keys.RULES + state_keys.PAPER_POLICY + deployed_keys.POLICIES + deployed_keys.DEPLOYMENT
+    state_keys.RULES
+    + state_keys.CONSENT_RULE
+    + state_keys.PAPER_POLICY
+    + deployed_keys.POLICIES
+    + deployed_keys.DEPLOYMENT
 )
 """The rows of policies are not watched: a gateway has a lease under a policy judged again every second."""
 _REMEMBERED_MAX = 65_536

@@ -1,12 +1,42 @@
-"""Answer GetMergedConsents from the latest state."""
+"""Answer GetConsentState and GetMergedConsents from the latest state."""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
 
 from p2pledger.health import queries, state_keys
-from p2pledger.health.enrolment.status import status_of
+from p2pledger.health.consent import older_form, proxies, restrictions
+from p2pledger.health.consent.patient_consents import PatientConsents
+from p2pledger.health.enrolment import decisions
+from p2pledger.health.enrolment.status import decode_status, status_of
 from p2pledger.health.policies import judge
-from p2pledger.network.patient_api import GetMergedConsents, IdentityState, MergedConsentsReply
+from p2pledger.network.patient_api import (
+    ConsentStateReply,
+    GetConsentState,
+    GetMergedConsents,
+    IdentityState,
+    MergedConsentsReply,
+)
+from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.primitives.ids import AccountKey
+from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.state.view import StateView
+
+
+def consent_state(account: AccountKey, request: GetConsentState, time_ms: int, state: StateView) -> ConsentStateReply:
+    """Return what decides about a patient. Raises Rejected(E_ROLE) unless the account may see her consents."""
+    if not queries.may_see_consents(account, request.pid, time_ms, state):
+        raise Rejected(Code.E_ROLE, f"key {account.hex()} may not see information about pid {request.pid.hex()}")
+    pids = _identities(request.pid, request.unconfirmed if queries.may_see_all(account, state) else (), state)
+    visible = [pid for pid in pids if queries.may_see_consents(account, pid, time_ms, state)]
+    return ConsentStateReply(
+        request.id,
+        _reply(request.id, visible, state),
+        tuple(one for pid in visible for one in restrictions.encoded_details(pid, state)),
+        restrictions.is_in_effect(state),
+        proxies.is_deceased(request.pid, state),
+        len(pids) - len(visible),
+    )
 
 
 def merged_consents(account: AccountKey, request: GetMergedConsents, state: StateView) -> MergedConsentsReply:
@@ -15,8 +45,20 @@ def merged_consents(account: AccountKey, request: GetMergedConsents, state: Stat
         raise Rejected(
             Code.E_ROLE, f"key {account.hex()} does not belong to a member; only members may get merged consents"
         )
-    merged = (merge.pid for merge in status_of(request.pid, state).merged)
-    pids = dict.fromkeys([request.pid, *request.unconfirmed, *merged])
+    reply = _reply(request.id, _identities(request.pid, request.unconfirmed, state), state)
+    if not restrictions.is_in_effect(state):
+        return reply
+    older = [older_form.for_version_three(decisions.consents_of(one.pid, state)) for one in reply.identities]
+    needs_node = any(one.outage_rule for one in older)
+    identities = tuple(map(_rewritten, reply.identities, older))
+    return replace(reply, identities=identities, outage_rule="deny" if needs_node else reply.outage_rule)
+
+
+def _identities(pid: Bytes16, unconfirmed: Iterable[Bytes16], state: StateView) -> list[Bytes16]:
+    return list(dict.fromkeys([pid, *unconfirmed, *(merge.pid for merge in status_of(pid, state).merged)]))
+
+
+def _reply(request_id: int, pids: list[Bytes16], state: StateView) -> MergedConsentsReply:
     identities = tuple(
         IdentityState(
             pid,
@@ -28,5 +70,13 @@ def merged_consents(account: AccountKey, request: GetMergedConsents, state: Stat
     )
     custodian = next(filter(None, (queries.custodian_of(pid, state) for pid in pids)), None)
     return MergedConsentsReply(
-        request.id, identities, state.get(state_keys.PAPER_POLICY), custodian, judge.outage_rule(state)
+        request_id, identities, state.get(state_keys.PAPER_POLICY), custodian, judge.outage_rule(state)
     )
+
+
+def _rewritten(identity: IdentityState, older: PatientConsents) -> IdentityState:
+    status = decode_status(identity.status)
+    if older.paper == set(status.paper):
+        return identity
+    status = replace(status, paper=tuple(sorted(older.paper)))
+    return replace(identity, status=encode(status), consents=tuple(map(encode, older.consents)))

@@ -6,8 +6,9 @@ import trio
 from msgspec.structs import replace
 
 from p2pledger.health import queries
-from p2pledger.health.consent import blocks
+from p2pledger.health.consent import blocks, older_form, restrictions
 from p2pledger.health.consent import contracts as consent_contracts
+from p2pledger.health.enrolment import decisions
 from p2pledger.health.enrolment.status import status_of
 from p2pledger.health.policies import judge
 from p2pledger.health.policies.conditions import conditions_of
@@ -47,6 +48,8 @@ def require_no_policies(account: AccountKey, pid: bytes, state: StateView) -> No
         raise Rejected(
             Code.E_POLICY, "policies apply to this patient, and this program would ignore them; upgrade it to 0.3.0"
         )
+    if restrictions.is_in_effect(state) and older_form.is_beyond_version_three(decisions.consents_of(pid, state)):
+        raise Rejected(Code.E_POLICY, "this patient has restrictions, which this program would ignore; upgrade it")
 
 
 def require_no_objections(pid: bytes, state: StateView) -> None:

@@ -26,7 +26,7 @@ from p2pledger.node.client_port.feed import Feed
 from p2pledger.node.client_port.lease_watch import LeaseWatch
 from p2pledger.node.client_port.ledger_server import LedgerServer
 from p2pledger.node.client_port.lines import answer_about_lines
-from p2pledger.node.client_port.merged_consents import merged_consents
+from p2pledger.node.client_port.merged_consents import consent_state, merged_consents
 from p2pledger.node.client_port.policy_checks import check_policies, require_no_policies
 from p2pledger.node.client_port.released_clients import ReleasedClients
 from p2pledger.node.client_port.released_subscribers import ReleasedSubscribers
@@ -119,6 +119,9 @@ class Server(LedgerServer):
                 return self._line(session, request)
             case api.GetConsents():
                 return self._consents(session, request)
+            case patient_api.GetConsentState():
+                executor = self.engine.executor
+                return consent_state(session.account, request, executor.last.time_ms, executor.state)
             case patient_api.GetMergedConsents():
                 return merged_consents(session.account, request, self.engine.executor.state)
             case api.GetAlerts():

@@ -1,4 +1,4 @@
-"""Berg's custodian service behind the port of its vault, with a gateway of its own; its node serves a chain in memory."""
+"""Berg's custodian service behind the port of its vault, with a gateway; its node serves a chain in memory."""
 
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
@@ -87,7 +87,7 @@ class StagedCustodian:
             more = (replicas, tables, labels, self.staff_list, own, self.folder / "emergency")
             self.dispatcher = CustodianDispatcher(lambda: self.ledger, lambda: self.wallet, vault, *more)
 
-            records = RecordService(vault, replicas, self.judge, lambda ref, found: None)
+            records = RecordService(vault, replicas, self.office.restricted(self.judge), lambda ref, found: None)
 
             async def answer(caller: Caller, question: Question) -> Answer:
                 self.asked[type(question).__name__] += 1

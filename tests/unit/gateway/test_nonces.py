@@ -44,7 +44,7 @@ async def test_a_denial_with_such_a_number_is_signed_again(place: Place) -> None
     assert (await place.get("Observation/pulse")).status_code == 200
     await works_elsewhere(place)
     assert (await place.get("Observation/virus")).status_code == 404
-    for logged in ([Code.OK], [Code.OK, Code.E_NO_CONSENT]):
+    for logged in ([Code.OK], [Code.OK, Code.E_LABEL]):
         await send_once(running.directory.custodian, running.ledger, running.journal, decisions=running.decisions)
         assert [line.decision for line in place.log("ann")] == logged
     assert len(running.journal) == 0

@@ -77,7 +77,7 @@ async def test_who_asks_for_a_hidden_record_stands_in_the_log_soon_after(place: 
     assert ([one.status_code for one in found], len(place.running.journal)) == ([404, 404, 200], 1)
     await send_once(place.running.directory.custodian, place.running.ledger, place.running.journal)
     lines = [(line.decision, len(line.labels) > 0) for line in place.log("ann")]
-    assert lines == [(Code.OK, False), (Code.E_NO_CONSENT, True)]
+    assert lines == [(Code.OK, False), (Code.E_LABEL, True)]
 
 
 def shown(answer: httpx2.Response) -> object:

@@ -18,6 +18,8 @@ from p2pledger.gateway.disclosure.leases.open_leases import Leases, Visit
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.single_flight import SingleFlight
 from p2pledger.health.consent.blocks import is_block
+from p2pledger.health.consent.contracts import Consent
+from p2pledger.health.consent.restrictions import RESTRICTION_MARK
 
 _OPENING_S, _OPENINGS_MAX = 5, 1_024
 
@@ -89,5 +91,9 @@ class LeaseLookups:
 def _lacks_cards(chart: Chart) -> bool:
     """Return whether a consent names a reader whose card has not arrived. It may at any moment, without a block."""
     cards = Counter(card.consent_id for card in chart.cards)
-    in_force = (one.terms for one in chart.consents if one.is_in_force(chart.setting.time_ms) and not is_block(one))
+    in_force = (one.terms for one in chart.consents if one.is_in_force(chart.setting.time_ms) and not _is_public(one))
     return any(cards[terms.consent_id] < len(terms.actor_commits) for terms in in_force)
+
+
+def _is_public(consent: Consent) -> bool:
+    return is_block(consent) or consent.terms.actor_commits == (RESTRICTION_MARK,)

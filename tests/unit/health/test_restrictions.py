@@ -1,0 +1,143 @@
+"""The examples of docs/consents.md on a chain of protocol version 4, with a reader who tries every basis."""
+
+from itertools import count
+
+import pytest
+from msgspec.structs import replace
+
+from p2pledger.chain.genesis import Parameters
+from p2pledger.health.consent import contracts as consent_contracts
+from p2pledger.health.consent.contracts import ConsentRevoke, PolicyException, actor_commit, role_handle
+from p2pledger.health.consent.restrictions import ChartPart, DefaultRestore, NamedReader, PermissionGrant, Restrict
+from p2pledger.primitives.errors import Code
+from p2pledger.wallet.consent_entries import ConsentDocument, entries_of
+from tests.unit.execution.ledger import id16
+from tests.unit.health.world import ALLERGY, DOCTOR, FOREVER_MS, NOTES, NURSE, PATIENT, PID, TAL, World, opening
+
+HIM, HOSPITAL = opening("person", id16("doctor")), opening("organisation", id16("Tal"))
+VISIT, OTHER_VISIT, PSY = id16("visit"), id16("other visit"), id16("psy")
+
+
+class Ward(World):
+    def __init__(self, policy="basic-normal"):
+        super().__init__(Parameters(default_policy=policy), 4)
+        self.register("nurse", "practitioner", TAL, "Tal")
+        self.credential("nurse", TAL, role="nurse")
+        self.numbers = count()
+
+    def terms(self, name, *named, **changes):
+        commits = tuple(map(actor_commit, named))
+        return self.consent(**{"consent_id": id16(name), "actor_commits": commits, "compartments": None} | changes)
+
+    def sign(self, *operations):
+        assert self.submit(PATIENT, *operations) == Code.OK
+
+    def revoke(self, name):
+        self.sign(ConsentRevoke(id16(name), "withdrawn"))
+
+    def decide(self, reader=DOCTOR, **changes):
+        request = self.request(f"r{next(self.numbers)}", reader, **{"basis": None, "actor_opening": None} | changes)
+        return self.decided(request, reader)
+
+    def gets_in(self, reader=DOCTOR, **changes):
+        """Whether any choice of basis and card is allowed."""
+        bases = [None, *(one.terms.consent_id for one in consent_contracts.load_all(PID, self.state))]
+        tries = [{"basis": basis, "actor_opening": card} for basis in bases for card in (None, HIM, HOSPITAL)]
+        return any(self.decide(reader, **one, **changes).is_allowed for one in tries)
+
+
+def restriction(name="restriction", **fields):
+    return Restrict(id16(name), PID, "patient", 0, FOREVER_MS, **fields)
+
+
+@pytest.mark.parametrize("wrap", [PermissionGrant, lambda terms: terms])
+def test_a_permission_for_research_leaves_treatment_alone(wrap):
+    ward = Ward()
+    ward.sign(wrap(ward.terms("research", purposes=("HRESCH",))))
+    assert (ward.decide().basis, ward.decide(purpose="HRESCH").basis) == ("policy", "consent")
+    ward.revoke("research")
+    assert ward.decide().is_allowed and ward.decide(purpose="HRESCH").decision == Code.E_REVOKED
+
+
+def test_an_excluded_visit_holds_against_older_permissions_and_outlasts_its_own():
+    ward = Ward()
+    ward.sign(ward.terms("older", HIM))
+    terms = ward.terms("newer", exceptions=(PolicyException(encounters=(VISIT,)),))
+    excluded, permission = entries_of(ConsentDocument(terms, ()))
+    ward.sign(excluded, permission)
+    assert ward.gets_in(encounters=(OTHER_VISIT,))
+    assert not ward.gets_in(encounters=(VISIT,)) and not ward.gets_in()
+    denied = ward.decide(basis=id16("older"), actor_opening=HIM, encounters=(VISIT,))
+    assert (denied.decision, denied.consent_id) == (Code.E_OBJECTION, excluded.consent_id)
+    ward.revoke("newer")
+    assert not ward.gets_in(encounters=(VISIT,))
+    ward.sign(ConsentRevoke(excluded.consent_id, "withdrawn"))
+    assert ward.decide(encounters=(VISIT,)).is_allowed
+
+
+def test_an_excluded_doctor_cannot_read_under_his_hospitals_name():
+    ward = Ward("deny")
+    terms = ward.terms("hospital", HOSPITAL, exceptions=(PolicyException(actor_commits=(actor_commit(HIM),)),))
+    assert ward.submit(PATIENT, terms) == Code.E_UNENFORCEABLE
+    ward.sign(*entries_of(ConsentDocument(terms, (HIM, HOSPITAL))))
+    assert ward.gets_in(NURSE) and not ward.gets_in(DOCTOR)
+
+
+def test_only_a_permission_that_lists_a_restriction_sets_it_aside():
+    ward = Ward()
+    ward.sign(restriction(parts=(ChartPart(labels=(PSY,)),)), PermissionGrant(ward.terms("later", HOSPITAL)))
+    assert not ward.gets_in(labels=(PSY,)) and ward.gets_in(labels=(id16("another label"),))
+    ward.sign(PermissionGrant(ward.terms("psychiatrist", HIM), (id16("restriction"),)))
+    assert ward.gets_in(labels=(PSY,)) and not ward.gets_in(NURSE, labels=(PSY,))
+
+
+def test_turning_the_default_off_leaves_permissions_alone():
+    ward = Ward()
+    ward.sign(restriction(against="default"), ward.terms("doctor", HIM))
+    assert ward.gets_in(DOCTOR) and not ward.gets_in(NURSE)
+
+
+def test_a_restriction_for_a_role_and_purpose_covers_no_other():
+    ward = Ward("all-normal")
+    ward.sign(restriction(readers=(NamedReader("role", role_handle("nurse")),), purposes=("HRESCH",)))
+    assert not ward.gets_in(NURSE, purpose="BIORCH")
+    assert ward.gets_in(NURSE) and ward.gets_in(DOCTOR, purpose="BIORCH")
+
+
+def test_a_consent_that_opens_some_records_to_all_takes_the_defaults_place():
+    for split in (lambda terms: (terms,), lambda terms: entries_of(ConsentDocument(terms, ()))):
+        ward = Ward()
+        ward.sign(*split(ward.terms("allergies", compartments=(ALLERGY,))))
+        assert ward.gets_in() and not ward.gets_in(compartments=(NOTES,))
+
+
+def test_a_dissent_with_an_exception_shuts_out_everybody_else():
+    ward = Ward()
+    ward.sign(ward.terms("hospital", HOSPITAL))
+    terms = ward.terms("dissent", base="deny", exceptions=(PolicyException(actor_commits=(actor_commit(HIM),)),))
+    ward.sign(*entries_of(ConsentDocument(terms, (HIM,), is_dissent=True)))
+    assert ward.gets_in(DOCTOR) and not ward.gets_in(NURSE)
+
+
+@pytest.mark.parametrize(
+    ("make", "code"),
+    [
+        (lambda _: restriction(readers=(NamedReader("person", id16("nobody")),)), Code.E_UNKNOWN_ACTOR),
+        (lambda _: restriction(readers=(NamedReader("role", role_handle("doctor")),)), Code.E_UNKNOWN_ACTOR),
+        (lambda _: restriction(parts=(ChartPart(labels=()),)), Code.E_CONSENT_INCOMPLETE),
+        (lambda _: restriction(parts=(ChartPart(months=(202402, 202401)),)), Code.E_CONSENT_INCOMPLETE),
+        (lambda _: replace(restriction(), pid=id16("doctor")), Code.E_NOT_FOUND),
+        (lambda ward: PermissionGrant(ward.terms("p", base="deny")), Code.E_FORMAT),
+        (lambda ward: PermissionGrant(ward.terms("p", exceptions=(PolicyException(labels=(PSY,)),))), Code.E_FORMAT),
+        (lambda ward: PermissionGrant(ward.terms("p"), (id16("a future restriction"),)), Code.E_NOT_FOUND),
+        (lambda ward: ward.terms("p", HIM, base="deny"), Code.E_UNENFORCEABLE),
+        (lambda _: DefaultRestore(id16("nothing"), "patient"), Code.E_NOT_FOUND),
+    ],
+)
+def test_what_would_not_mean_what_it_says_is_refused(make, code):
+    ward = Ward()
+    assert ward.submit(PATIENT, make(ward)) == code
+
+
+def test_only_the_patient_restricts():
+    assert Ward().submit(DOCTOR, restriction()) == Code.E_NOT_OWNER
