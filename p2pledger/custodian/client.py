@@ -122,6 +122,8 @@ class RequestableRecords:
     by_name: bool
     records: tuple[AllowedRecord, ...]
     """The records' FHIR descriptions, in the order of the index."""
+    limits_classes: bool | None = None
+    """Whether any of the patient's consents is limited by class. None if the custodian has not said."""
 
     @staticmethod
     def of(pid: bytes, custodian: bytes, part: AllowedPart) -> "RequestableRecords":
@@ -135,6 +137,15 @@ class RequestableRecords:
         kept = [place for place, one in enumerate(self.records) if is_wanted(one.resource_type, one.month)]
         index = replace(self.index, entries=tuple(self.index.entries[place] for place in kept))
         return replace(self, index=index, records=tuple(self.records[place] for place in kept)) if kept else None
+
+
+@dataclass(frozen=True, slots=True)
+class ChartListing:
+    """What a reader would be allowed of a chart. `ChangedReply` explains the fields."""
+
+    parts: Sequence[RequestableRecords] | None
+    stamp: bytes = b""
+    refusing_card: ConsentCard | None = None
 
 
 _NO_CONSENTS = PatientConsents(bytes(16), ())
@@ -209,17 +220,17 @@ class CustodianClient:
         reply = await self.links.ask(self.address, question, AllowedReply, reader.signing)
         return [RequestableRecords.of(pid, self.organisation, part) for part in reply.parts]
 
-    async def changed(
-        self, reader: Persona, pid: bytes, purpose: Purpose, stamp: bytes
-    ) -> tuple[list[RequestableRecords] | None, bytes]:
-        """Return what `allowed` does, or None if the list with this stamp still holds, and the present stamp."""
+    async def changed(self, reader: Persona, pid: bytes, purpose: Purpose, stamp: bytes) -> ChartListing:
+        """Return what `allowed` does, unless the list with this stamp still holds."""
         question = ListChanged(ListAllowed(Bytes16(reader.organisation), Bytes16(pid), purpose), stamp)
         reply = await self._ask_if_supported(question, ChangedReply, reader.signing)
         if reply is None:
-            return await self.allowed(reader, pid, purpose), b""
+            return ChartListing(await self.allowed(reader, pid, purpose))
         if reply.allowed is None:
-            return None, reply.stamp
-        return [RequestableRecords.of(pid, self.organisation, part) for part in reply.allowed.parts], reply.stamp
+            return ChartListing(None, reply.stamp)
+        parts = (RequestableRecords.of(pid, self.organisation, part) for part in reply.allowed.parts)
+        card = None if reply.refusing_card is None else ConsentCard.load(reply.refusing_card)
+        return ChartListing([replace(one, limits_classes=reply.limits_classes) for one in parts], reply.stamp, card)
 
     async def versions(
         self, reader: Persona, pid: bytes, purpose: Purpose, record: RecordRef

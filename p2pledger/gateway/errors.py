@@ -38,7 +38,7 @@ def fault_of(error: BaseException) -> Fault:
         case Refused() | Rejected():
             if error.code in (Code.E_BUSY, Code.E_QUOTA):
                 return BUSY if error.code is Code.E_BUSY else DENIED
-            return NO_LEDGER if error.code in (Code.E_NONCE, Code.E_TX_EXPIRED) else DENIED
+            return NO_LEDGER if error.code in (Code.E_NONCE, Code.E_TX_EXPIRED, Code.E_STALE) else DENIED
         case Unavailable() | ProofError() | PeerFault():
             return NO_LEDGER
         case InvalidInput():

@@ -527,6 +527,10 @@ class ChangedReply(Record, frozen=True, tag=201):
     """None if the earlier list still holds."""
     stamp: Annotated[bytes, Meta(max_length=32)]
     """Empty if the list is empty, or if a policy has limited it, since a policy's verdict can change at any time."""
+    limits_classes: bool = False
+    """Whether any of the patient's consents permits or excludes records by their class."""
+    refusing_card: str | None = None
+    """If the list is empty: a consent card with which the chain denies a request, and so logs the true reason."""
 
 
 class VersionsReply(Record, frozen=True, tag=38):

@@ -15,6 +15,8 @@ from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.known_restrictions import KnownRestrictions
 from p2pledger.health import state_keys
+from p2pledger.health.consent.contracts import Consent
+from p2pledger.health.consent.evaluator import presented_actor
 from p2pledger.health.consent.older_form import with_exclusions
 from p2pledger.health.records.commitments import record_handle
 from p2pledger.health.records.erasure import NOTHING, ErasedOf
@@ -41,6 +43,7 @@ from p2pledger.vault.custodian_wire import (
     VersionsReply,
 )
 from p2pledger.vault.summary_wire import Coverage, ListPage
+from p2pledger.wallet.consents import ConsentCard
 
 LISTS_MAX = 4
 """How many charts are listed concurrently. Other requests wait."""
@@ -71,7 +74,21 @@ class ChartLists:
             return ChangedReply(None, stamp)
         codes = set[int]()
         allowed = await self._allowed(reader, request.question, codes)
-        return ChangedReply(allowed, stamp if allowed.parts and Code.E_POLICY not in codes else b"")
+        if not allowed.parts:
+            return ChangedReply(allowed, b"", refusing_card=await self._refusing_card(reader, request.question))
+        consents = with_exclusions(await patient_consents(self._ledger(), request.question.pid))
+        return ChangedReply(allowed, b"" if Code.E_POLICY in codes else stamp, _limits_classes(consents))
+
+    async def _refusing_card(self, reader: AccountKey, request: ListAllowed) -> str | None:
+        """Return the card of a consent that shuts this reader out, if the chain would not know that without it."""
+        known = await KnownRestrictions.of(self._ledger(), self._cards, request.pid, reader)
+        if known is None or request.purpose == "BTG":
+            return None
+        closing = {one.id for one in known.denials_for(request.purpose) if one.is_total}
+        cards = (one for one in await self._cards.of(request.pid) if one.consent_id in closing)
+        own = [one for one in cards if presented_actor(one.actor, known.reader) is not None]
+        # The most specific name is the one that an exception has.
+        return next((one.dump() for one in sorted(own, key=_is_for_organisation)), None)
 
     async def _allowed(self, reader: AccountKey, request: ListAllowed, codes: set[int]) -> AllowedReply:
         async with self._listing:
@@ -229,6 +246,15 @@ class ChartLists:
     async def _variants(self, pid: bytes) -> list[RequestVariant]:
         cards, consents = await self._cards.of(pid), with_exclusions(await patient_consents(self._ledger(), pid))
         return variants(cards, by_name=any(names_records(one.terms) for one in consents))
+
+
+def _is_for_organisation(card: ConsentCard) -> bool:
+    return card.actor is not None and card.actor.kind == "organisation"
+
+
+def _limits_classes(consents: Sequence[Consent]) -> bool:
+    unrevoked = [one.terms for one in consents if one.revoked is None]
+    return any(one.classes is not None or any(part.classes is not None for part in one.exceptions) for one in unrevoked)
 
 
 def _first_versions(manifests: Sequence[Manifest]) -> dict[bytes, bytes]:

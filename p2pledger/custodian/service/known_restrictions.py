@@ -16,7 +16,9 @@ from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.health import state_keys
 from p2pledger.health.access.contracts import decode_access
 from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.consent.denials import Denial
 from p2pledger.health.consent.evaluator import Reader
+from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.consent.rule import ConsentRule
 from p2pledger.health.key_release.policy import RecordOpening, ReleaseRequest
 from p2pledger.health.policies.judge import JUDGED
@@ -54,6 +56,10 @@ class KnownRestrictions:
     def names_records(self) -> bool:
         """Whether any restriction lists single records, which it names by their first versions."""
         return any(one.part.records or one.within.records for one in self.rule.denials)
+
+    def denials_for(self, purpose: Purpose) -> list[Denial]:
+        """Return the denials that are in force for this reader and purpose."""
+        return self.rule.denials_for(self.reader, purpose, self.time_ms)
 
     def forbid(self, request: AccessRequest, permission: bytes | None) -> bool:
         """Return whether they deny a request that the chain allows by this permission, or else by default."""

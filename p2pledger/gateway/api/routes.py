@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import parse_qsl, urlencode
 
@@ -196,6 +196,8 @@ class FhirApi:
                 self.role_limits.for_reader(caller.subject, () if reader is None else reader.roles, now_ms)
             )
             _require_scope(caller, kind, permission)
+        if kind is not None and permission in ("r", "s"):
+            caller = replace(caller, scopes=replace(caller.scopes, asked=(kind, permission)))
         purpose, reason = request.headers.get("purpose-of-use"), _header_text(request, "break-glass-reason")
         trail = self._trail(request, caller, reader)
         return RecordQuery(caller, purpose, now_ms, reason, trail=trail, may_lease=permission in ("r", "s"))

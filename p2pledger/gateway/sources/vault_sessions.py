@@ -33,6 +33,7 @@ from p2pledger.records.staff_access import unknown_record
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault_service import VaultSource
 from p2pledger.vault.custodian_wire import AllowedRecord
+from p2pledger.wallet.consents import ConsentCard
 
 _SESSIONS_MAX = 1_024
 _SEALED_BYTES_MAX = 256 * 1024 * 1024
@@ -131,20 +132,21 @@ class VaultSessions:
         """Keep the session's accesses if they are valid and cover exactly what is allowed, or else request new ones."""
         is_valid = now_ms < session.until_ms and await self._still_allowed(requester, session.records)
         custodian, known = session.custodian, session.stamp if is_valid else b""
-        listed, stamp = await custodian.changed(requester.keys, pid, requester.purpose, known)
-        if listed is None:
+        listing = await custodian.changed(requester.keys, pid, requester.purpose, known)
+        if (listed := listing.parts) is None:
             return
         parts = [*filter(None, (served_part(requester, one) for one in listed))]
-        is_same = {one.ref for part in parts for one in part.records} == {one.record.ref for one in session.records}
+        now = {(one.ref, _may_limit_classes(requester, part)) for part in parts for one in part.records}
+        is_same = now == {(one.record.ref, one.may_limit_classes) for one in session.records}
         # Without a stamp, an empty list may only mean that this access has used up a consent or a policy's quota.
         if not is_valid or not (is_same or not (listed or session.stamp)):
             is_logged = not listed and now_ms < session.denied_until_ms
             session.records, session.until_ms = (), 0
             if not is_logged:
-                session.records = await self._request_access(requester, pid, custodian, parts)
+                session.records = await self._request_access(requester, pid, custodian, parts, listing.refusing_card)
                 session.denied_until_ms = 0 if listed else now_ms + self._denial_every_ms
             session.until_ms = requester.not_after_ms if session.records else 0
-        session.stamp = stamp
+        session.stamp = listing.stamp
 
     async def _still_allowed(self, requester: Requester, records: Sequence[Readable]) -> bool:
         """Return False if the node now denies an access to these records. If it cannot tell, the validators will."""
@@ -190,7 +192,12 @@ class VaultSessions:
         return [(key, Cache.__getitem__(self._sessions, key)) for key in self._sessions]
 
     async def _request_access(
-        self, requester: Requester, pid: bytes, custodian: CustodianClient, parts: Sequence[RequestableRecords]
+        self,
+        requester: Requester,
+        pid: bytes,
+        custodian: CustodianClient,
+        parts: Sequence[RequestableRecords],
+        refusing_card: ConsentCard | None = None,
     ) -> tuple[Readable, ...]:
         """Ask the chain for access to these records, and return the allowed ones. If there are none, log a denial."""
         requests, records = list[Request](), list[list[Readable]]()
@@ -213,7 +220,13 @@ class VaultSessions:
         if not requests:
             index = unknown_record(pid, custodian.organisation)
             operation, ticket = ask_for(
-                requester.keys, self._chain, index, requester.purpose, requester.not_after_ms, reason=requester.reason
+                requester.keys,
+                self._chain,
+                index,
+                requester.purpose,
+                requester.not_after_ms,
+                card=refusing_card,
+                reason=requester.reason,
             )
             requests.append(Request(operation, frozenset(), False, statement_of(ticket, requester.reason)))
         decided = await self._decisions.decide(requester, requests, may_wait=False)
@@ -250,8 +263,14 @@ class VaultSessions:
 
 
 def _may_limit_classes(requester: Requester, part: RequestableRecords) -> bool:
-    """Return whether the request declares its records' classes, which every consent that is limited by class needs."""
-    return requester.purpose != "BTG" and (part.declared or "classes" in needed(part.card, part.index))
+    """Return whether a consent may be limited by class. If the custodian has not said, the request's form tells."""
+    if requester.purpose == "BTG":
+        return False
+    return _declares_classes(part) if part.limits_classes is None else part.limits_classes
+
+
+def _declares_classes(part: RequestableRecords) -> bool:
+    return part.declared or "classes" in needed(part.card, part.index)
 
 
 def served_part(requester: Requester, part: RequestableRecords) -> RequestableRecords | None:
@@ -260,5 +279,5 @@ def served_part(requester: Requester, part: RequestableRecords) -> RequestableRe
     A stored Invoice has only the class `other`, and another custodian's consents are not known here. So the types that
     have related classes are withheld under any limit on classes.
     """
-    withheld = RELATED_CLASSES if _may_limit_classes(requester, part) else {}
+    withheld = RELATED_CLASSES if _may_limit_classes(requester, part) and _declares_classes(part) else {}
     return part.only(lambda kind, month: kind not in withheld and requester.role_limits.allows(kind, month))

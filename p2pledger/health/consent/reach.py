@@ -63,7 +63,7 @@ class ReachQuery:
         return self._reach(is_sensitive=True)
 
     def _reach(self, *, is_sensitive: bool) -> Reach:
-        denials = self.rule.denials_for(self.reader, self._request(), self.setting.time_ms)
+        denials = self.rule.denials_for(self.reader, self.purpose, self.setting.time_ms)
         through, limits, conditions, is_all = list[bytes | None](), list[bytes](), list[bytes](), False
         for offer in self._offers(denials, is_sensitive=is_sensitive):
             binding = [one for one in self.rule.binding(denials, offer.permission) if one.touches(offer.request)]

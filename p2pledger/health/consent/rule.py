@@ -16,6 +16,7 @@ from p2pledger.health.consent.contracts import AccessRequest, ActorOpening, Cons
 from p2pledger.health.consent.denials import Denial, denials_of
 from p2pledger.health.consent.evaluator import Decision, EvaluationContext, Reader
 from p2pledger.health.consent.patient_consents import PatientConsents
+from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.consent.restrictions import PermissionDetail, only_denies
 from p2pledger.primitives.codec import REMEMBERED
 from p2pledger.primitives.errors import Code
@@ -69,15 +70,17 @@ class ConsentRule:
         actor = evaluator.presented_actor(request.actor_opening, reader)
         return [
             one
-            for one in self.denials_for(reader, request, time_ms)
+            for one in self.denials_for(reader, request.purpose, time_ms, request.actor_opening)
             if one.touches(request) and all(verdict_of(other, request, actor, time_ms) for other in one.unless)
         ]
 
-    def denials_for(self, reader: Reader, request: AccessRequest, time_ms: int) -> list[Denial]:
-        """Return the denials that are in force for this reader and the request's purpose, whatever its records."""
-        opened = (evaluator.presented_actor(one, reader) for one in (request.actor_opening, *self.openings))
+    def denials_for(
+        self, reader: Reader, purpose: Purpose, time_ms: int, shown: ActorOpening | None = None
+    ) -> list[Denial]:
+        """Return the denials that are in force for a reader and purpose. `shown` is the name in their request."""
+        opened = (evaluator.presented_actor(one, reader) for one in (shown, *self.openings))
         names = _public_names(reader).union(filter(None, opened))
-        return [one for one in self.denials if one.holds_at(time_ms) and one.is_for(names, request.purpose)]
+        return [one for one in self.denials if one.holds_at(time_ms) and one.is_for(names, purpose)]
 
     def binding(self, denials: Iterable[Denial], permission: bytes | None) -> list[Denial]:
         """Return those denials that hold against a permission, or against the default policy if that is None."""

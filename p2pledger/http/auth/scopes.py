@@ -54,6 +54,8 @@ class Scopes:
 
     granted: tuple[SmartScope, ...]
     role_limits: RoleLimits = NO_LIMITS
+    asked: tuple[str, Permission] | None = None
+    """The type that a request reads or searches, and which of the two. Its results need a scope for exactly that."""
 
     @staticmethod
     def parse(text: str) -> "Scopes":
@@ -82,6 +84,8 @@ class Scopes:
     def are_unlimited(self) -> bool:
         """Whether every record may be shown."""
         has_all = any(one.type == "*" and not one.conditions and one.reads for one in self.granted)
+        if has_all and self.asked is not None:
+            has_all = any(one.covers(*self.asked) and not one.conditions for one in self.granted)
         return has_all and not self.role_limits.types and not self.role_limits.first_month
 
     def show_type(self, resource_type: str) -> bool:
@@ -97,8 +101,11 @@ class Scopes:
     def show(self, resource: Mapping[str, Any]) -> bool:
         """Return whether the scopes and the role's limits let this resource be read or searched."""
         kind = str(resource.get("resourceType"))
+        permissions: tuple[Permission, ...] = (self.asked[1],) if self.asked and self.asked[0] == kind else ("r", "s")
         for one in self.granted:
-            if (one.covers(kind, "r") or one.covers(kind, "s")) and (not one.conditions or one.matches(resource)):
+            if any(one.covers(kind, permission) for permission in permissions) and (
+                not one.conditions or one.matches(resource)
+            ):
                 return self.role_limits.allows_resource(resource)
         return False
 
