@@ -1,4 +1,4 @@
-"""A minimal case for each known fault, by the fault's name. `test_known_faults.py` fails once a fault is gone."""
+"""A minimal case for each known or fixed fault, by the fault's name. `test_known_faults.py` runs them."""
 
 from dataclasses import replace
 

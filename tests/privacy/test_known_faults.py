@@ -1,4 +1,4 @@
-"""Each known fault is still there, and its minimal case has nothing else that is unknown."""
+"""Each known fault is still there, and the minimal case of each fixed one finds nothing new."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from tests.privacy.runner import run_case
 
 
 def test_every_known_fault_has_one_minimal_case():
-    assert sorted(FAULT_CASES) == sorted(one.name for one in FAULTS)
+    assert {one.name for one in FAULTS} <= set(FAULT_CASES)
 
 
 @pytest.mark.slow
@@ -17,5 +17,12 @@ def test_every_known_fault_has_one_minimal_case():
 def test_a_known_fault_is_still_there(fault):
     result = run_case(FAULT_CASES[fault.name])
     assert not result.new, f"{explain(result)}\n{describe_case(result)}"
-    assert fault.name in result.known, "This fault is gone. Delete it from known_faults.py and fault_cases.py."
+    assert fault.name in result.known, "This fault is gone. Delete it from known_faults.py, and keep its case."
     pytest.xfail(f"until there is: {fault.fixed_by}")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", sorted(set(FAULT_CASES) - {one.name for one in FAULTS}))
+def test_a_fixed_fault_stays_fixed(name):
+    result = run_case(FAULT_CASES[name])
+    assert not result.new, f"{explain(result)}\n{describe_case(result)}"

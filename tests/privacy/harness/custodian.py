@@ -65,7 +65,7 @@ class Custodian:
         own = {*own, AccountKey(_OWN_PROGRAM.public)}
         files = (folder / "office.db", folder / "labels", folder / "staff.csv", own, folder / "emergency")
         self.service = CustodianDispatcher(lambda: self.ledger, lambda: self.wallet, self.vault, replicas, *files)
-        records = RecordService(self.vault, replicas, chain.judge_release, lambda *_: None)
+        records = RecordService(self.vault, replicas, self.service.restricted(chain.judge_release), lambda *_: None)
 
         async def answer(caller: Caller, question: Question) -> Answer:
             if isinstance(question, FetchRecords):

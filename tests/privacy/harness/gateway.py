@@ -13,13 +13,13 @@ from starlette.routing import Match, Route
 
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.links import Node
-from p2pledger.gateway.config import checked
-from p2pledger.gateway.federation.client import RemoteGateway
+from p2pledger.gateway.config import validate_config
 from p2pledger.gateway.folder import Addresses, create
-from p2pledger.gateway.patient_gateway import OwnCustodian, OwnGateway
-from p2pledger.gateway.portal_wire import PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
-from p2pledger.gateway.serve import run, run_own
-from p2pledger.gateway.wiring import GatewaySetup, Neighbour
+from p2pledger.gateway.patient_gateway import PatientCustodian, PatientGatewaySetup
+from p2pledger.gateway.serve import run, run_patient_gateway
+from p2pledger.gateway.sources.remote import RemoteGateway
+from p2pledger.gateway.wiring import GatewaySetup, RemoteCustodian
+from p2pledger.http.portal_wire import PortalAnswer, PortalRead, PortalStaff, SignedPortalRead
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import AccountKey
@@ -81,13 +81,13 @@ def hospital_gateway(
     if other is not None and own.site == THEIRS:
         sources["welcome"] = frozenset({other.organisation})
     elif other is not None and settings.in_vault(THEIRS):
-        sources["custodians"] = [Neighbour(THEIRS, other.organisation, other.address, addresses.THEIR_PATIENTS)]
+        sources["custodians"] = [RemoteCustodian(THEIRS, other.organisation, other.address, addresses.THEIR_PATIENTS)]
     elif other is not None:
         base = addresses.OLD_GATEWAY if settings.other_is_old else addresses.gateway(THEIRS)
         people, identifiers = ("", (NATIONAL,)) if settings.finds_by_identifier else (addresses.THEIR_PATIENTS, ())
         is_merged, name = settings.mode == "merged", other.home.card.name
-        sources["houses"] = [RemoteGateway(THEIRS, other.organisation, base, people, name, is_merged, identifiers)]
-    config = checked(_settings_file(settings, own.site), "the privacy test")
+        sources["remotes"] = [RemoteGateway(THEIRS, other.organisation, base, people, name, is_merged, identifiers)]
+    config = validate_config(_settings_file(settings, own.site), "the privacy test")
     setup = GatewaySetup(folder, config, own.home.founding, own.home.card, nodes, own.address, now_s=now_s, **sources)
     return GatewayProcess(machine, folder, partial(run, setup))
 
@@ -119,9 +119,9 @@ def wallet_gateway(
     """Return the gateway that a patient runs on her own machine."""
 
     async def serve(task_status: trio.TaskStatus) -> None:
-        custodians = [OwnCustodian(OURS, owner, custodian.address)]
-        own = OwnGateway(WALLET_TOKEN, custodians, nodes, Epochs(custodian.home.founding), folder, now_s)
-        await run_own(own, addresses.GATEWAY_PORTS[OURS], task_status.started)
+        custodians = [PatientCustodian(OURS, owner, custodian.address)]
+        own = PatientGatewaySetup(WALLET_TOKEN, custodians, nodes, Epochs(custodian.home.founding), folder, now_s)
+        await run_patient_gateway(own, addresses.GATEWAY_PORTS[OURS], task_status.started)
 
     return GatewayProcess(machine, folder, serve)
 

@@ -11,15 +11,15 @@ import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
-from tests.privacy.oracle.access import EITHER, NO, YES, Verdict
+from tests.privacy.oracle.access import EITHER, YES, Verdict
 from tests.privacy.oracle.consents import ANYBODY, Consent
 from tests.privacy.oracle.expectations import OPTIONAL, Need, Oracle
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.labels import Inheritance, Labels
 from tests.privacy.oracle.properties.no_difference import first_difference
 from tests.privacy.oracle.readers import STAFF, Caller
-from tests.privacy.oracle.records import OURS, THEIRS, Link, Record
-from tests.privacy.oracle.state import MODES, State
+from tests.privacy.oracle.records import Link, Record
+from tests.privacy.oracle.state import State
 
 ONE_GATE = "one gate, at which no decision depends on a cache and no type is exempt"
 ONE_CONSENT_RULE = "one rule for consents, under which a restriction always holds"
@@ -52,94 +52,9 @@ def fault(name: str, fixed_by: str) -> Callable:
 # One gate
 
 
-@fault("a file is served if the documents that the gateway happens to know are visible", ONE_GATE)
-class _FileByKnownDocuments(Oracle):
-    def may_see_file(self, caller: Caller, file: Record) -> Verdict:
-        verdicts = {one: self.may_see(caller, one) for one in self.documents(file)}
-        found = [verdict for one, verdict in verdicts.items() if one.type == "DocumentReference"]
-        may_pass = max(verdicts.values(), default=NO) and NO not in found and file.site == OURS
-        return max(super().may_see_file(caller, file), EITHER if may_pass else NO)
-
-
-@fault("a labelled directory record is served to everybody", ONE_GATE)
-class _DirectoryIsExempt(Oracle):
-    def may_see_directory(self, caller: Caller, record: Record) -> Verdict:
-        return max(super().may_see_directory(caller, record), EITHER if record.site == OURS else NO)
-
-    def may_list_labelled(self, caller: Caller, record: Record) -> Verdict:
-        return EITHER
-
-
-@fault("a labelled directory record is in no log", ONE_GATE)
-def _directory_is_unlogged(judge: Judge, finding: Finding) -> bool:
-    return finding.kind == "record not logged" and finding.record.chart is None
-
-
-@fault("another member's directory records are served from memory", ONE_GATE)
-def _directory_from_memory(judge: Judge, finding: Finding) -> bool:
-    exchange, record = finding.exchange, finding.record
-    if finding.kind not in ("record shown", "record confirmed") or not record or record.chart or record.site == OURS:
-        return False
-    earlier = (one for one in judge.transcript.before(exchange) if one.start_s >= exchange.started_s)
-    shown = (x for one in earlier if one.ask.caller.subject == exchange.ask.caller.subject for x in one.shown)
-    return any(record.name in one.targets() for one in shown)
-
-
-@fault("another member's directory records are left out in silence if a scope hides one of its results", ONE_GATE)
-def _directory_dropped(judge: Judge, finding: Finding) -> bool:
-    record, has_filter = finding.record, any(one.category for one in finding.exchange.ask.caller.scopes)
-    return finding.kind == "record missing" and record.chart is None and record.site == THEIRS and has_filter
-
-
-@fault("a role's limit in months does not hold for another member's records", ONE_GATE)
-class _MonthsOnlyAtHome(Oracle):
-    def is_within_limits(self, caller: Caller, record: Record) -> bool:
-        is_forgotten = record.site == THEIRS and not self.state.settings.in_vault(THEIRS)
-        return is_forgotten or super().is_within_limits(caller, record)
-
-
-@fault("a vault's answer rests on a list that is up to 15 minutes old", ONE_GATE)
-def _stale_vault_list(judge: Judge, finding: Finding) -> bool:
-    """The validators still refuse the keys, so this never shows a record."""
-    kinds = ("record missing", "total too low", "total too high", "closed chart looks empty")
-    if finding.kind not in (*kinds, "worlds differ", "answer changed"):
-        return False
-    if finding.record and not finding.exchange.state.settings.in_vault(finding.record.site):
-        return False
-    compared = [finding.other] * (finding.kind == "answer changed")
-    return any(_has_old_list(judge, one) for one in (finding.exchange, *compared))
-
-
-def _has_old_list(judge: Judge, exchange) -> bool:
-    """Return whether this reader has opened a vault since the gateway started, and a vault has changed since."""
-
-    def in_vaults(state: State) -> object:
-        charts = {one.id for one in state.charts if state.settings.in_vault(one.site)}
-        consents = [(one, state.is_in_force(one)) for one in state.consents if one.chart in charts]
-        merges = [one for one in state.merges if one.survivor in charts]
-        return consents, merges, [one for one in state.records if one.chart in charts]
-
-    since_s, subject = max(exchange.started_s, exchange.start_s - 900), exchange.ask.caller.subject
-    earlier = (one for one in judge.transcript.before(exchange) if one.end_s >= since_s)
-    return any(
-        one.ask.caller.subject == subject and in_vaults(one.state) != in_vaults(exchange.state) for one in earlier
-    )
-
-
-@fault("the ids of a vault's Provenance count the hidden records", ONE_GATE)
-def _places_in_provenance(judge: Judge, finding: Finding) -> bool:
-    return finding.kind == "worlds differ" and _is_same_without(finding, _PLACE)
-
-
 @fault("the proofs of an export tell a record's place in its batch", ONE_GATE)
 def _places_in_proofs(judge: Judge, finding: Finding) -> bool:
     return finding.kind == "worlds differ" and _is_same_without(finding, r"\d+ RANDOM DIGITS")
-
-
-@fault("whether a vault warns of withheld types depends on hidden records", ONE_GATE)
-def _warning_tells_of_records(judge: Judge, finding: Finding) -> bool:
-    warning = r',?{"fullUrl":"[^"]+/OperationOutcome/incomplete",[^\]]+"Types without a consent class[^\]]+]},[^}]+}}'
-    return finding.kind == "worlds differ" and _is_same_without(finding, rf'{warning}|,"entry":\[{warning}]|{_PLACE}')
 
 
 def _is_same_without(finding: Finding, pattern: str) -> bool:
@@ -156,59 +71,7 @@ class _VaultIgnoresMerges(Oracle):
         return OPTIONAL if self.state.settings.in_vault(site) else super().duplicate_need(site)
 
 
-@fault("without a quorum, a vault says that no consent allows the access", ONE_GATE)
-def _outage_looks_like_refusal(judge: Judge, finding: Finding) -> bool:
-    """The reader still holds an access from before the outage, and the vault service refuses it as stale."""
-    exchange = finding.exchange
-    if finding.kind not in ("record missing", "total too low") or exchange.state.outage != "quorum":
-        return False
-    in_vault = finding.record is None or exchange.state.settings.in_vault(finding.record.site)
-    is_alone = exchange.state.settings.mode != "mixed"  # Beside other sources, a refusal leaves no trace.
-    return (
-        in_vault
-        and "vault" in MODES[exchange.state.settings.mode].values()
-        and (exchange.status == 403 or not is_alone)
-    )
-
-
-@fault("when the glass is broken, a vault's total counts the records beyond the role's limits", ONE_GATE)
-def _glass_counts_beyond_limits(judge: Judge, finding: Finding) -> bool:
-    exchange, oracle = finding.exchange, judge.views(finding.exchange)[-1]
-    caller, settings = (exchange.origin or exchange).ask.caller, exchange.state.settings
-    beyond = (one for one in judge.matches(exchange) if not oracle.is_within_limits(caller, one))
-    is_counted = finding.kind == "total too high" and caller.purpose == "BTG"
-    return is_counted and any(settings.in_vault(one.site) for one in beyond)
-
-
-@fault("filters in scopes and limits in months do not hold for the log and for consents", ONE_GATE)
-def _ledger_is_exempt(judge: Judge, finding: Finding) -> bool:
-    return finding.kind == "entry beyond scope or limit"
-
-
-@fault("a read scope lifts the filter of a search scope, and the other way round", ONE_GATE)
-class _ScopesAreMixed(Oracle):
-    def is_in_scope(self, caller: Caller, record: Record, actions: str) -> bool:
-        is_read = actions in ("r", "s") and bool(self.scopes(caller, record.type, actions))
-        return super().is_in_scope(caller, record, "rs" if is_read else actions)
-
-
 # One rule for consents
-
-
-@fault("a restriction yields to another permission or to the default policy", ONE_CONSENT_RULE)
-class _MostPermissiveBasisWins(Oracle):
-    def binds(self, restriction: Consent, basis: Consent | None, chart: str) -> bool:
-        is_signed = restriction.kind != "block" and not restriction.on_paper
-        if is_signed and restriction.chart == chart and restriction != basis:
-            return False
-        return super().binds(restriction, basis, chart)
-
-
-@fault("an excluded person reads under the hospital's name", ONE_CONSENT_RULE)
-class _ReaderChoosesHisName(Oracle):
-    def binds(self, restriction: Consent, basis: Consent | None, chart: str) -> bool:
-        is_personal = restriction.excludes is not None and restriction.excludes.kind == "person"
-        return not is_personal and super().binds(restriction, basis, chart)
 
 
 @fault("a consent for all readers ends the default policy for ever", ONE_CONSENT_RULE)
@@ -224,42 +87,6 @@ class _DefaultIsReplaced(Oracle):
         others = self.identities(record.chart)[1:]
         is_narrowed = any(x.chart in others and x.reader == ANYBODY and not x.on_paper for x in self.state.consents)
         return min(super()._permits(caller, basis, record, labels), EITHER if basis is None and is_narrowed else YES)
-
-
-@fault("a later permission sets a paper or merged restriction aside without listing it", ONE_CONSENT_RULE)
-class _LaterPermissionWins(Oracle):
-    def binds(self, restriction: Consent, basis: Consent | None, chart: str) -> bool:
-        if basis is not None and restriction.kind != "block":
-            if restriction.chart == chart and restriction.on_paper and basis.number > restriction.number:
-                return False
-            if restriction.chart != chart and not basis.on_paper and basis.number > self._since(restriction, chart):
-                return False
-        return super().binds(restriction, basis, chart)
-
-    def bans_glass_for(self, ban: Consent, chart: str) -> bool:
-        signed = (one for one in self.state.consents if one.chart == chart and self.state.is_in_force(one))
-        later = (one for one in signed if not one.on_paper and one.kind != "block")
-        is_lifted = ban.chart != chart and any(one.number > self._since(ban, chart) for one in later)
-        return not is_lifted and super().bans_glass_for(ban, chart)
-
-    def _since(self, restriction: Consent, chart: str) -> int:
-        return max([restriction.number, *(one.number for one in self.merges(chart))])
-
-
-@fault(
-    "a chart that an objection closes looks empty, if it is signed or stands beside a partial permission",
-    ONE_CONSENT_RULE,
-)
-class _ObjectionLooksEmpty(Oracle):
-    def is_closed(self, caller: Caller, chart: str) -> bool:
-        is_asked = self.state.chart(chart) and self.is_let_in(caller) and self.is_token_for(caller, chart)
-        if is_asked and not caller.is_patient and self.purpose(caller) not in (None, "BTG"):
-            signed = (one for one in self.restrictions(caller, chart) if one.chart == chart and not one.on_paper)
-            is_partial = any(one and (one.only or one.excludes) for one in self.bases(caller, chart))
-            is_upstream = not self.state.settings.in_vault(self.state.chart(chart).site)
-            if is_upstream and (is_partial or any(one.kind == "objection" for one in signed)):
-                return False
-        return super().is_closed(caller, chart)
 
 
 @fault("a permission for a single label opens no sensitive record of an upstream server", ONE_CONSENT_RULE)

@@ -57,10 +57,10 @@ from p2pledger.network.clients import ClientServer, Decided, Session
 from p2pledger.network.dry_run_api import CheckPolicies
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
-from p2pledger.network.patient_api import GetMergedConsents
+from p2pledger.network.patient_api import GetConsentState, GetMergedConsents
 from p2pledger.network.status_api import ValidatorStatus
 from p2pledger.node.client_port.feed import Feed
-from p2pledger.node.client_port.merged_consents import merged_consents
+from p2pledger.node.client_port.merged_consents import consent_state, merged_consents
 from p2pledger.node.client_port.policy_checks import check_policies, require_no_policies
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
@@ -142,6 +142,8 @@ class HonestNode:
             case GetConsents():
                 require_no_policies(session.account, request.pid, chain.state)
                 return ConsentsReply(request.id, queries.consents_of(request.pid, chain.state))
+            case GetConsentState():
+                return consent_state(session.account, request, chain.now_ms, chain.state)
             case GetMergedConsents():
                 return merged_consents(session.account, request, chain.state)
             case GetErasures():
