@@ -163,8 +163,9 @@ imports: $(VENV)/.dev  ## the import rules of docs/architecture.md
 unit: $(VENV)/.dev  ## the fast and slow tests that run in one process, without the simulator
 	$(PYTEST) $(BY_FILE) --ignore=tests/simulation -m "not (process or system or extended)"
 
-consent-reference: $(VENV)/.dev  ## 100,000 random consents and requests, judged by the evaluator and by its reference
-	CONSENT_CASES=100000 $(PY) -m pytest -q tests/unit/health/test_evaluator.py::test_decide_agrees_with_the_reference
+consent-reference: $(VENV)/.dev  ## 100,000 random histories of consents, judged by the evaluator and by its reference
+	CONSENT_CASES=100000 $(PY) -m pytest -q --timeout 3600 tests/unit/health/test_consent_histories.py \
+		tests/unit/health/test_evaluator.py::test_decide_agrees_with_the_reference
 
 simulate: $(VENV)/.dev  ## the simulator, with a sample of each large campaign
 	$(PY) -m pytest -n $(WORKERS) -q tests/simulation -m "not long"

@@ -28,6 +28,11 @@ PLACES = {
 }
 """Month 0 stands for all those that no policy of the tests names."""
 CHART = [dict(zip(PLACES, values, strict=True)) for values in product(*PLACES.values())]
+WITH = {
+    (place, value): frozenset(number for number, item in enumerate(CHART) if item[place] == value)
+    for place, values in PLACES.items()
+    for value in values
+}
 NAMED = ("records", "authors", "encounters")
 
 COVERED = {
@@ -47,12 +52,17 @@ ORDER = ["REVOKED", "EXPIRED", "NOT_YET", "ACTOR", "PURPOSE", "SCOPE", "LABEL", 
 RECORDS_MAX = 256
 
 
+def having(place, values):
+    """The items that have one of these values in a place."""
+    return set().union(*(WITH.get((place, value), ()) for value in values))
+
+
 def asked_of(request):
     """All items that a request may be about: what it does not say may be anything."""
     items = set(range(len(CHART)))
     for place in ("compartments", "classes", *NAMED):
         if request[place]:
-            items &= {number for number in items if CHART[number][place] in request[place]}
+            items &= having(place, request[place])
     return items & inside(request["months"])
 
 
@@ -60,7 +70,7 @@ def inside(months):
     """The items of these months."""
     if months is None:
         return set(range(len(CHART)))
-    return {number for number, item in enumerate(CHART) if item["months"] in range(months[0], months[1] + 1)}
+    return having("months", range(months[0], months[1] + 1))
 
 
 def held_by(scope):
@@ -68,9 +78,9 @@ def held_by(scope):
     items = inside(scope["months"])
     for place in ("compartments", "classes"):
         if scope[place] is not None:
-            items &= {number for number in items if CHART[number][place] in scope[place]}
+            items &= having(place, scope[place])
     if any(scope[place] for place in NAMED):
-        items &= {number for number in items if any(CHART[number][place] in scope[place] for place in NAMED)}
+        items &= set().union(*(having(place, scope[place]) for place in NAMED))
     return items
 
 

@@ -14,7 +14,8 @@ from p2pledger.custodian.ingest.seal import Handles
 from p2pledger.execution.governance import ProposalMade
 from p2pledger.health import state_keys
 from p2pledger.health.consent.blocks import ReaderBlock
-from p2pledger.health.consent.contracts import ConsentGrant, ConsentRevoke, PolicyException
+from p2pledger.health.consent.contracts import ConsentGrant, ConsentRevoke, PolicyException, role_handle
+from p2pledger.health.consent.restrictions import ChartPart, NamedReader, Restrict
 from p2pledger.health.deployed.proposals import ContractAgree, ContractPropose
 from p2pledger.health.enrolment.merges import PatientMerge
 from p2pledger.health.enrolment.paper import PaperConsent
@@ -163,6 +164,22 @@ async def _adopt_a_policy(case: Case) -> None:
         await case.submit(member.account, ContractAgree(number, proposal.digest))
 
 
+def _restrict(fields: Callable[[Case], dict[str, Any]]) -> Impose:
+    async def impose(case: Case) -> None:
+        restriction = Restrict(id16(case.name), case.patient.did, "patient", 0, FOREVER_MS, **fields(case))
+        await case.submit(case.patient.signing, restriction)
+
+    return impose
+
+
+def _close(part: Callable[[Case], ChartPart]) -> Impose:
+    return _restrict(lambda case: {"parts": (part(case),)})
+
+
+def _visit(case: Case) -> tuple[bytes]:
+    return case.handle("encounter", encounter_name(f"{case.name}-{RESTRICTED}"))
+
+
 async def _nothing(_: Case) -> None:
     pass
 
@@ -186,9 +203,7 @@ RESTRICTIONS = {
     "except-an-author": Restriction(
         _except(lambda case: {"authors": case.handle("author", f"Practitioner/{RESTRICTED}")}), ONE
     ),
-    "except-a-visit": Restriction(
-        _except(lambda case: {"encounters": case.handle("encounter", encounter_name(f"{case.name}-{RESTRICTED}"))}), ONE
-    ),
+    "except-a-visit": Restriction(_except(lambda case: {"encounters": _visit(case)}), ONE),
     "blocked-person": Restriction(lambda case: _block(case, "person", case.reader), BOTH),
     "blocked-group": Restriction(_block_a_group, BOTH),
     "blocked-hospital": Restriction(lambda case: _block(case, "organisation", case.chain.city.id), BOTH),
@@ -198,5 +213,12 @@ RESTRICTIONS = {
     "duplicates-objection": Restriction(_object_as_a_duplicate, BOTH),
     "no-emergency-access": Restriction(_limited(lambda _: {"btg": "never"}), BOTH, is_emergency=True),
     "condition": Restriction(_attach_a_condition, BOTH),
+    "restricted-chart": Restriction(_restrict(lambda _: {}), BOTH),
+    "restricted-label": Restriction(_close(lambda case: ChartPart(labels=case.handle("label", "PSY"))), ONE),
+    "restricted-visit": Restriction(_close(lambda case: ChartPart(encounters=_visit(case))), ONE),
+    "restricted-role": Restriction(
+        _restrict(lambda _: {"readers": (NamedReader("role", role_handle("physician")),)}), BOTH
+    ),
+    "restricted-by-condition": Restriction(_restrict(lambda _: {"condition": Condition("window", (0,))}), BOTH),
     "policy": Restriction(_adopt_a_policy, ONE, is_for_everybody=True, spares_open_accesses=True),
 }

@@ -177,9 +177,10 @@ def _default_off(denial: Denial, held: PatientConsents) -> Denial:
     """Turn the default policy off, except where a consent for all readers shows that the patient does not mind.
 
     That matters where such a consent cannot be the basis itself: under a merged identity, or on paper for another
-    organisation's staff.
+    organisation's staff. A paper form cannot speak against what she has signed.
     """
-    for_all = (one for one in held.candidates if not one.terms.actor_commits and not only_denies(one))
+    speaking = (one for one in held.candidates if denial.is_paper or not held.is_paper(one))
+    for_all = (one for one in speaking if not one.terms.actor_commits and not only_denies(one))
     return replace(denial, is_default_only=True, unless=used_up(for_all, held.conditional))
 
 

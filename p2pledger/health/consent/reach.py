@@ -43,6 +43,8 @@ class _Offer:
     permission: bytes | None
     request: AccessRequest
     is_whole: bool
+    actor: Bytes32 | None
+    """The name under which the reader would ask."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,12 +80,14 @@ class ReachQuery:
         return Reach(extent, tuple(dict.fromkeys(through)), _once(() if is_all else limits), _once(conditions))
 
     def _is_waived(self, denial: Denial, offer: _Offer) -> bool:
-        return any(not verdict_of(one, offer.request, None, self.setting.time_ms) for one in denial.unless)
+        return any(not verdict_of(one, offer.request, offer.actor, self.setting.time_ms) for one in denial.unless)
 
     def _closes(self, denial: Denial, offer: _Offer) -> bool:
-        """Return whether a denial covers all of an offer. What a usable permission exempts counts as its own offer."""
-        own = () if denial.is_merged else self.rule.permissions(self.reader)
-        if any(self._is_usable(one) and one not in own for one in denial.unless):
+        """Return whether a denial covers all of an offer."""
+        # What a permission exempts from turning the default off is that permission's own offer, if it is a basis here.
+        own = self.rule.permissions(self.reader) if denial.is_default_only and not denial.is_merged else ()
+        exempting = (one for one in denial.unless if self._is_usable(one) and one not in own)
+        if any(any(self._scopes(one.terms, offer.actor)) for one in exempting):
             return False
         request = offer.request
         has_labels = not isinstance(denial.labels, frozenset) or denial.labels.issuperset(request.labels)
@@ -94,29 +98,29 @@ class ReachQuery:
         compartments = (_OTHER, *(handle for one in scopes for handle in one.compartments or ()))
         labels = (_OTHER, *(label for one in denials if isinstance(one.labels, frozenset) for label in one.labels))
         everything = replace(self._request(), compartments=compartments, labels=labels if is_sensitive else ())
-        for consent in filter(self._is_usable, self.rule.permissions(self.reader)):
-            for scopes_of_offer in self._scopes(consent.terms):
-                is_all = all(is_whole(one) and (one.labels is None or not is_sensitive) for one in scopes_of_offer)
-                for request in _narrowed(everything, scopes_of_offer):
-                    if bool(request.labels) == is_sensitive:
-                        yield _Offer(consent.terms.consent_id, request, is_all)
-        if not evaluator.by_default(everything, self.reader, self.setting).code:
-            yield _Offer(None, everything, is_whole=True)
+        opened = (evaluator.presented_actor(one, self.reader) for one in self.rule.openings)
+        for actor in dict.fromkeys((None, *opened)):
+            for consent in filter(self._is_usable, self.rule.permissions(self.reader)):
+                for offered in self._scopes(consent.terms, actor):
+                    is_all = all(is_whole(one) and (one.labels is None or not is_sensitive) for one in offered)
+                    requests = (one for one in _narrowed(everything, offered) if bool(one.labels) == is_sensitive)
+                    yield from (_Offer(consent.terms.consent_id, one, is_all, actor) for one in requests)
+            if not evaluator.by_default(everything, self.reader, self.setting).code:
+                yield _Offer(None, everything, is_whole=True, actor=actor)
 
     def _is_usable(self, consent: Consent) -> bool:
         terms = consent.terms
         has_uses = not terms.max_uses or consent.uses < terms.max_uses
         return has_uses and consent.is_in_force(self.setting.time_ms) and evaluator.serves(terms.purposes, self.purpose)
 
-    def _scopes(self, terms: ConsentGrant) -> Iterator[Sequence[ConsentGrant | PolicyException]]:
-        """Yield what a consent permits to the reader, as lists of scopes that a record must all be in."""
-        opened = (evaluator.presented_actor(one, self.reader) for one in self.rule.openings)
-        actors: list[Bytes32 | None] = [one for one in (None, *opened) if evaluator.is_named(terms.actor_commits, one)]
-        if actors and terms.base == "permit":
+    def _scopes(self, terms: ConsentGrant, actor: Bytes32 | None) -> Iterator[Sequence[ConsentGrant | PolicyException]]:
+        """Yield what a consent permits under this name, as lists of scopes that a record must all be in."""
+        if not evaluator.is_named(terms.actor_commits, actor):
+            return
+        if terms.base == "permit":
             yield (terms,)
         for part in terms.exceptions if terms.base == "deny" else ():
-            is_named = any(evaluator.is_named(part.actor_commits, one) for one in actors)
-            if is_named and evaluator.serves(part.purposes, self.purpose):
+            if evaluator.is_named(part.actor_commits, actor) and evaluator.serves(part.purposes, self.purpose):
                 yield (terms, part)
 
     def _request(self) -> AccessRequest:

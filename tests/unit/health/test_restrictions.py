@@ -9,9 +9,13 @@ from p2pledger.chain.genesis import Parameters
 from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.consent.contracts import ConsentRevoke, PolicyException, actor_commit, role_handle
 from p2pledger.health.consent.restrictions import ChartPart, DefaultRestore, NamedReader, PermissionGrant, Restrict
+from p2pledger.health.policies.conditions import Condition
 from p2pledger.primitives.errors import Code
+from p2pledger.rules import four
 from p2pledger.wallet.consent_entries import ConsentDocument, entries_of
 from tests.unit.execution.ledger import id16
+from tests.unit.health.enrolled import ANN, ANN_KEY, TWIN, Enrolled
+from tests.unit.health.policy_world import ALWAYS, Governed, requiring
 from tests.unit.health.world import ALLERGY, DOCTOR, FOREVER_MS, NOTES, NURSE, PATIENT, PID, TAL, World, opening
 
 HIM, HOSPITAL = opening("person", id16("doctor")), opening("organisation", id16("Tal"))
@@ -141,3 +145,53 @@ def test_what_would_not_mean_what_it_says_is_refused(make, code):
 
 def test_only_the_patient_restricts():
     assert Ward().submit(DOCTOR, restriction()) == Code.E_NOT_OWNER
+
+
+def upgraded(world):
+    world.state.apply(four.RULES.opening_writes(world.state))
+    world.application = four.RULES
+    return world
+
+
+def test_the_upgrade_makes_an_earlier_exclusion_hold_against_every_basis():
+    world = Governed()
+    assert world.submit(ANN_KEY, world.terms("older")) == Code.OK
+    assert world.submit(ANN_KEY, world.terms("newer", exceptions=(PolicyException(compartments=(NOTES,)),))) == Code.OK
+    assert world.code(basis=id16("older"), compartments=(NOTES,)) == Code.OK
+    assert upgraded(world).code(basis=id16("older"), compartments=(NOTES,)) == Code.E_OBJECTION
+    assert world.code(basis=id16("older")) == Code.OK
+
+
+def test_an_ended_consent_from_before_the_upgrade_keeps_the_default_off_until_she_restores_it():
+    world, restore = Governed(), DefaultRestore(id16("old"), "patient")
+    assert world.submit(ANN_KEY, world.terms("old"), ConsentRevoke(id16("old"), "withdrawn")) == Code.OK
+    assert upgraded(world).code() == Code.E_REVOKED
+    assert world.submit(DOCTOR, restore) == Code.E_NOT_OWNER
+    assert world.code() == Code.E_REVOKED
+    assert (world.submit(ANN_KEY, restore), world.code()) == (Code.OK, Code.OK)
+    assert world.submit(ANN_KEY, restore) == Code.E_STATE
+
+
+def test_a_paper_form_does_not_bring_back_a_default_that_she_has_turned_off():
+    world = Enrolled("all-normal")
+    assert world.paper() == Code.OK
+    assert world.claimed().submit(ANN_KEY, world.terms("only notes", compartments=(NOTES,))) == Code.OK
+    assert world.code(DOCTOR) == upgraded(world).code(DOCTOR) == Code.E_SCOPE
+
+
+def test_no_older_operation_can_exclude_a_salted_name():
+    world, evadable = upgraded(Governed()), {"exceptions": (PolicyException(actor_commits=(actor_commit(HIM),)),)}
+    world.template("always", ALWAYS)
+    assert world.grant_if("conditional", "always", **evadable) == Code.E_UNENFORCEABLE
+    assert world.paper(pid=TWIN, **evadable) == Code.E_UNENFORCEABLE
+    assert world.grant_if("conditional", "always") == world.paper(pid=TWIN) == Code.OK
+
+
+def test_a_condition_on_everything_binds_the_default_and_other_permissions():
+    world = upgraded(Governed())
+    world.template("few", requiring("access.records < 5"))
+    limit = replace(restriction(condition=Condition("few", ())), pid=ANN)
+    assert world.submit(ANN_KEY, limit, PermissionGrant(world.terms("permission"))) == Code.OK
+    assert world.code(n_records=4) == Code.OK
+    assert world.code(n_records=5) == world.code(n_records=5, basis=id16("permission")) == Code.E_POLICY
+    assert world.lines()[-1].consent_id == limit.consent_id
