@@ -87,7 +87,7 @@ class StagedCustodian:
             more = (replicas, tables, labels, self.staff_list, own, self.folder / "emergency")
             self.dispatcher = CustodianDispatcher(lambda: self.ledger, lambda: self.wallet, vault, *more)
 
-            records = RecordService(vault, replicas, self.office.restricted(self.judge), lambda ref, found: None)
+            records = RecordService(vault, replicas, self.dispatcher.restricted(self.judge), lambda ref, found: None)
 
             async def answer(caller: Caller, question: Question) -> Answer:
                 self.asked[type(question).__name__] += 1
