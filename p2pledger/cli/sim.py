@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 
 GROUPS = {
     "agreement": ("view", "new view", "tip", "primary_unfair", "proposal", "blocks_synced", "sync_", "equivocation"),
-    "crashes": ("crash", "restart", "failed write", "disk", "stalled", "rollback"),
+    "crashes": ("crash", "restart", "failed write", "disk", "stalled", "rollback", "kill"),
+    "health": ("access", "lease", "lines", "log ", "tree "),
     "network": ("partition", "one-way", "isolated", "disconnect", "message_rejected"),
     "liars": ("lie of",),
     "clients": ("client", "answer"),
@@ -45,6 +46,7 @@ def _simulation_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options that determine which simulation a seed generates, and pass them on as the argument `kind`."""
     from p2pledger.chain.block import PROTOCOL_VERSION
     from p2pledger.sim.plan import PROFILES
+    from p2pledger.sim.references import BUILT_IN
     from p2pledger.sim.runs import LAYERS
 
     @wraps(command)
@@ -77,9 +79,9 @@ def _simulation_options(command: Callable[..., Any]) -> Callable[..., Any]:
         ),
         click.option(
             "--workload",
-            metavar="FILE.py:NAME",
-            help="Your own workload, which brings its application; module:NAME works too. [default: the one that "
-            "the scenario names, or else a built-in key-value store]",
+            metavar="NAME|FILE.py:NAME",
+            help=f"A built-in workload ({', '.join(BUILT_IN)}), or your own, which brings its application; "
+            "module:NAME works too. [default: the one that the scenario names, or else see 'sim run --help']",
         ),
         click.option(
             "--rules",
@@ -98,11 +100,13 @@ def _kind(arguments: dict[str, Any]) -> "Kind":
 
     given = {name: arguments.pop(name) for name in ("nodes", "profile", "byzantine", "heights", "layer", "rules")}
     kind = Kind(**given, workload=arguments.pop("workload") or "")
-    if kind.layer != "engine" and kind != Kind(kind.nodes, heights=kind.heights, layer=kind.layer):
+    if kind.layer != "engine" and (kind.byzantine is not None or kind.profile != Kind().profile):
         raise InvalidInput(
-            f"--byzantine, --profile, --workload and --rules apply only to --layer engine; layer {kind.layer!r} "
-            "chooses its own Byzantine validators, faults and transactions"
+            f"--byzantine and --profile apply only to --layer engine; layer {kind.layer!r} chooses its own faults"
         )
+    for option, layers in (("workload", ("engine", "node")), ("rules", ("engine", "node"))):
+        if getattr(kind, option) and kind.layer not in layers:
+            raise InvalidInput(f"--{option} does not apply to --layer {kind.layer}, only to {', '.join(layers)}")
     return kind
 
 
@@ -143,11 +147,22 @@ def run(
     Exits with status 1 if a seed violates an invariant, and saves the first such seed. The layers are:
 
     \b
-      engine  everything except sockets, disks and tasks
-      core    only the consensus replicas; several times as fast
-      twins   random scenarios in which faulty replicas run twice
-      spares  every replica runs twice, and both copies share a signer
-      node    the real tasks and LMDB stores, in virtual time
+      engine   everything except sockets, disks and tasks
+      core     only the consensus replicas; several times as fast
+      twins    random scenarios in which faulty replicas run twice
+      spares   every replica runs twice, and both copies share a signer
+      node     the real tasks, LMDB stores and write-ahead log, in virtual
+               time; a kill loses the writes that were not synced
+
+    On the layer 'engine', each seed runs 'registers' and then one of the health workloads, in turn. The layer 'node'
+    runs 'hospital', and 'upgrade' for every fourth seed. The built-in workloads are:
+
+    \b
+      registers  a key-value store, which is all that consensus needs
+      hospital   access logs, leases, emergencies, expiry and a deeper tree
+      upgrade    the hospital, from protocol version 2 up to the newest
+      clinic     consents that are granted, used up and revoked
+      leases     leases under such consents, as the weeks pass
 
     \b
     Example:
@@ -179,19 +194,21 @@ def run(
     _show_tally(session, kind, tally, report)
     if tally.failed:
         if kind.layer == "engine":  # A worker returns only the message, so run the seed again for its timeline.
-            _save_if_it_fails(kind.plan(min(tally.failed)), out)
+            _save_if_it_fails(kind.plans(min(tally.failed)), out)
         raise click.exceptions.Exit(1)
 
 
-def _save_if_it_fails(plan: "Plan", out: Path) -> None:
+def _save_if_it_fails(plans: "list[Plan]", out: Path) -> None:
     from p2pledger.sim import Failure, run_plan
 
+    seed = plans[0].seed
     try:
-        run_plan(plan)
+        for plan in plans:
+            run_plan(plan)
     except Failure as failure:
-        _save(failure, out / f"seed-{plan.seed}")
+        _save(failure, out / f"seed-{seed}")
     else:
-        say(f"seed {plan.seed} passed when it ran again: the contract or the workload is not deterministic")
+        say(f"seed {seed} passed when it ran again: the contract or the workload is not deterministic")
 
 
 def _save(failure: "Failure", folder: Path) -> None:
@@ -251,7 +268,7 @@ def _situations(reached: Counter[str]) -> list[dict[str, object]]:
 @sim.command()
 @click.argument("seed")
 @_simulation_options
-@click.option("--trace", is_flag=True, help="Print every event (only for the layers 'engine' and 'node').")
+@click.option("--trace", is_flag=True, help="Print every event (for the layers 'engine' and 'node').")
 @click.option(
     "--diagram",
     type=click.Path(dir_okay=False, path_type=Path),
@@ -263,7 +280,8 @@ def replay(session: CommandContext, seed: str, kind: "Kind", trace: bool, diagra
     """Run one seed or scenario file again.
 
     SEED is a number or the path of a scenario file. A scenario names its workload, whose code is imported and run.
-    Exits with status 1 if the run violates an invariant.
+    On the layer 'engine', a seed runs 'registers' unless --workload names another, as the command that a failure prints
+    does. Exits with status 1 if the run violates an invariant.
 
     \b
     Example:
@@ -321,10 +339,10 @@ def _write(path: Path | None, text: Callable[[], str]) -> None:
 
 def _replay_layer(session: CommandContext, kind: "Kind", seed: int, trace: bool) -> None:
     """Replay a seed on a layer other than `engine`."""
-    from p2pledger.sim.runs import Tally, run_chunk
+    from p2pledger.sim.runs import WHOLE_LAYERS, Tally, run_chunk
 
     tally = Tally()
-    if kind.layer == "node" and trace:
+    if kind.layer in WHOLE_LAYERS and trace:
         _replay_node(kind, seed, tally)
     else:
         tally = run_chunk(kind, [seed])

@@ -59,6 +59,7 @@ class Clinic(Workload):
         if rules not in KNOWN:
             raise InvalidInput(f"there is no protocol version {rules!r}; choose from 1 to {max(KNOWN)}")
         super().__init__(KNOWN[rules])
+        self.first_rules, self.rulebook = rules, KNOWN
         self.people = [Person(i, i < PATIENTS) for i in range(PATIENTS + READERS)]
         self._grants: list[tuple[Person, ConsentGrant, ActorOpening]] = []
         self._count = 0

@@ -44,11 +44,13 @@ def found(
     certificate_of: Callable[[SigningKey], bytes] = lambda key: b"",
     candidates: int = 0,
     rules: int = 1,
+    application: str = "",
 ) -> Consortium:
     """Create a consortium of `n` members with one validator each. The same arguments give the same consortium.
 
     `certificate_of` creates the TLS certificate for a node key; by default there is none. `candidates` is the number of
-    extra nodes that have keys and may become validators later. `rules` is the protocol version of the genesis.
+    extra nodes that have keys and may become validators later. `rules` is the protocol version of the genesis,
+    and `application` the name of the members' own application, if it is to have one.
     """
     accounts = [seeded_key("account", i) for i in range(n + candidates)]
     consensus = [seeded_key("consensus", i) for i in range(n + candidates)]
@@ -66,7 +68,9 @@ def found(
             certificate_of(nodes[i]),
         )
         cards.append(sign_card(card, accounts[i]))
-    genesis: Genesis = assemble_genesis("Simulated", Millis(WALL_START_MS - 1_000), parameters, cards, rules=rules)
+    genesis: Genesis = assemble_genesis(
+        "Simulated", Millis(WALL_START_MS - 1_000), parameters, cards, rules, application
+    )
     signed = combine(genesis, {AccountKey(key.public): sign_genesis(genesis, key) for key in accounts[:n]})
     order = {card.account: i for i, card in enumerate(genesis.cards)}
     ranked = [*sorted(range(n), key=lambda i: order[AccountKey(accounts[i].public)]), *range(n, n + candidates)]

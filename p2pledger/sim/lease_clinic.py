@@ -1,13 +1,12 @@
 """A workload of leases: readers open them, gateways and impostors close them, and weeks pass so that they expire.
 
-Like the clinic's, its invariants never call the contracts. They compare the logs with what the clients have sent.
+The checker knows the rules of leases and expiry (`checker/health.py`). This adds the clinic's checks of each decision.
 """
 
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from p2pledger.health import state_keys
 from p2pledger.health.access.leases import CLOSE, LEASE, NO_SCOPE, LeaseClose
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.consent.contracts import AccessRequest, ActorOpening, ConsentGrant, sign_pop
@@ -30,13 +29,7 @@ class LeaseClinic(Clinic):
 
     def __init__(self) -> None:
         super().__init__()
-        self.opened: dict[bytes, LogLine] = {}
-        """The line that allowed or denied each lease, by its id."""
-        self.closed: set[bytes] = set()
-        self.expired: set[bytes] = set()
         self._requested: list[tuple[bytes, SigningKey]] = []
-        self._rightful: set[tuple[bytes, int, bytes]] = set()
-        """The id, number of records and hash in each close that a lease's own gateway has sent."""
 
     def submit(self, world: "World", round_: int) -> None:
         if round_ % _WEEK_EVERY == _WEEK_EVERY - 1:
@@ -90,37 +83,15 @@ class LeaseClinic(Clinic):
         lease_id, gateway = chance.choice(self._requested[-4:])
         sender = gateway if chance.random() < 0.6 else chance.choice(world.consortium.accounts)
         close = LeaseClose(lease_id, 3, chance.choice([1, 2]), sender.public)
-        if sender.public == gateway.public:
-            self._rightful.add((lease_id, close.records, close.head))
         world.submit_signed(at, sender, [close])
 
     # Invariants
 
     def check(self, state: "StateView") -> None:
-        """Check the logs, and that a lease leaves the state neither before its week is over nor long after."""
-        counts = [(person.did, self._check_log(person.did, state)) for person in self.people[:PATIENTS]]
-        lines = [self._judged[pid, number] for pid, count in counts for number in range(1, count + 1)]
-        openings = {line.access_id: line for line in lines if line.access_id.startswith(LEASE)}
-        stored = {key[1:] for key, _ in state.scan(state_keys.ACCESS)}
-        assert stored <= openings.keys(), "I-9: the state has an access that no log shows as a lease"
-        newest_ms = max((line.time_ms for line in lines), default=0)
-        for lease_id, line in openings.items():
-            if lease_id in stored:
-                assert newest_ms < line.time_ms + KEPT_MS + 2 * HOUR_MS, "a spent lease has stayed in the state"
-            else:
-                assert self._wall_ms() >= line.time_ms + KEPT_MS, "a lease has left the state too early"
-                self.expired.add(lease_id)
+        """Check the logs. Unlike the clinic's, they have more lines than there are accesses."""
+        for person in self.people[:PATIENTS]:
+            self._check_log(person.did, state)
 
     def _judge(self, line: LogLine, state: "StateView") -> None:
         if not line.access_id.startswith(CLOSE):
             super()._judge(line, state)
-            self.opened[line.access_id] = line
-            return
-        lease_id = LEASE + line.access_id[len(CLOSE) :]
-        opening = self.opened.get(lease_id)
-        assert opening is not None and opening.decision == 0, "a lease was closed that was never allowed"
-        assert lease_id not in self.closed, "a lease was closed twice"
-        assert (lease_id, line.n_records, line.scope_commit) in self._rightful, "a close is not its gateway's"
-        for name in ("pid", "reader", "actor", "organisation", "purpose", "consent_id"):
-            assert getattr(line, name) == getattr(opening, name), f"a close has another {name} than its lease"
-        self.closed.add(lease_id)

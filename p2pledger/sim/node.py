@@ -41,7 +41,7 @@ from p2pledger.engine.events import (
     skips_write_barrier,
 )
 from p2pledger.engine.executor import genesis_flush
-from p2pledger.engine.ports import AppendBlock, KeepCharter, LedgerWrite, PutBody, PutJournal, StateFlush
+from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutBody, PutJournal, StateFlush
 from p2pledger.engine.retention import Retention
 from p2pledger.engine.statesync.install import install_staged_state
 from p2pledger.engine.vote_checks import SPARES_FROM_VERSION
@@ -49,7 +49,7 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Height, NodeId, ValidatorId
-from p2pledger.sim import explain
+from p2pledger.sim import explain, store_reports
 from p2pledger.sim.byzantine_engine import disable_rollback_detection
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.home import FLOOR_EVERY_HEIGHTS, Copy, SignFloorState, last_in, make_archive
@@ -105,7 +105,7 @@ class _WatchedState:
 
     def __init__(self, node: "SimNode") -> None:
         self.flush = node.flush
-        self.write_lines = node.state.write_lines
+        self.write_lines = node.write_lines
         self.drop_receipts = node.state.drop_receipts
         self.receipt_bytes = node.state.receipt_bytes
         self.height = node.state.height
@@ -116,7 +116,7 @@ class _WatchedState:
         """Install a synced state, and report it to the checker as one flush."""
         whole = list(pieces)
         self._node.state.install(whole, gone)
-        self._node.flushed(together(whole))
+        self._node.flushed(together(whole), may_have_lost=True)
 
 
 class _WatchedLedger:
@@ -200,6 +200,7 @@ class SimNode:
         if install_staged_state(self.staging, _WatchedLedger(self), _WatchedState(self)) is not None:
             self._observer.reached["state taken"] += 1
             self.has_synced_state = True
+        store_reports.report_lines(self._observer, self.index, self.state, may_have_lost=self.has_synced_state)
         if self.ledger.journal():
             self._observer.reached["restart with a journal"] += 1
         self._observer.started(self.index, self._headers(), [encode(record) for record in self.ledger.journal()])
@@ -238,10 +239,16 @@ class SimNode:
         self.state.flush(flush)
         self.flushed(flush)
 
-    def flushed(self, flush: StateFlush) -> None:
+    def flushed(self, flush: StateFlush, *, may_have_lost: bool = False) -> None:
         """Report to the checker that a checkpoint's state changes are durable."""
-        root = flush.tree.get(b"r" + flush.height.to_bytes(8, "big"))
-        self._observer.flushed(self.index, flush.height, root, flush.writes, flush.effects)
+        store_reports.report_receipts(self._observer, self.index, flush)
+        store_reports.report_flush(self._observer, self.index, flush)
+        store_reports.report_lines(self._observer, self.index, self.state, may_have_lost=may_have_lost)
+
+    def write_lines(self, rows: Writes) -> None:
+        """Change rows of the line store, and let the checker read it."""
+        self.state.write_lines(rows)
+        store_reports.report_lines(self._observer, self.index, self.state)
 
     def crash(self) -> None:
         """Crash the node. Whatever is not durable is lost, and a flush in progress may or may not survive."""
@@ -255,7 +262,7 @@ class SimNode:
                 self.flush(flush)
         self._flushes.clear()
         if self._line_writes and self._chance.random() < 0.5:
-            self.state.write_lines(self._line_writes[0])
+            self.write_lines(self._line_writes[0])
         self._line_writes.clear()
         self.ledger = self.ledger.reopened()
         self.state = self.state.reopened()
@@ -351,7 +358,7 @@ class SimNode:
             if isinstance(event, Flushed):
                 self.flush(self._flushes.pop(0))
             elif isinstance(event, LinesWritten):
-                self.state.write_lines(self._line_writes.pop())
+                self.write_lines(self._line_writes.pop())
             elif isinstance(event, FromPeer):
                 self._world.delivered(self, event.node, event.body)
             self._perform(engine.handle(event, self.moment()))
@@ -441,22 +448,8 @@ class SimNode:
 
     def became_durable(self, writes: Sequence[LedgerWrite]) -> None:
         """Report durable ledger writes to the checker."""
-        if not self.is_honest:
-            return
-        blocks = []
-        for write in writes:
-            match write:
-                case PutJournal():
-                    self._observer.wrote(self.index, encode(write.record))
-                case PutBody():
-                    self._observer.stored(self.index, write.data)
-                case AppendBlock():
-                    certificate = write.record.certificate
-                    blocks.append((encode(write.record.header), encode(certificate) if certificate else None))
-        self._observer.appended(self.index, blocks)
-        for write in writes:
-            if isinstance(write, KeepCharter):
-                self._observer.entered(self.index, encode(write.charter))
+        if self.is_honest:
+            store_reports.report_writes(self._observer, self.index, writes)
 
     def _may_fail(self) -> bool:
         return self.adversary is None and not self._world.network.is_healed

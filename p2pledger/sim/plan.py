@@ -21,7 +21,7 @@ from p2pledger.sim.adversaries import BY_NAME
 from p2pledger.sim.faults import AIMS, Faults
 from p2pledger.sim.machine_faults import ALL, KINDS, LIVES, RELAYS_REMEMBERED, Mishap, draw_changes, draw_mishaps
 from p2pledger.sim.members import Members
-from p2pledger.sim.references import build_workload
+from p2pledger.sim.references import BUILT_IN, build_workload
 from p2pledger.sim.script import Instruction, describe
 from p2pledger.sim.script_runner import check_script
 from p2pledger.sim.spelling import refuse_unknown_keys, unknown
@@ -132,7 +132,7 @@ class Plan:
 
     def arguments(self, scenario: Path) -> str:
         """Return the arguments with which `p2pledger sim replay` runs this plan from a scenario file."""
-        is_named = not self.workload or ":" in self.workload
+        is_named = not self.workload or ":" in self.workload or self.workload in BUILT_IN
         return shlex.quote(str(scenario)) + ("" if is_named else " --workload FILE.py:NAME")
 
     def to_json(self) -> str:

@@ -16,21 +16,34 @@ from typing import Any
 from p2pledger.node.application import load_application, load_class_or_object
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sim.instances import fresh_copy
-from p2pledger.sim.workload import Registers, Workload, load_workload
+from p2pledger.sim.workload import Registers, Workload, first_rules_of, load_workload
+
+BUILT_IN = {
+    "registers": "p2pledger.sim.workload:Registers",
+    "hospital": "p2pledger.sim.hospital:Hospital",
+    "upgrade": "p2pledger.sim.hospital:UpgradingHospital",
+    "clinic": "p2pledger.sim.clinic:Clinic",
+    "leases": "p2pledger.sim.lease_clinic:LeaseClinic",
+}
+"""The workloads that come with the simulator, by the names that `--workload` takes."""
 
 
 def build_workload(reference: str, application: str = "") -> Workload:
     """Build the workload from the `reference` and `application` that a plan records. Raises InvalidInput."""
     if not reference:
         return Registers()
+    reference = BUILT_IN.get(reference, reference)
     if ":" not in reference:
         raise InvalidInput(
             f"cannot build the workload {reference} from its name alone, and another workload would prove nothing. "
             "Pass --workload FILE.py:NAME, where NAME is a class or function that creates it without arguments; in "
-            "Python, pass the workload to run_plan"
+            f"Python, pass the workload to run_plan. The built-in workloads are {', '.join(BUILT_IN)}"
         )
     if not application:
-        return fresh_copy(load_workload(reference))  # The reference may name an object that outlives the run.
+        named = load_workload(reference)
+        workload = fresh_copy(named)  # The reference may name an object that outlives the run.
+        workload.first_rules = first_rules_of(named)  # A copy of the health application does not tell its version.
+        return workload
     kind = load_class_or_object(reference)
     if not (isinstance(kind, type) and issubclass(kind, Workload)):
         raise InvalidInput(f"{reference!r} must be a subclass of Workload, because the plan names its application")

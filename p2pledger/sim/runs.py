@@ -11,22 +11,30 @@ from time import process_time
 from typing import Any
 
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.sim import campaign, core, twins, whole
+from p2pledger.sim import campaign, core, members, twins, whole
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.core import standby
 from p2pledger.sim.invariants import in_words
 from p2pledger.sim.plan import Plan, draw
 
 CHUNK = 25
+SLOW_CHUNK = 2
+"""The number of seeds in a chunk of whole nodes, each of which takes several seconds."""
+HEALTH_WORKLOADS = ("hospital", "clinic", "hospital", "upgrade", "leases")
+"""Unless a workload is named, each seed of the engine layer runs the key-value store, and then the next of these."""
 LAYERS = ("engine", "core", "twins", "spares", "node")
 """How much real code a run exercises: engines with their contracts (`engine`), replicas only (`core`), replicas with
 duplicated keys (`twins`), replicas with a standby and a shared signer (`spares`), or whole nodes (`node`).
 """
+WHOLE_LAYERS = ("node",)
 
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """The kind of run to draw for each seed. Only `nodes` and `layer` apply to layers other than the engine."""
+    """The kind of run to draw for each seed. `profile` and `byzantine` apply only to the engine layer.
+
+    `heights`, `workload` and `rules` also apply to whole nodes.
+    """
 
     nodes: int = 4
     profile: str = "swarm"
@@ -34,7 +42,7 @@ class Kind:
     heights: int = 20
     layer: str = "engine"
     workload: str = ""
-    """The workload as `FILE.py:NAME` or `module:NAME`. The default is `Registers`."""
+    """The workload: a built-in one's name, `FILE.py:NAME` or `module:NAME`. By default the layer chooses."""
     rules: int | None = None
     """The protocol version of the genesis, if not the default."""
 
@@ -43,15 +51,27 @@ class Kind:
         plan = draw(seed, self.nodes, self.profile, self.heights, self.byzantine)
         return replace(plan, workload=self.workload, rules=self.rules or plan.rules)
 
+    def plans(self, seed: int) -> list[Plan]:
+        """Draw all plans for a seed on the engine layer. Only the key-value store can run the profile `members`."""
+        plan = self.plan(seed)
+        if self.workload or self.profile == members.PROFILE:
+            return [plan]
+        return [plan, replace(plan, workload=HEALTH_WORKLOADS[seed % len(HEALTH_WORKLOADS)])]
+
     @property
     def name(self) -> str:
         """The name that identifies this kind of run in the file that records finished chunks of seeds."""
-        if self.layer != "engine":
-            return f"{self.layer}, {self.nodes} nodes"
-        liars = "up to f" if self.byzantine is None else self.byzantine
         version = f"protocol version {self.rules}" if self.rules else ""
+        if self.layer == "node":
+            return ", ".join(
+                filter(None, (f"node, {self.nodes} nodes, {self.heights} heights", self.workload, version))
+            )
+        if self.layer != "engine":
+            return ", ".join(filter(None, (f"{self.layer}, {self.nodes} nodes", version)))
+        liars = "up to f" if self.byzantine is None else self.byzantine
         usual = f"{self.nodes} nodes, {self.profile}, {liars} liars, {self.heights} heights"
-        return ", ".join(filter(None, (usual, self.workload, version)))
+        workload = self.workload or ("" if self.profile == members.PROFILE else "built-in workloads")
+        return ", ".join(filter(None, (usual, workload, version)))
 
 
 @dataclass(slots=True)
@@ -115,7 +135,7 @@ def run_twins(scenario: twins.Scenario, tally: Tally) -> None:
 
 def run_node(kind: Kind, seed: int, tally: Tally, events: list[str] | None = None) -> None:
     """Run one seed with whole nodes and add it to the tally. Raises InvariantBroken."""
-    outcome = whole.run_seed(seed, kind.nodes, events)
+    outcome = whole.run_seed(seed, kind.nodes, events, kind.workload, kind.rules, kind.heights)
     tally.messages += outcome.frames
     tally.simulated_ms += int(outcome.virtual_s * 1_000)
     tally.heights += max(outcome.heights)
@@ -127,21 +147,22 @@ def _run_one(kind: Kind, seed: int, tally: Tally) -> None:
     if kind.layer == "twins":
         run_twins(twins.draw(seed, kind.nodes), tally)
         return
-    if kind.layer == "node":
+    if kind.layer in WHOLE_LAYERS:
         run_node(kind, seed, tally)
         return
-    result: campaign.Result | core.CoreResult
+    results: Sequence[campaign.Result | core.CoreResult]
     if kind.layer == "core":
-        result = core.run_seed(seed, kind.nodes)
+        results = [core.run_seed(seed, kind.nodes)]
     elif kind.layer == "spares":
-        result = standby.run_seed(seed, kind.nodes)
+        results = [standby.run_seed(seed, kind.nodes)]
     else:
-        result = campaign.run_drawn(kind.plan(seed), kind.profile, kind.byzantine)
-    tally.messages += result.messages
-    tally.simulated_ms += result.simulated_ms
-    tally.heights += max(result.heights)
-    tally.reached.update(result.reached)
-    tally.traces.add(result.trace[:16])
+        results = [campaign.run_drawn(plan, kind.profile, kind.byzantine) for plan in kind.plans(seed)]
+    for result in results:
+        tally.messages += result.messages
+        tally.simulated_ms += result.simulated_ms
+        tally.heights += max(result.heights)
+        tally.reached.update(result.reached)
+    tally.traces.add("".join(result.trace[:16] for result in results))
 
 
 def run_many(
@@ -159,9 +180,9 @@ def run_many(
     """
     total = Tally()
     done = _finished(journal, kind) if journal else {}
-    todo = []
-    for first in range(seeds.start, seeds.stop, CHUNK):
-        chunk = range(first, min(first + CHUNK, seeds.stop))
+    todo, size = [], SLOW_CHUNK if kind.layer in WHOLE_LAYERS else CHUNK
+    for first in range(seeds.start, seeds.stop, size):
+        chunk = range(first, min(first + size, seeds.stop))
         earlier = done.get((chunk.start, chunk.stop))
         if earlier is None:
             todo.append(chunk)

@@ -79,6 +79,13 @@ def first_rules_of(workload: Workload) -> int:
     return min(PROTOCOL_VERSION, max(workload.rulebook))
 
 
+def runs_health(workload: Workload, rules: int) -> bool:
+    """Return whether a workload runs the health application that nodes have for this protocol version."""
+    from p2pledger.rules import KNOWN
+
+    return type(workload.rulebook.get(rules)) is type(KNOWN.get(rules))
+
+
 def load_workload(reference: str, folder: Path = Path()) -> Workload:
     """Load the workload `module:NAME` or `path/to/file.py:NAME`. Raise InvalidInput if that fails.
 

@@ -46,7 +46,7 @@ from p2pledger.sim.script import Drop, Instruction, Reconnect, Split
 from p2pledger.sim.script_runner import ScriptRunner
 from p2pledger.sim.steps import Recording, ReplayableRandom
 from p2pledger.sim.timeline import EventKind, Message, Timeline
-from p2pledger.sim.workload import Registers, Workload, first_rules_of
+from p2pledger.sim.workload import Registers, Workload, first_rules_of, runs_health
 
 FETCH_LINES_MS = 120_000
 """The time that a node has to fetch missing log lines in a healed world."""
@@ -108,6 +108,8 @@ class World:
             {*self.adversaries, *self.amnesiacs},
             dict(list(nodes.items())[self.n :]),
         )
+        if runs_health(self.workload, self.rules):
+            self.observer.watch_health()
         self.network = Network(len(everybody), self.faults, self.chance["network"], self.links)
         self.clients = Clients(self.consortium)
         self._asked: set[tuple[int, TransactionId]] = set()
@@ -500,7 +502,9 @@ class World:
         """Check that each honest node has all log lines, once those that took a state have had time to fetch them."""
         engines = [(node, node.engine) for node in self.nodes if node.is_honest and node.engine is not None]
         deadline = self.now + FETCH_LINES_MS
-        while self.now < deadline and any(engine.lines.is_incomplete for _, engine in engines):
+        while self.now < deadline and (
+            self.observer.lacks_lines or any(engine.lines.is_incomplete for _, engine in engines)
+        ):
             self.run_until(self.now + SHIFT_MS)
         for node, engine in engines:
             if engine.executor.logs is None or engine is not node.engine:
@@ -509,6 +513,7 @@ class World:
                 self.workload.check(engine.executor.with_lines(engine.executor.state))
             except LinesMissing as error:
                 raise InvariantBroken(f"I-9: node {node.index} has not fetched the lines of a log") from error
+        self.observer.demand_lines()
 
     def check_history(self) -> None:
         """Run the workload's check on the clients' history. Raises a Failure."""

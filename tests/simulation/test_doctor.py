@@ -66,6 +66,8 @@ async def _disk_renewed(ward: Ward, sick: Machine) -> None:
     while sick.node is None or not sick.node.engine.replica.recovery.is_silent:
         sick.kill("until it has a new disk")
         await trio.sleep(2)
+    while len(running(sick).links.up()) < len(ward.machines) - 1:  # Each peer dials again after its own backoff.
+        await trio.sleep(0.1)
 
 
 @pytest.mark.parametrize(

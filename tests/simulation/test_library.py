@@ -2,6 +2,7 @@
 
 import json
 import multiprocessing
+import re
 import subprocess
 import sys
 from dataclasses import replace
@@ -16,6 +17,8 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sim import Faults, InvariantBroken, Kind, Plan, Registers, draw, run_many, run_plan
 from p2pledger.sim.faults import Chance
 from p2pledger.sim.plan import PROFILES
+from p2pledger.sim.references import BUILT_IN
+from p2pledger.sim.runs import LAYERS
 from p2pledger.sim.shrink import shrunk
 from p2pledger.sim.strategies import fault_plans
 from p2pledger.state.view import StateView
@@ -135,7 +138,7 @@ def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("small_chunks")
 def test_a_long_run_goes_on_where_it_stopped(tmp_path: Path) -> None:
     journal = tmp_path / "journal.jsonl"
-    kind = Kind(4, "calm", None, 1)
+    kind = Kind(4, "calm", None, 1, workload="registers")
     whole = run_many(kind, range(8))
     part = run_many(kind, range(8), journal=journal, until=lambda total: total.seeds >= 3)
     assert part.seeds == 3
@@ -149,26 +152,53 @@ def test_a_long_run_goes_on_where_it_stopped(tmp_path: Path) -> None:
 
 def test_another_kind_of_run_does_not_use_the_journal(tmp_path: Path) -> None:
     journal = tmp_path / "journal.jsonl"
-    run_many(Kind(4, "calm", None, 2), range(5), journal=journal)
-    assert run_many(Kind(4, "calm", None, 1), range(5), journal=journal).messages > 0
+    run_many(Kind(4, "calm", None, 2, workload="registers"), range(5), journal=journal)
+    assert run_many(Kind(4, "calm", None, 1, workload="registers"), range(5), journal=journal).messages > 0
     assert len(journal.read_text().splitlines()) == 2
 
 
 @pytest.mark.usefixtures("small_chunks")
 def test_workers_find_what_one_process_finds() -> None:
-    kind = Kind(4, "swarm", None, 1)
+    kind = Kind(4, "swarm", None, 1, workload="registers")
     assert run_many(kind, range(8), jobs=2).traces == run_many(kind, range(8)).traces
 
 
 @pytest.mark.usefixtures("small_chunks")
 def test_a_run_that_ends_early_leaves_no_worker_behind() -> None:
     """What was not begun is dropped."""
-    ended = run_many(Kind(4, "calm", None, 1), range(12_000), jobs=2, until=lambda total: True)
+    ended = run_many(Kind(4, "calm", None, 1, workload="registers"), range(12_000), jobs=2, until=lambda total: True)
     assert ended.seeds < 12_000
     assert multiprocessing.active_children() == []
 
 
 # The command
+
+
+def test_the_help_names_every_workload_and_layer() -> None:
+    shown = CliRunner().invoke(root, ["sim", "run", "--help"]).stdout
+    assert [name for name in (*BUILT_IN, *LAYERS) if not re.search(rf"^ +{name}  +\w", shown, re.MULTILINE)] == []
+
+
+def test_a_plain_run_checks_the_health_rules_without_the_gateways_extra() -> None:
+    hidden = "import sys; sys.modules.update(dict.fromkeys(['anycorn', 'httptools', 'httpx2', 'starlette', 'tomlkit']))"
+    command = [sys.executable, "-c", f"{hidden}; from p2pledger.cli.main import main; main()", "sim", "run"]
+    options = ["--seeds", "1", "--nodes", "1", "--profile", "calm", "--heights", "8", "--output", "json"]
+    done = subprocess.run([*command, *options], check=True, capture_output=True, text=True)
+    assert any(name.startswith("lease") for name in json.loads(done.stdout)["situations"])
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        ("node", "--profile", "nasty"),
+        ("node", "--byzantine", "1"),
+        ("core", "--rules", "3"),
+        ("twins", "--workload", "clinic"),
+    ],
+)
+def test_an_option_that_a_layer_would_ignore_is_refused(options: tuple[str, ...]) -> None:
+    refused = CliRunner().invoke(root, ["sim", "run", "--layer", *options]).exception
+    assert isinstance(refused, InvalidInput) and options[1] in str(refused)
 
 
 def test_the_command_runs_reports_replays_and_names_bad_values(tmp_path: Path) -> None:

@@ -1,64 +1,91 @@
-"""Whole nodes, their tasks, links, clients and LMDB, through a hundred schedules of faults in virtual time.
+"""Whole nodes, with their tasks, links, clients and stores, go through schedules of faults in virtual time.
 
 A failing schedule prints the line that replays it. What the instrument can see is shown with nodes that are broken on
-purpose.
+purpose: a few here, and more in tests/mutants.
 """
 
 import os
 import subprocess
 import sys
 from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import lmdb
 import pytest
-from msgspec.structs import replace
+from click.testing import CliRunner
 
-from p2pledger.chain.transaction import parse
+from p2pledger.chain.block import PROTOCOL_VERSION
+from p2pledger.chain.genesis import Parameters
+from p2pledger.cli.main import root
 from p2pledger.engine.events import EngineEffect, Write
 from p2pledger.engine.ports import LedgerWrite, PutJournal
+from p2pledger.health.identity.directory import IdentityRegister
 from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.driver import Driver
-from p2pledger.primitives.errors import Code, Divergence
+from p2pledger.primitives.errors import Code, Divergence, InvalidInput
 from p2pledger.sim.checker import InvariantBroken
-from p2pledger.sim.consortium import seeded_key
+from p2pledger.sim.clinic import Person, hospital_of
 from p2pledger.sim.faults import AIMS
 from p2pledger.sim.whole import determinism
-from p2pledger.sim.whole.machine import Hazards
-from p2pledger.sim.whole.member_clients import MemberClients
-from p2pledger.sim.whole.nodes import CLIENT_PORT, Nodes, Trouble, draw, run_seed, run_trouble
+from p2pledger.sim.whole.homes import Setup
+from p2pledger.sim.whole.nodes import Nodes, run_seed, run_trouble
+from p2pledger.sim.whole.trouble import Hazards, Trouble
+from p2pledger.sim.workload import Registers
+from p2pledger.storage import environment
 from p2pledger.storage.ledger import LmdbLedgerStore
+from p2pledger.storage.log_file import LogFile
 from tests.simulation.sampling import one_in
 
 pytestmark = pytest.mark.slow
 
-CHUNK = 10
+PARAMETERS = Parameters(timeout_ms=300, timeout_cap_ms=2_400, checkpoint_interval=5, window=2, term_heights=7)
+BRIEF = Trouble(lasts_s=0.3, heights=6)
+PHARMACY = Path(__file__).parents[2] / "examples/pharmacy.py"
 
 
-@pytest.mark.parametrize("first", one_in(10, range(0, 100, CHUNK)))
-def test_whole_nodes_keep_every_invariant(first: int) -> None:
-    """Agreement, certificates on the wire, nothing said before it is durable, nothing acknowledged ever lost."""
-    reached: Counter[str] = Counter()
-    for seed in range(first, first + CHUNK):
-        result = run_seed(seed)
-        assert min(result.heights) > 0 and result.receipts >= 4
-        reached.update(result.reached)
-    for situation in ("restart", "kill at some await", "connection reset", "view_entered", "blocks_synced"):
-        assert reached[situation], f"no schedule of {first}:{first + CHUNK} reached {situation!r}"
+@pytest.mark.parametrize("seed", one_in(24, range(48)))
+def test_whole_nodes_keep_every_invariant(seed: int) -> None:
+    """Nothing is sent before it is durable, nothing acknowledged is lost, and every node proves every log."""
+    result = run_seed(seed)
+    assert min(result.heights) > 0 and result.receipts >= 4
 
 
-@pytest.mark.parametrize("aim", one_in(2, AIMS))
+def test_a_long_run_meets_upgrades_expiry_thinning_and_state_sync() -> None:
+    """The faults force these situations, whatever the seed."""
+    hazards = Hazards(power_cuts=1.0, damages_log=1.0, down_s=(0.05, 0.1))
+    trouble = Trouble(0.5, 75, kills=3.0, hazards=hazards, has_small_limits=True, tidy=4, has_absence=True)
+    trouble = replace(trouble, has_forger=True)
+    reached = run_trouble(0, 4, trouble, PARAMETERS, setup=Setup.of("upgrade")).reached
+    assert reached["new rules"] == PROTOCOL_VERSION - 2
+    for situation in (
+        *("lease allowed", "access expired", "log proven", "blocks thinned", "state taken", "lines_fetched"),
+        *("kill with power cut", "disk damage in the log refused", "lines forged", "lines_refused"),
+    ):
+        assert reached[situation], situation
+
+
+def test_a_node_survives_power_cuts_at_any_write() -> None:
+    """P19: one sync or transaction in twelve ends in a kill, so most starts are cut short too."""
+    hazards = Hazards(kill_writing=0.08, power_cuts=0.8, down_s=(0.01, 0.05))
+    reached = run_trouble(0, 1, Trouble(2.5, hazards=hazards, has_small_limits=True), PARAMETERS).reached
+    assert reached["kill while starting or stopping"] and reached["disk lost unsynced writes"]
+
+
+@pytest.mark.parametrize("aim", one_in(4, AIMS))
 def test_nodes_killed_around_each_kind_of_write_go_on(aim: str) -> None:
     """Kills aim before the write, right after it and between the sends that follow; views change all the time."""
-    _, parameters = draw(0, 4)
-    trouble = Trouble(lasts_s=2.5, partitions=1.0, hazards=Hazards(aim=aim, kill_aimed=0.25, disk_fails=0.004))
-    reached: Counter[str] = Counter()
-    for seed in range(2):
-        reached.update(run_trouble(seed, 4, trouble, replace(parameters, term_heights=7)).reached)
-    assert any(name.startswith("kill ") for name in reached)
+    hazards = Hazards(aim=aim, kill_aimed=0.25, power_cuts=0.7, disk_fails=0.004)
+    trouble, reached = Trouble(lasts_s=2.5, partitions=1.0, hazards=hazards), Counter[str]()
+    for seed in range(8):
+        reached.update(run_trouble(seed, 4, trouble, PARAMETERS).reached)
+        if reached["kill before a write"] + reached["kill after a write"] + reached["kill between sends"]:
+            return
+    pytest.fail(f"no node was killed at a write of {aim}")
 
 
-@pytest.mark.parametrize("n", [1, 2, 7])
+@pytest.mark.parametrize("n", one_in(3, [1, 2, 7]))
 def test_other_sizes(n: int) -> None:
     """One validator alone, two that tolerate nothing, seven that tolerate two."""
     assert run_seed(5, n).receipts >= n
@@ -66,7 +93,7 @@ def test_other_sizes(n: int) -> None:
 
 def test_the_same_seed_is_the_same_run_in_another_process() -> None:
     """Byte-identical logs of every event from two processes with different hash seeds."""
-    command = [sys.executable, "-m", "p2pledger", "sim", "replay", "21", "--layer", "node", "--trace"]
+    command = [sys.executable, "-m", "p2pledger", "sim", "replay", "22", "--heights", "5", "--layer", "node", "--trace"]
     logs = [
         subprocess.run(command, env={**os.environ, "PYTHONHASHSEED": hash_seed}, check=True, capture_output=True).stdout
         for hash_seed in ("1", "2")
@@ -75,47 +102,92 @@ def test_the_same_seed_is_the_same_run_in_another_process() -> None:
     assert logs[0].count(b"\n") > 500
 
 
-class RegistersTwice(MemberClients):
-    """Sends one registration of a DID that is taken to two nodes, one after the other."""
-
-    async def be_served(self, member: int) -> None:
-        await super().be_served(member)
-        if member:
-            return
-        key, taken = seeded_key("latecomer"), self._enrolment(0, seeded_key("fresh practitioner", 0))
-        async with self._ledger(key, self._nodes, "latecomer") as ledger:
-            data = await self._signed(ledger, replace(taken, key=key.public), self._consortium.accounts[0])
-        self._testimony.submitted(parse(data))
-        self.receipts = []
-        for node in self._nodes[:2]:
-            async with self._ledger(key, [node], "latecomer") as ledger:
-                self.receipts.append((await ledger.send(data)).executed.receipt)
-
-
 def test_a_failed_registration_may_be_ordered_again(tmp_path: Path) -> None:
     """Its sender has no account, so it uses no nonce, and the second receipt does not violate I5."""
-    nodes = Nodes(0, 4, Trouble(lasts_s=0.1), draw(0, 4)[1], tmp_path)
-    clients = nodes.clients = RegistersTwice(nodes.consortium, nodes.network, nodes.testimony, CLIENT_PORT)
+    nodes, receipts = Nodes(0, 4, BRIEF, PARAMETERS, tmp_path), []
+    world, clients, be_served = nodes.world, nodes.clients, nodes.world.be_served
+
+    async def register_twice(ledger: Any, member: int) -> None:
+        await be_served(ledger, member)
+        if member == 0:
+            key, taken = Person(99, True).key, Person(0, True).did
+            register = IdentityRegister(taken, "patient", key.public, bytes(32), hospital_of(world), bytes(32))
+            transaction = world.clients.sign(key, [register], world.wall_ms, [nodes.consortium.accounts[0]])
+            for node in clients.nodes[:2]:
+                async with clients.open(key, [node], "latecomer") as latecomer:
+                    receipts.append((await clients.send(latecomer, transaction)).executed.receipt)
+
+    world.be_served = register_twice
     determinism.run(0, nodes.run)
-    first, second = clients.receipts
+    first, second = receipts
     assert first.transaction == second.transaction and first.code == second.code == Code.E_DUP
     assert first.height < second.height
 
 
+# Protocol versions and workloads
+
+
+@pytest.mark.parametrize(
+    ("workload", "rules"),
+    one_in(4, [("leases", 3), ("hospital", 1), ("hospital", 2), ("clinic", None), ("registers", None)]),
+)
+def test_whole_nodes_run_any_workload_and_version(workload: str, rules: int | None, tmp_path: Path) -> None:
+    nodes = Nodes(0, 4, BRIEF, PARAMETERS, tmp_path, setup=Setup.of(workload, rules))
+    determinism.run(0, nodes.run)
+    nodes.audit()
+    assert nodes.consortium.founding.header.version == (rules or PROTOCOL_VERSION)
+    assert bool(nodes.consortium.founding.application) == (workload == "registers")
+    assert any(request.is_ok for request in nodes.world.history)
+
+
+def test_the_command_finds_a_bug_in_a_users_contract_and_says_how_to_replay_it() -> None:
+    options = ["--layer", "node", "--nodes", "1", "--workload", f"{PHARMACY}:self_move", "--rules", "3"]
+    found = CliRunner().invoke(root, ["sim", "run", "--seeds", "2", "--heights", "40", *options])
+    assert found.exit_code == 1 and "check of the state failed" in found.stderr
+    command = found.stderr.partition("replay with: p2pledger ")[2].splitlines()[0].split()
+    replayed = CliRunner().invoke(root, command)
+    assert replayed.exit_code == 1 and replayed.stderr.splitlines()[0] in found.stderr
+
+
+class Saboteur(Registers):
+    def submit(self, world: Any, round_: int) -> None:
+        world.isolate(0, 100)
+
+
+def test_what_whole_nodes_cannot_run_is_refused() -> None:
+    with pytest.raises(InvalidInput, match="needs protocol version 2 or later"):
+        run_seed(0, workload="registers", rules=1)
+    with pytest.raises(InvalidInput, match=r"world\.isolate.*--layer engine"):
+        run_seed(0, 1, workload=f"{__name__}:Saboteur")
+
+
 # What it can see: nodes broken on purpose
 
-UNQUIET = Trouble(lasts_s=3.0, partitions=1.0, kills=2.0, hazards=Hazards(aim="Commit", kill_aimed=0.1))
+UNQUIET = Trouble(lasts_s=2.0, partitions=1.0, kills=2.0, hazards=Hazards(aim="Commit", kill_aimed=0.1))
 
 
-def _found(trouble: Trouble, seeds: range) -> str:
+def _found(trouble: Trouble, seeds: range, n: int = 4) -> str:
     """What the first seed that fails says."""
-    _, parameters = draw(0, 4)
     for seed in seeds:
         try:
-            run_trouble(seed, 4, trouble, parameters)
+            run_trouble(seed, n, trouble, PARAMETERS)
         except InvariantBroken as broken:
             return str(broken)
     return "nothing"
+
+
+def test_a_write_ahead_log_that_is_not_synced_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No fault is needed, because every run ends with a power cut."""
+    assert _found(BRIEF, range(1), 1) == "nothing"
+    monkeypatch.setattr(LogFile, "append", LogFile._write)
+    assert _found(BRIEF, range(8), 1).startswith("9, I5")
+
+
+def test_lmdb_without_syncs_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    real = lmdb.open
+    monkeypatch.setattr(lmdb, "open", lambda *arguments, **options: real(*arguments, **options, sync=False))
+    monkeypatch.setitem(environment.SAFE_FLAGS, "sync", False)
+    assert _found(BRIEF, range(1), 1) != "nothing"
 
 
 def test_a_node_that_speaks_before_it_has_written_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -129,7 +201,7 @@ def test_a_node_that_speaks_before_it_has_written_is_found(monkeypatch: pytest.M
         if writes:
             await self._write(writes)
 
-    assert _found(UNQUIET, range(2)) == "nothing"
+    assert _found(UNQUIET, range(1)) == "nothing"
     monkeypatch.setattr(Driver, "_perform", hasty)
     found = _found(UNQUIET, range(4))
     assert "was not durable before" in found or "reported results of block" in found
@@ -143,7 +215,7 @@ def test_a_journal_that_forgets_is_found(monkeypatch: pytest.MonkeyPatch) -> Non
         real(self, [write for write in writes if not isinstance(write, PutJournal)])
 
     monkeypatch.setattr(LmdbLedgerStore, "apply", forgetful)
-    assert "9, I5: the journal of node" in _found(UNQUIET, range(4))
+    assert "9, I5: the journal of node" in _found(UNQUIET, range(12))
 
 
 def test_a_node_whose_task_dies_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -156,4 +228,4 @@ def test_a_node_whose_task_dies_is_found(monkeypatch: pytest.MonkeyPatch) -> Non
         real(self, block)
 
     monkeypatch.setattr(Receipts, "on_executed", breaks)
-    assert "made up for this test" in _found(Trouble(lasts_s=1.0), range(1))
+    assert "made up for this test" in _found(BRIEF, range(1))

@@ -127,6 +127,7 @@ def test_a_whole_node_archives_while_it_runs_and_names_who_has_the_rest(tmp_path
         await ward.is_well()
         archives.write_text("no folder")
         running(tidy).engine.flushing.letting_go.retention = Retention(bytes_max=0)
+        tidy.auditor.age_ms = 0
         while not running(tidy).archiving.failure:
             await trio.sleep(1)
         await trio.sleep(1)

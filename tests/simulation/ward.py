@@ -28,7 +28,7 @@ class Ward:
 
     def __init__(self, folder: Path, seed: int = 1, checkpoint_interval: int = 100) -> None:
         parameters = Parameters(heartbeat_ms=2_000, checkpoint_interval=checkpoint_interval)
-        self._nodes = Nodes(seed, 4, Weather(), parameters, folder)
+        self._nodes = Nodes(seed, 4, Weather(disk_losers=1), parameters, folder)
         self.machines = self._nodes.machines
         self.losers = [self.machines[number] for number in self._nodes.losers]
         """Whose disks may be lost."""

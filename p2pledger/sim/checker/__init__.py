@@ -15,6 +15,7 @@ happens:
   before the turn's messages are sent.
 - `executed(node, height, root, receipts)` when a node reports receipts; `flushed(node, height, root, writes, leaves)`
   when a state becomes durable.
+- `holds_state`, `holds_lines` and `holds_blocks` with what a node's disk really has, as opposed to what it was given.
 - `submitted(transaction)` and `answered(node, transaction, receipt)` for a client's request and the reply.
 - `noted`, `stopped`, `failed`, `remembers`, `healed`, `quiet` and `concluded` for a node's reports, its memory use, and
   the phases of the run.
@@ -44,7 +45,16 @@ I-1 to I-10, with a dash, concern key shares and are defined in docs/records.md.
   valid.
 - I12: no honest node raises an error, halts, or sends a malformed message.
 - I13: after healing, each height takes at most f + 2 views, and idle traffic does not grow.
+- I17: a node keeps every block whole, or in an archive once its retention policy allows that. Thinning leaves every
+  block and every epoch change provable.
 - P20: after a start, a node signs nothing new until q - 1 peers have replied.
+
+After `watch_health()`, the checker also reads what `flushing`, `served_log` and `vouched` report, for these:
+
+- I14: every decided access has its line in the patient's log. Every honest node stores and proves every log whole.
+- I15: a lease is closed once, by its gateway, and no node vouches for a lease without reporting a revocation.
+- I16: an access leaves the state a week after it has ended, and an emergency access only after its review.
+- I18: the state tree is deepened as the chain's parameters say.
 
 After healing, a new transaction must be executed within `(f + 2) × (timeout cap + 6 × longest delay)` plus two capped
 retransmission intervals; `violations.py` has the formulas. With more than f Byzantine validators nothing can prevent a

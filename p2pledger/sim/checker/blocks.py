@@ -55,6 +55,8 @@ class Founding:
     block: bytes
     """The hash of block 0, the genesis block."""
     time_ms: int
+    parameters: tuple[Any, ...] = ()
+    """All parameters, in the order of their encoding."""
 
     @property
     def f(self) -> int:
@@ -72,7 +74,7 @@ class Founding:
 def read_founding(data: bytes) -> Founding:
     """Parse a signed genesis, and verify every founding member's signature."""
     genesis, signatures = array(unpack(data), 2)
-    version, _, created_ms, parameters, cards = array(genesis, 5)
+    version, _, created_ms, parameters, cards = array(listed(genesis)[:5], 5)
     cards = [array(card, 8) for card in listed(cards)]
     chain = tagged_hash(b"p2pl/genesis/1", pack(genesis))
     if len(listed(signatures)) != len(cards):
@@ -103,6 +105,7 @@ def read_founding(data: bytes) -> Founding:
         parameters_hash,
         block,
         created_ms,
+        parameters,
     )
 
 

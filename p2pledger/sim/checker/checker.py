@@ -6,12 +6,14 @@ turn's durable writes come before its messages.
 """
 
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from p2pledger.sim.checker import violations
+from p2pledger.sim.checker import lines, violations
 from p2pledger.sim.checker.blocks import Header, read_founding, read_transaction
 from p2pledger.sim.checker.encoding import Unreadable
 from p2pledger.sim.checker.epochs import KnownEpochs
+from p2pledger.sim.checker.health import HealthChecker
+from p2pledger.sim.checker.leases import Vouching
 from p2pledger.sim.checker.ledgers import Chain, CheckedNode, lost_votes
 from p2pledger.sim.checker.outcomes import Outcomes
 from p2pledger.sim.checker.reader import (
@@ -32,6 +34,7 @@ from p2pledger.sim.checker.reader import (
     Statement,
 )
 from p2pledger.sim.checker.releases import Releases
+from p2pledger.sim.checker.retention import Policy, RetentionChecker, StoredBlock
 from p2pledger.sim.checker.signed_messages import SignedMessageChecker, named
 from p2pledger.sim.checker.violations import InvariantBroken
 
@@ -78,6 +81,9 @@ class Observer:
         self._nodes = {i: CheckedNode(i, key, keys[key]) for i, key in enumerate(validators) if i not in liars}
         self.releases = Releases(self.founding, validators, self.reached)
         """The checker for the validators' key shares."""
+        self.health: HealthChecker | None = None
+        """The checker for the health application's rules, once `watch_health` has been called."""
+        self._retention = RetentionChecker(self._chain, self._outcomes, self._reader)
         self._bodies: dict[bytes, ParsedWireMessage] = {}
         self._honest = frozenset(life.key for life in self._nodes.values())
         self._node_of = [keys[key] for key in validators]
@@ -89,6 +95,10 @@ class Observer:
         self._quiet: list[int] = []
         """The message count at the end of each idle period."""
         self.messages = 0
+
+    def watch_health(self) -> None:
+        """Check the health application's rules too. Call this before any node starts."""
+        self.health = HealthChecker(self.terms, self._chain, self.reached)
 
     # Starts and crashes
 
@@ -355,7 +365,9 @@ class Observer:
         for data, certificate in blocks:
             header = self._chain.read(data)
             self._append(life, header)
+            life.whole.add(header.height)
             if certificate is not None:
+                life.certified.add(header.height)
                 self._chain.check_certificate(self._reader.read_certificate(certificate), header)
         if blocks:
             self._chain.check_proven(life)
@@ -381,6 +393,11 @@ class Observer:
         life.is_waiting, life.serial = term.founding.q > 1, None
         life.answered.clear()
 
+    def flushing(self, node: int, height: int, receipts: Iterable[bytes]) -> None:
+        """Record the receipts of one block in a flush that is about to be written."""
+        if self.health is not None and node in self._nodes:
+            self.health.flushing(height, receipts)
+
     def flushed(
         self,
         node: int,
@@ -397,12 +414,62 @@ class Observer:
         life = self._nodes.get(node)
         if life is not None:
             self._outcomes.flush(life, height, root, writes, leaves)
+            if self.health is not None:
+                self.health.flushed(height, life.state)
+
+    # What a node's disk holds
+
+    def holds_state(self, node: int, height: int, root: bytes | None, rows: Mapping[bytes, bytes]) -> None:
+        """Check the whole state that a node's store holds when it is opened. No finished flush may be missing."""
+        life = self._nodes.get(node)
+        if life is None:
+            return
+        if height < life.flushed or (height > 0 and root is None):
+            found = f"is at height {height}" if height < life.flushed else f"lacks the root of height {height}"
+            raise InvariantBroken(f"9, I5: node {node} flushed height {life.flushed}, but its state store {found}")
+        life.state.clear()
+        self.flushed(node, height, root, rows)
+
+    def holds_lines(self, node: int, read: lines.ReadLine, *, may_have_lost: bool = False) -> None:
+        """Check the log lines on a node's disk against the state that it flushed last (I14).
+
+        Pass `may_have_lost` just after state sync, or after the disk was damaged.
+        """
+        life = self._nodes.get(node)
+        if life is not None and self.health is not None:
+            self.health.lines.check_stored(life, read, may_have_lost=may_have_lost)
+
+    def holds_blocks(
+        self, node: int, stored: Sequence[StoredBlock], archived: Mapping[int, StoredBlock], policy: Policy
+    ) -> None:
+        """Check the blocks in a node's stores, from height 1 on, and those in its archives (I17)."""
+        life = self._nodes.get(node)
+        if life is not None:
+            self._retention.check(life, stored, archived, policy)
+
+    def took_state(self, node: int) -> None:
+        """Record that a node has installed a downloaded state. Its earlier blocks then count as dropped (P21)."""
+        if node in self._nodes:
+            self._nodes[node].whole.clear()
+
+    @property
+    def lacks_lines(self) -> bool:
+        """Whether any honest node has yet to fetch log lines."""
+        return any(life.lacking for life in self._nodes.values())
+
+    def demand_lines(self) -> None:
+        """Check that every honest node has all log lines, once it has had time to fetch them (I14)."""
+        for life in self._nodes.values():
+            lines.demand_all(life)
 
     # Clients
 
     def submitted(self, transaction: bytes) -> None:
         """Record that a client has submitted or resubmitted a transaction."""
-        self._outcomes.submit(read_transaction(transaction))
+        read = read_transaction(transaction)
+        self._outcomes.submit(read)
+        if self.health is not None:
+            self.health.submitted(read)
 
     def executed(
         self, node: int, height: int, root: bytes, receipts: Sequence[bytes], without_account: Sequence[int] = ()
@@ -439,6 +506,17 @@ class Observer:
         life = self._nodes.get(node)
         if life is not None:
             self._outcomes.answer(life, transaction, receipt)
+
+    def served_log(self, node: int, reply: bytes) -> None:
+        """Check a patient's log that a node has sent to a client, with its proof (I14)."""
+        life = self._nodes.get(node)
+        if life is not None and self.health is not None:
+            self.health.lines.check_served(life, reply, self._outcomes.listed_states)
+
+    def vouched(self, vouching: Vouching) -> None:
+        """Check that a node has told a gateway of every change on which a lease depends (I15)."""
+        if vouching.node in self._nodes and self.health is not None:
+            self.health.vouched(vouching)
 
     # Participation
 

@@ -156,6 +156,18 @@ def state_root(state: dict[bytes, bytes]) -> bytes:
     return level.get(0, _EMPTY[6])
 
 
+def proven_root(key_hash: bytes, leaves: Sequence[Sequence[bytes]], path: Sequence[bytes]) -> bytes:
+    """Compute the root to which the proof of a state key leads (docs/reference/formats.md)."""
+    depth = len(path) // 7
+    node = leaf(b"".join(b"".join(pair) for pair in leaves)) if leaves else NOTHING
+    position = int.from_bytes(key_hash[:6], "big") >> (48 - 3 * depth)
+    for level in range(depth):
+        position, child = divmod(position, 8)
+        siblings = path[7 * level : 7 * level + 7]
+        node = sha256(b"\x01" + b"".join([*siblings[:child], node, *siblings[child:]])).digest()
+    return node
+
+
 def faults(n: int) -> int:
     """Return f, the number of faulty validators that n validators tolerate: the largest number below n / 3."""
     return max(0, -(-n // 3) - 1)

@@ -78,6 +78,7 @@ class KnownEpochs:
             checkpoint_interval=checkpoint_interval,
             validators_hash=sha256(pack([[seat.key, seat.node, seat.organisation] for seat in seats])).digest(),
             parameters_hash=sha256(pack(parameters)).digest(),
+            parameters=parameters,
         )
         self._known.append(Charter(epoch, first, founding))
         self.nodes |= founding.nodes

@@ -37,6 +37,14 @@ class CheckedNode:
     """The validators against which the node holds evidence of equivocation."""
     state: dict[bytes, bytes] = field(default_factory=dict)
     """The node's state store, rebuilt from the writes that the node has flushed to disk."""
+    flushed: int = 0
+    """The height of that state."""
+    lacking: frozenset[bytes] = frozenset()
+    """The keys of the log lines that the node has yet to fetch, after state sync or damage to its disk."""
+    whole: set[int] = field(default_factory=set)
+    """The heights of the blocks that the node has stored with their batches."""
+    certified: set[int] = field(default_factory=set)
+    """The heights of the blocks that the node has stored with a certificate."""
     was_put_back: bool = False
     """Whether the node's disk has ever been emptied or restored from a backup."""
     forgotten: set[_Place] | None = field(default_factory=set)
@@ -63,6 +71,7 @@ class CheckedNode:
     def copied(self) -> "CheckedNode":
         """Return an independent copy of this node's record, without the fields that a restart resets."""
         kept = replace(self, evidence=set(self.evidence), state=dict(self.state), is_up=False, is_waiting=False)
+        kept.whole, kept.certified = set(self.whole), set(self.certified)
         return replace(kept, forgotten=set(), serial=None, answered=set(), shown={}, owes_evidence={})
 
 

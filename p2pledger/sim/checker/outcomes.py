@@ -68,7 +68,8 @@ class Outcomes:
         self._skipped: dict[int, list[Transaction]] = {}
         self._by_height: dict[int, _Outcome] = {}
         self._listed: dict[int, bytes] = {}
-        self._listed_states: dict[int, bytes] = {}
+        self.listed_states: dict[int, bytes] = {}
+        """The state roots that committed headers list, by height."""
         self._state_roots: dict[int, bytes] = {}
         self._leaves: dict[int, bytes] = {}
         self.executed: dict[bytes, tuple[int, int]] = {}
@@ -114,7 +115,7 @@ class Outcomes:
                     f"execution gave {known.root.hex()[:8]}"
                 )
         for height, root in header.state_roots:
-            self._listed_states[height] = root
+            self.listed_states[height] = root
             if self._state_roots.get(height, root) != root:
                 raise InvariantBroken(
                     f"6, I8: header {header.height} lists state root {root.hex()[:8]} for height {height}, but "
@@ -272,11 +273,12 @@ class Outcomes:
                 life.state[key] = value
         if height > life.tip:
             raise InvariantBroken(f"I6: node {life.index} flushed height {height}, but its ledger ends at {life.tip}")
+        life.flushed = height
         for at, hashes in leaves:
             self._check_leaves(life, at, hashes)
         if root is None:
             return
-        for other in (self._state_roots.setdefault(height, root), self._listed_states.get(height, root)):
+        for other in (self._state_roots.setdefault(height, root), self.listed_states.get(height, root)):
             if other != root:
                 raise InvariantBroken(
                     f"6, I8: node {life.index} has state root {root.hex()[:8]} at height {height}, but a peer or "
@@ -305,6 +307,11 @@ class Outcomes:
                 f"6, I8: the effects tree of height {height} at node {life.index} does not match the reported "
                 "root and receipts"
             )
+
+    def receipts_of(self, height: int) -> Sequence[Receipt] | None:
+        """Return the receipts of a height, or None if no node has reported them."""
+        outcome = self._by_height.get(height)
+        return None if outcome is None else outcome.receipts
 
     # The end
 

@@ -22,8 +22,8 @@ LINE_MESSAGES = range(150, 155)
 SHARES_HELD = 240
 EVIDENCE_OPERATION = 100
 """The tag of the operation with which a validator's node submits evidence of equivocation (P14)."""
-OTHER_DUTIES = frozenset((*range(40, 49), 103))
-"""The tags of the other operations that nodes send on their own: key generation, release reports and readiness."""
+OTHER_DUTIES = frozenset((*range(40, 49), 103, 111))
+"""The tags of the other operations that nodes send: key generation, release reports, readiness and a chain's start."""
 VIEW_RECORD, VOTE_RECORD, LOCK_RECORD, BLOCK_RECORD, HALT_RECORD, EVIDENCE_RECORD, FORK_RECORD = range(1, 8)
 """Kinds of journal records."""
 

@@ -1,78 +1,64 @@
 """Run a consortium of whole nodes, each with the real driver, verifier, links, client port and LMDB stores.
 
 `sim/world.py` drives only engines. This module runs the tasks around them, where a cancellation, a full queue or a
-misplaced await can do harm. Real clients submit over the in-memory network and accept only verified receipts. The
-faults are drawn from the seed. After healing, every node must serve its client again.
+misplaced await can do harm. A workload's transactions go through real clients over the in-memory network, which accept
+only verified receipts. The faults are drawn from the seed. After healing, every node must serve its client again and
+prove every log. Then all machines lose power, and their disks must still hold everything.
 
 `p2pledger sim replay S --layer node --nodes N` replays one seed.
 """
 
 import hashlib
+import shlex
 import shutil
 import tempfile
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
-from functools import cache
+from functools import partial
+from math import inf
 from pathlib import Path
 from random import Random
-from typing import Any
+from typing import Any, Protocol
 
 import structlog
 import trio
 
 from p2pledger.chain.genesis import Parameters
-from p2pledger.network.certificates import make_certificate
+from p2pledger.client.ledger import LedgerClient
 from p2pledger.network.frame import Tag
 from p2pledger.network.link import LinkSettings
-from p2pledger.node.config import ClientSection, Config, NodeSection, P2PSection, VerifySection
-from p2pledger.node.home.home import Home, Layout, NodeKeys
 from p2pledger.primitives import signatures
-from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.checker.violations import liveness_bound_ms
-from p2pledger.sim.consortium import Consortium, found
-from p2pledger.sim.faults import AIMS
-from p2pledger.sim.whole import determinism
-from p2pledger.sim.whole.audit import audit_stores, same_receipts, same_states
-from p2pledger.sim.whole.machine import CALM, RUNNING, Hazards, Machine, name_of
+from p2pledger.sim.node import ACCUSATIONS
+from p2pledger.sim.script_runner import ScriptError
+from p2pledger.sim.whole import damage, determinism, readers
+from p2pledger.sim.whole.audit import same_receipts
+from p2pledger.sim.whole.homes import CLIENT_PORT, IDLE_S, Setup
+from p2pledger.sim.whole.machine import RUNNING, Machine, WallClock, first_of
 from p2pledger.sim.whole.member_clients import MemberClients
 from p2pledger.sim.whole.memory_network import MemoryNetwork, MemoryStream
+from p2pledger.sim.whole.small_limits import small_limits
 from p2pledger.sim.whole.trace import RunRecorder
+from p2pledger.sim.whole.trouble import CALM, HEALED_DELAY_S, HEIGHTS, Trouble, draw
+from p2pledger.sim.whole.workload_world import WorkloadWorld
 
-PEER_PORT, CLIENT_PORT = 7420, 7421
+__all__ = ["CLIENT_PORT", "Nodes", "Trouble", "WholeResult", "draw", "run_seed", "run_trouble", "scratch_folder"]
+
 LOOK_EVERY_S = 0.25
-HEALED_DELAY_S = (0.001, 0.02)
-IDLE_S = 5
-"""The time without any frame after which a node drops a link."""
+LEAVES_AT_HEIGHT = 8
+EASED_S_MAX = 20
+"""How long the eased faults may last if the chain does not reach its height."""
+RETURN_S = 1.5
+"""How long the faults go on once an absent node is back."""
+FETCH_S = 120
+"""The time that a node has for state sync, and again for its log lines, in a healed world."""
 LINKS_S = IDLE_S + LinkSettings().backoff_s_max + CALM.down_s[1]
 """How long two nodes may remain unconnected after healing: one restarts, and the other times out and redials."""
 KEPT_LOG_EVENTS = frozenset({"node_stopped_itself", "contract_failed", "request_failed"})
 """The log events that must never occur in a run of honest nodes."""
-
-
-@dataclass(frozen=True, slots=True)
-class Trouble:
-    """The faults to inject until the world heals. Probabilities are per second, and times are in seconds."""
-
-    lasts_s: float = 4.0
-    delay_s: tuple[float, float] = (0.001, 0.01)
-    resets: float = 0.0
-    """The probability that a connection is reset."""
-    stalls: float = 0.0
-    """The probability that one direction between two machines stalls, for up to 1.5 seconds."""
-    partitions: float = 0.0
-    """The probability that a partition into two groups starts or ends. Half of the partitions are one-way."""
-    kills: float = 0.0
-    slow: float = 1.0
-    """The factor by which one node's outgoing latency is multiplied."""
-    skew_ms: int = 0
-    jumps: float = 0.0
-    """The probability that a wall clock jumps to a new error of up to `skew_ms`."""
-    hazards: Hazards = CALM
-    lanes: int = 2
-    """The number of transactions that each client keeps in flight."""
 
 
 @dataclass(slots=True)
@@ -91,40 +77,6 @@ class WholeResult:
     events: list[str] | None = None
 
 
-def draw(seed: int, n: int) -> tuple[Trouble, Parameters]:
-    """Draw a seed's faults and parameters. Each kind of fault is on or off at random (swarm testing)."""
-    chance = Random(f"draw nodes {seed} {n}")
-    pick = chance.random
-    hazards = Hazards(
-        aim=chance.choice(AIMS),
-        kill_aimed=pick() * 0.06 if pick() < 0.5 else 0.0,
-        disk_fails=pick() * 0.01 if pick() < 0.3 else 0.0,
-        disk_s=chance.choice([0.0, 0.004, 0.02]),
-    )
-    trouble = Trouble(
-        lasts_s=chance.uniform(1.5, 4.0),
-        delay_s=(0.001, chance.choice([0.005, 0.02, 0.1])),
-        resets=pick() * 3 if pick() < 0.5 else 0.0,
-        stalls=pick() * 2 if pick() < 0.4 else 0.0,
-        partitions=pick() * 1.5 if pick() < 0.5 else 0.0,
-        kills=pick() * 2 if pick() < 0.6 else 0.0,
-        slow=chance.choice([1.0, 1.0, 20.0]),
-        skew_ms=chance.choice([0, 50, 3_000]),
-        jumps=pick() if pick() < 0.4 else 0.0,
-        hazards=hazards,
-        lanes=chance.choice([1, 2, 4]),
-    )
-    parameters = Parameters(
-        window=chance.choice([1, 2, 4, 4, 8]),
-        timeout_ms=300,
-        timeout_cap_ms=2_400,
-        checkpoint_interval=chance.choice([5, 10, 100]),
-        term_heights=chance.choice([7, 20, 10_000]),
-        heartbeat_ms=chance.choice([0, 1_000, 60_000]),
-    )
-    return trouble, parameters
-
-
 def healed_bound_s(f: int, parameters: Parameters) -> float:
     """Return how long a new transaction may take once all faults have ended (I9).
 
@@ -134,75 +86,161 @@ def healed_bound_s(f: int, parameters: Parameters) -> float:
     return liveness_bound_ms(f, cap_ms, round(HEALED_DELAY_S[1] * 1000), 2 * cap_ms) / 1000 + LINKS_S
 
 
+class Service(Protocol):
+    """Programs that run beside the nodes, with faults and checks of their own."""
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+
+    def heal(self) -> None:
+        """End the faults."""
+
+    async def finish(self) -> None:
+        """Wait until the work that the faults have held up is done."""
+
+    def check(self) -> None:
+        """Make the last checks, once the nodes have flushed everything."""
+
+
 class Nodes:
     """A consortium of whole nodes in one folder."""
 
     def __init__(
-        self, seed: int, n: int, trouble: Trouble, parameters: Parameters, folder: Path, events: list[str] | None = None
+        self,
+        seed: int,
+        n: int,
+        trouble: Trouble,
+        parameters: Parameters,
+        folder: Path,
+        events: list[str] | None = None,
+        setup: Setup | None = None,
     ) -> None:
-        self.n = n
-        self.chance = Random(f"nodes {seed} {n}")
+        setup = setup or Setup.of("hospital")
+        self.seed, self.n = seed, n
+        self.chance = chance = Random(f"nodes {seed} {n}")
         self.trouble = trouble
-        self.consortium = _founded(n, parameters)
-        tolerated = (n - 1) // 3 if self.chance.random() < 0.3 else 0
-        self.losers = frozenset(self.chance.sample(range(n), tolerated))
+        self.consortium = setup.consortium(n, parameters)
+        self.losers = frozenset(chance.sample(range(n), trouble.disk_losers))
         """The machines, at most f, that may lose their disk when killed."""
         self.testimony = RunRecorder(self.consortium, self.losers, events)
-        self.network = MemoryNetwork(self.chance, self._tap)
+        self.network = MemoryNetwork(chance, self._tap)
         self.network.delay_s = trouble.delay_s
-        self.machines = [
-            Machine(home, i, self.network, self.testimony, self.chance)
-            for i, home in enumerate(_homes(self.consortium, folder))
-        ]
-        self._bound_s = healed_bound_s((n - 1) // 3, parameters)
+        self.clock = WallClock()
+        homes = setup.homes(self.consortium, folder, chance.sample(range(n), trouble.tidy))
+        self.machines = [Machine(home, i, self.network, self.testimony, self.clock) for i, home in enumerate(homes)]
+        self._unlucky = chance.choice([one for one in self.machines if one.index not in self.losers])
+        """The only machine whose line store is damaged, and which is absent. So some node always has every line."""
+        self._forger = min(self.losers, default=None) if trouble.has_forger else None
+        if trouble.has_forger:
+            self._unlucky.tamper = self._forge
+        self._bound_s = healed_bound_s((n - 1) // 3, parameters) + (FETCH_S if trouble.tidy else 0)
         self._split: set[tuple[str, str]] = set()
         self._stalled: dict[tuple[str, str], float] = {}
         self._by_name = {machine.name: machine for machine in self.machines}
-        self.clients = MemberClients(self.consortium, self.network, self.testimony, CLIENT_PORT)
+        self.clients = MemberClients(self.consortium, self.network, self.testimony, CLIENT_PORT, self.clock.now_ms)
+        parts = self.consortium, self.machines, self.clients, self.testimony, self.clock
+        self.world = WorkloadWorld(setup.workload, *parts, Random(f"workload {seed} {n}"))
 
-    async def run(self) -> float:
-        """Inject faults, heal, check progress, and return the virtual seconds taken. Raises InvariantBroken."""
+    def simulate(self, service: Service | None = None) -> WholeResult:
+        """Perform the run with all its checks. Raises InvariantBroken."""
+        with _as_violation(), _counted_logs(self):
+            virtual_s = determinism.run(self.seed, partial(self.run, service))
+            heights = self.audit()
+            if service is not None:
+                service.check()
+        testimony = self.testimony
+        receipts, digest, reached = (
+            len(testimony.acknowledged),
+            testimony.digest.hexdigest(),
+            testimony.observer.reached,
+        )
+        return WholeResult(
+            self.seed, heights, self.network.frames, virtual_s, receipts, digest, reached, testimony.events
+        )
+
+    async def run(self, service: Service | None = None) -> float:
+        """Inject faults, heal, check the nodes, cut their power, and return the virtual seconds taken.
+
+        Raises InvariantBroken.
+        """
+        for machine in self.machines:
+            machine.on_executed, machine.on_down = self.world.check, self.world.crashed
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.network.deliver)
             for machine in self.machines:
                 nursery.start_soon(machine.keep_alive)
             nursery.start_soon(self._check_bounds)
-            async with trio.open_nursery() as clients:
-                for i in range(self.n):
-                    clients.start_soon(self.clients.work, i, self.trouble.lanes)
-                await self._inject_faults()
+            async with self.clients.connected(), trio.open_nursery() as senders:
+                self.world.begin()
+                if service is not None:
+                    senders.start_soon(service.run)
+                await self._go_through_faults(senders)
                 self._heal()
-                with trio.move_on_after(self._bound_s):
-                    await self._serve_everybody()
-                clients.cancel_scope.cancel()
-            if len(self.clients.served) < self.n:
-                raise InvariantBroken(
-                    f"7: {self._bound_s:g} s after healing, only nodes {sorted(self.clients.served)} of "
-                    f"{self.n} have given their client a new receipt; heights {self.heights()}"
-                )
+                if service is not None:
+                    await self._finish(service, senders)
+                await self._serve_everybody()
+                senders.cancel_scope.cancel()
             await self._check_convergence()
+            await self._prove_logs()
+            for machine in self.machines:
+                machine.is_held = True
+                machine.kill("at the end", cuts_power=True)
+            await trio.sleep(LOOK_EVERY_S)
             nursery.cancel_scope.cancel()
         return trio.current_time()
 
+    def audit(self) -> list[int]:
+        """Check what the last power cut has left on the disks, and return each node's height."""
+        heights = [machine.audit() for machine in self.machines]
+        self.testimony.observer.demand_lines()
+        self.world.check_history()
+        return heights
+
     # What goes wrong
 
-    async def _inject_faults(self) -> None:
-        trouble, chance = self.trouble, self.chance
+    async def _go_through_faults(self, senders: trio.Nursery) -> None:
+        trouble, chance, world = self.trouble, self.chance, self.world
         for machine in self.machines:
-            machine.hazards = replace(trouble.hazards, loses_disk=self.machines.index(machine) in self.losers)
             machine.wall_offset_ms = chance.randint(-trouble.skew_ms, trouble.skew_ms)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(world.work, senders)
+            nursery.start_soon(readers.read_logs, self.clients, self.testimony, chance)
+            watched = chance.choice(self.machines)
+            nursery.start_soon(readers.watch_leases, self.clients, self.testimony, watched, world.keys)
+            if trouble.has_absence:
+                nursery.start_soon(self._leave)
+            await self._inject_faults(trouble, trouble.lasts_s)
+            await self._inject_faults(trouble.eased(), EASED_S_MAX, trouble.heights)
+            nursery.cancel_scope.cancel()
+        if trouble.has_absence:
+            self._unlucky.is_held = False
+            await self._inject_faults(trouble.eased(), RETURN_S)
+
+    async def _leave(self) -> None:
+        await self._until(lambda: max(self.heights()) >= LEAVES_AT_HEIGHT)
+        self._unlucky.is_held = True
+        self._unlucky.kill("for a long absence")
+
+    async def _inject_faults(self, trouble: Trouble, for_s: float, until_height: float = inf) -> None:
+        chance = self.chance
+        for machine in self.machines:
+            damages_lines = trouble.hazards.damages_lines if machine is self._unlucky else 0.0
+            loses_disk = machine.index in self.losers
+            machine.hazards = replace(trouble.hazards, loses_disk=loses_disk, damages_lines=damages_lines)
         self.network.slowness = {chance.choice(self.machines).name: trouble.slow}
-        end = trio.current_time() + trouble.lasts_s
-        while trio.current_time() < end:
+        self.network.delay_s = trouble.delay_s
+        self._split.clear()
+        end = trio.current_time() + for_s
+        while trio.current_time() < end and max(self.heights()) < until_height:
             pause_s = chance.uniform(0.01, 0.1)
             await trio.sleep(pause_s)
             for _ in range(chance.randint(0, 12)):  # vary the point at which the fault interrupts the running tasks
                 await trio.lowlevel.checkpoint()
-            self._inject(pause_s)
+            self._disturb_network(trouble, pause_s)
+            self._disturb_machines(trouble, pause_s)
 
-    def _inject(self, pause_s: float) -> None:
-        trouble, chance = self.trouble, self.chance
-        connections = self.network.connections()
+    def _disturb_network(self, trouble: Trouble, pause_s: float) -> None:
+        chance, connections = self.chance, self.network.connections()
         if connections and chance.random() < trouble.resets * pause_s:
             self._count("connection reset")
             self.network.reset(chance.choice(connections))
@@ -210,15 +248,23 @@ class Nodes:
             self._partition()
         if connections and chance.random() < trouble.stalls * pause_s:
             self._stall(chance.choice(connections))
-        if chance.random() < trouble.kills * pause_s:
-            chance.choice(self.machines).kill("at some await")
-        if chance.random() < trouble.jumps * pause_s:
-            self._count("clock jump")
-            chance.choice(self.machines).wall_offset_ms = chance.randint(-trouble.skew_ms, trouble.skew_ms)
         now = trio.current_time()
         blocked = self._split | {route for route, until in self._stalled.items() if until > now}
         if blocked != self.network.blocked:
             self.network.block(blocked)
+
+    def _disturb_machines(self, trouble: Trouble, pause_s: float) -> None:
+        chance = self.chance
+        if chance.random() < trouble.kills * pause_s:
+            chance.choice(self.machines).kill("at some await")
+        if chance.random() < trouble.stops * pause_s:
+            chance.choice(self.machines).stop()
+        if chance.random() < trouble.blackouts * pause_s:
+            for machine in self.machines:
+                machine.kill("in a blackout", cuts_power=True)
+        if chance.random() < trouble.jumps * pause_s:
+            self._count("clock jump")
+            chance.choice(self.machines).wall_offset_ms = chance.randint(-trouble.skew_ms, trouble.skew_ms)
 
     def _partition(self) -> None:
         if self._split:
@@ -236,6 +282,15 @@ class Nodes:
         self._count("stall")
         self._stalled[stream.inward.route] = trio.current_time() + self.chance.uniform(0.1, 1.5)
 
+    def _forge(self, peer: int, body: bytes) -> bytes:
+        """Alter the log lines from a faulty peer. If none is faulty yet, the first that sends lines turns out to be."""
+        forged = damage.forge_lines(body)
+        if forged == body or self._forger not in (None, peer):
+            return body
+        self._forger = peer
+        self._count("lines forged")
+        return forged
+
     def _heal(self) -> None:
         self._note("healed")
         self.network.block(())
@@ -245,28 +300,64 @@ class Nodes:
             machine.hazards = CALM
         self.testimony.observer.healed()
 
+    async def _finish(self, service: Service, senders: trio.Nursery) -> None:
+        """Let a service catch up. The workload goes on meanwhile, because the service may be waiting for it."""
+        service.heal()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.world.work, senders)
+            await service.finish()
+            nursery.cancel_scope.cancel()
+
     # What must hold
 
     async def _serve_everybody(self) -> None:
-        """Get a receipt for one new transaction from each node separately."""
-        async with trio.open_nursery() as nursery:
-            for i in range(self.n):
-                nursery.start_soon(self.clients.be_served, i)
+        """Check that each node by itself gives a new client a verified receipt for a new transaction."""
+        served = []
+
+        async def serve(member: int) -> None:
+            async with self._visitor(member) as ledger:
+                await self.world.be_served(ledger, member)
+            served.append(member)
+
+        with trio.move_on_after(self._bound_s):
+            async with trio.open_nursery() as nursery:
+                for member in range(self.n):
+                    nursery.start_soon(serve, member)
+        if len(served) < self.n:
+            raise InvariantBroken(
+                f"7: {self._bound_s:g} s after healing, only nodes {sorted(served)} of {self.n} have given their "
+                f"client a new receipt; heights {self.heights()}"
+            )
+
+    def _visitor(self, member: int) -> AbstractAsyncContextManager[LedgerClient]:
+        return self.clients.open(self.consortium.accounts[member], [self.clients.nodes[member]], f"visitor-{member}")
 
     async def _check_convergence(self) -> None:
-        """Check that, once the clients stop, all nodes converge on every acknowledged receipt and the same state."""
-        promised = self.testimony.acknowledged
-        highest = max(executed.receipt.height for executed in promised.values())
+        """Check that, once the clients stop, all nodes execute and flush every acknowledged transaction."""
+        promised, observer = self.testimony.acknowledged, self.testimony.observer
+        highest = max((executed.receipt.height for executed in promised.values()), default=0)
         with trio.move_on_after(self._bound_s):
-            while not (self.testimony.observer.is_settled() and min(self._executed()) >= highest):
-                await trio.sleep(0.1)
-        nodes = [machine.node for machine in self.machines if machine.node is not None]
-        same_receipts(nodes, promised)
-        same_states(nodes)
-        self.testimony.observer.concluded(int(trio.current_time() * 1000))
+            await self._until(lambda: observer.is_settled() and min(self._executed()) >= highest)
+        for machine in self.machines:
+            if machine.node is not None:
+                same_receipts(machine.node, promised)
+        observer.concluded(int(trio.current_time() * 1000))
 
     def _executed(self) -> list[int]:
-        return [0 if one.node is None else int(one.node.engine.executor.executed) for one in self.machines]
+        return [0 if one.engine is None else int(one.engine.executor.executed) for one in self.machines]
+
+    async def _prove_logs(self) -> None:
+        """Check that each node by itself proves every log, and give it time to store the lines that it has fetched."""
+        for member in range(self.n):
+            async with self._visitor(member) as ledger:
+                await readers.prove_logs(ledger, self.testimony, member, FETCH_S)
+        with trio.move_on_after(FETCH_S):
+            await self._until(lambda: not self.testimony.observer.lacks_lines)
+
+    @staticmethod
+    async def _until(is_done: Callable[[], bool]) -> None:
+        while not is_done():
+            await trio.sleep(0.1)
 
     async def _check_bounds(self) -> None:
         while True:
@@ -276,7 +367,7 @@ class Nodes:
 
     def heights(self) -> list[int]:
         """Return each node's committed height, or 0 if it is down."""
-        return [0 if machine.node is None else int(machine.node.driver.ledger.tip()) for machine in self.machines]
+        return self.world.heights()
 
     def _tap(self, source: str, target: str, tag: int, body: bytes) -> None:
         self._note(f"{source}>{target} {tag} {len(body)} {hashlib.sha256(body).hexdigest()[:16]}")
@@ -289,6 +380,12 @@ class Nodes:
         self.testimony.observer.overheard(machine.index, receiver.index, body)
         machine.about_to_say()
 
+    def accused(self, node: int, other: str, reason: str) -> None:
+        """Tell the checker that a node has blamed a peer, given by its id in hex."""
+        for machine in self.machines:
+            if machine.home.node.hex() == other and machine.index != self._forger:
+                self.testimony.observer.accused(node, machine.index, reason)
+
     def _note(self, event: str) -> None:
         self.testimony.note(trio.current_time(), event)
 
@@ -296,47 +393,54 @@ class Nodes:
         self.testimony.observer.reached[what] += 1
 
 
-def run_seed(seed: int, n: int = 4, events: list[str] | None = None) -> WholeResult:
-    """Run one seed with whole nodes. Raises InvariantBroken, with the command that replays the failure."""
+def run_seed(
+    seed: int,
+    n: int = 4,
+    events: list[str] | None = None,
+    workload: str = "",
+    rules: int | None = None,
+    heights: int = HEIGHTS,
+) -> WholeResult:
+    """Run one seed with whole nodes. Raises InvariantBroken, with the command that replays the failure.
+
+    `workload` is a name or a reference, as for `--workload`. The default is `hospital` on the newest protocol version,
+    which every fourth seed reaches by upgrades. Raises InvalidInput if nodes cannot run this workload or version.
+    """
     signatures.remember_verifications()
-    trouble, parameters = draw(seed, n)
-    return run_trouble(seed, n, trouble, parameters, events)
+    workload = workload or ("upgrade" if seed % 4 == 3 and rules is None else "hospital")
+    setup = Setup.of(workload, rules)
+    try:
+        return run_trouble(seed, n, *draw(seed, n, heights), events, setup)
+    except InvariantBroken as broken:
+        words = [seed, "--layer", "node", "--nodes", n, "--heights", heights, "--workload", workload]
+        replay = shlex.join(map(str, [*words, "--rules", setup.rules]))
+        raise InvariantBroken(f"{broken}\nreplay with: p2pledger sim replay {replay}") from broken.__cause__
 
 
 def run_trouble(
-    seed: int, n: int, trouble: Trouble, parameters: Parameters, events: list[str] | None = None
+    seed: int,
+    n: int,
+    trouble: Trouble,
+    parameters: Parameters,
+    events: list[str] | None = None,
+    setup: Setup | None = None,
 ) -> WholeResult:
     """Run whole nodes like `run_seed`, but with the given faults and parameters."""
-    folder = Path(tempfile.mkdtemp(prefix="p2pledger-nodes-", dir=_fast_folder()))
+    with scratch_folder() as folder, small_limits() if trouble.has_small_limits else nullcontext():
+        return Nodes(seed, n, trouble, parameters, folder, events, setup).simulate()
+
+
+@contextmanager
+def _as_violation() -> Iterator[None]:
+    """Raise the first error of any task as InvariantBroken, unless it says that the run cannot be performed."""
     try:
-        nodes = Nodes(seed, n, trouble, parameters, folder, events)
-        with _counted_logs(nodes):
-            virtual_s = determinism.run(seed, nodes.run)
-        heights = audit_stores([machine.home for machine in nodes.machines], nodes.testimony)
-    except* (AssertionError, P2PLedgerError, LookupError, trio.TrioInternalError) as group:
-        error = _first(group)
-        replay = f"p2pledger sim replay {seed} --layer node --nodes {n}"
-        raise InvariantBroken(f"{type(error).__name__}: {error}\nreplay with: {replay}") from error
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
-    testimony = nodes.testimony
-    return WholeResult(
-        seed,
-        heights,
-        nodes.network.frames,
-        virtual_s,
-        len(testimony.acknowledged),
-        testimony.digest.hexdigest(),
-        testimony.observer.reached,
-        events,
-    )
-
-
-def _first(group: BaseExceptionGroup[Any]) -> BaseException:
-    error: BaseException = group
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
-    return error
+        yield
+    except Exception as group:
+        error = first_of(group)
+        if isinstance(error, ScriptError):
+            raise error from None
+        said = str(error) if isinstance(error, InvariantBroken) else f"I12: {type(error).__name__}: {error}"
+        raise InvariantBroken(said) from error
 
 
 @contextmanager
@@ -347,8 +451,12 @@ def _counted_logs(nodes: Nodes) -> Iterator[None]:
     def count(_logger: Any, _method: str, event: Any) -> Any:
         name = str(event["event"])
         node = RUNNING.get()
+        if node is not None and nodes.machines[node].is_dead:
+            raise structlog.DropEvent
         if node is not None:
             nodes.testimony.observer.noted(node, name)
+            if name in ACCUSATIONS:
+                nodes.accused(node, str(event["node"]), str(event["reason"]))
         if name in KEPT_LOG_EVENTS:
             raise InvariantBroken(f"I12: a node logged an internal failure: {event}")
         raise structlog.DropEvent
@@ -360,34 +468,12 @@ def _counted_logs(nodes: Nodes) -> Iterator[None]:
         structlog.configure(**before)
 
 
-# Homes
-
-
-def _fast_folder() -> str | None:
-    """Return a RAM-backed folder if the system has one, so that LMDB's syncs take no time."""
+@contextmanager
+def scratch_folder() -> Iterator[Path]:
+    """Yield a temporary folder, in RAM if the system has such a place, so that LMDB's syncs take no time."""
     shared = Path("/dev/shm")  # noqa: S108 - as a parent of folders that mkdtemp makes
-    return str(shared) if shared.is_dir() else None
-
-
-@cache
-def _founded(n: int, parameters: Parameters) -> Consortium:
-    return found(n, parameters, make_certificate)
-
-
-def _homes(consortium: Consortium, folder: Path) -> list[Home]:
-    """Create a home for each member, as after `node init` and the genesis, but without key files."""
-    homes = []
-    cards = {card.node: card for card in consortium.founding.genesis.cards}
-    for i, node in enumerate(consortium.nodes):
-        root = folder / name_of(i)
-        root.mkdir(mode=0o700)
-        others = {other.public.hex(): f"{name_of(j)}:{PEER_PORT}" for j, other in enumerate(consortium.nodes) if j != i}
-        config = Config(
-            node=NodeSection(map_gib=1, free_mib_min=0),
-            p2p=P2PSection(listen=f"{name_of(i)}:{PEER_PORT}", peers=others, idle_s_max=IDLE_S),
-            client=ClientSection(listen=f"{name_of(i)}:{CLIENT_PORT}"),
-            verify=VerifySection(threads=0),
-        )
-        keys = NodeKeys(consortium.consensus[i], node)
-        homes.append(Home(Layout(root), keys, consortium.founding, cards[node.public], config))  # type: ignore[index]
-    return homes
+    folder = Path(tempfile.mkdtemp(prefix="p2pledger-nodes-", dir=shared if shared.is_dir() else None))
+    try:
+        yield folder
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)

@@ -5,23 +5,20 @@ No node is asked for its own view. Everything is passed on in order, as the byte
 
 import hashlib
 from collections.abc import Sequence
-from functools import cache
 
-from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.receipt import Executed
-from p2pledger.chain.transaction import Transaction
 from p2pledger.consensus.journal import VoteRecord
 from p2pledger.engine.events import BlockExecuted
-from p2pledger.engine.executor import genesis_flush
-from p2pledger.engine.ports import AppendBlock, LedgerStore, LedgerWrite, PutBody, PutJournal, StateFlush
+from p2pledger.engine.ports import LedgerWrite, PutJournal, StateFlush
 from p2pledger.execution.execute import NOT_INDEXED
-from p2pledger.network.api import ReceiptReply, Reply
+from p2pledger.network.api import LogReply, ReceiptReply, Reply
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
-from p2pledger.primitives.ids import AccountKey, Height, Nonce
-from p2pledger.rules import KNOWN
+from p2pledger.primitives.ids import AccountKey, Nonce, TransactionId
+from p2pledger.sim import store_reports
 from p2pledger.sim.checker import InvariantBroken, Observer
 from p2pledger.sim.consortium import Consortium
+from p2pledger.sim.history import History
 
 
 class RunRecorder:
@@ -34,49 +31,35 @@ class RunRecorder:
         founding = consortium.founding
         validators = [consortium.validator(i) for i in range(len(consortium.nodes))]
         self.observer = Observer(encode(founding.signed), founding.chain, validators, unreliable)
+        if not founding.application:
+            self.observer.watch_health()
+        self.history = History()
         self.acknowledged: dict[tuple[AccountKey, Nonce], Executed] = {}
-        """The verified receipts that clients hold."""
+        """The verified receipts that clients hold, of the transactions that have used their nonce."""
         self.digest = hashlib.sha256()
         """A digest of all events in order. A seed gives the same digest in every process."""
-        self._founding = founding
-        self._events = events
+        self._unindexed: set[tuple[TransactionId, int]] = set()
+        """The transactions that have used no nonce, each with the height of that receipt."""
+        self.events = events
 
     def note(self, at_s: float, event: str) -> None:
         """Add a line to the trace."""
         line = f"{round(at_s * 1e6)} {event}"
         self.digest.update(line.encode())
-        if self._events is not None:
-            self._events.append(line)
+        if self.events is not None:
+            self.events.append(line)
 
     # Nodes
-
-    def started(self, node: int, ledger: LedgerStore, height: Height) -> None:
-        """Report that a node is starting from this ledger, with its state at `height`."""
-        journal = [encode(record) for record in ledger.journal()]
-        self.observer.reached["restart with a journal"] += bool(journal)
-        self.observer.started(node, [_header(ledger, height) for height in range(1, ledger.tip() + 1)], journal)
-        if height == 0:
-            self.flushed(node, _genesis_flush(self._founding))
 
     def wrote(self, at_s: float, node: int, writes: Sequence[LedgerWrite]) -> None:
         """Report durable writes to a ledger store."""
         self.note(at_s, f"node-{node} wrote {' '.join(kind_of(write) for write in writes)}")
-        blocks: list[tuple[bytes, bytes | None]] = []
-        for write in writes:
-            match write:
-                case PutJournal():
-                    self.observer.wrote(node, encode(write.record))
-                case PutBody():
-                    self.observer.stored(node, write.data)
-                case AppendBlock():
-                    certificate = write.record.certificate
-                    blocks.append((encode(write.record.header), encode(certificate) if certificate else None))
-        self.observer.appended(node, blocks)
+        store_reports.report_writes(self.observer, node, writes)
 
-    def flushed(self, node: int, flush: StateFlush) -> None:
-        """Report to the checker that a checkpoint's state changes are durable."""
-        root = flush.tree.get(b"r" + flush.height.to_bytes(8, "big"))
-        self.observer.flushed(node, flush.height, root, flush.writes, flush.effects)
+    def flushing(self, node: int, flush: StateFlush) -> None:
+        """Report a flush before it is written. It also has the receipts of blocks that were executed in a restart."""
+        store_reports.report_receipts(self.observer, node, flush)
+        self._record(flush.receipts, flush.receipt_keys)
 
     def executed(self, node: int, block: BlockExecuted) -> None:
         """Report that a node has executed a block."""
@@ -85,21 +68,28 @@ class RunRecorder:
         # used no nonce can, and the checker disregards the claim for any sender that the chain shows to have one.
         without_account = [index for index, key in enumerate(block.keys) if key == NOT_INDEXED]
         self.observer.executed(node, block.height, block.root, receipts, without_account)
+        self._record(block.receipts, block.keys)
+
+    def _record(self, receipts: Sequence[Executed], keys: Sequence[tuple[int, int]]) -> None:
+        for executed, key in zip(receipts, keys, strict=True):
+            self.history.record(executed)
+            if key == NOT_INDEXED:
+                self._unindexed.add((executed.receipt.transaction, executed.receipt.height))
 
     # Clients
 
-    def submitted(self, transaction: Transaction) -> None:
-        """Report a transaction that a client is about to send, perhaps to several nodes."""
-        self.observer.submitted(transaction.data)
-
     def replied(self, node: int, body: bytes) -> None:
-        """Report a node's reply to a client, if it contains a receipt."""
+        """Report a node's reply to a client, if it contains a receipt or a log."""
         reply: Reply = decode(Reply, body, limits.CLIENT_REPLY_BYTES_MAX)  # type: ignore[arg-type]
         if isinstance(reply, ReceiptReply):
             self.observer.answered(node, reply.executed.receipt.transaction, encode(reply.executed))
+        elif isinstance(reply, LogReply):
+            self.observer.served_log(node, body)
 
     def acknowledge(self, account: AccountKey, nonce: Nonce, executed: Executed) -> None:
         """Record a receipt that a client has verified. From now on it must never change or be lost."""
+        if (executed.receipt.transaction, executed.receipt.height) in self._unindexed:
+            return
         if self.acknowledged.setdefault((account, nonce), executed) != executed:
             raise InvariantBroken(
                 f"9: clients received two different receipts for nonce {nonce} of account {account.hex()[:8]}"
@@ -115,15 +105,3 @@ def kind_of(write: LedgerWrite) -> str:
             return type(record).__name__
         case _:
             return type(write).__name__
-
-
-def _header(ledger: LedgerStore, height: int) -> bytes:
-    record = ledger.block(Height(height))
-    if record is None:
-        raise InvariantBroken(f"9: block {height} is missing below the tip {ledger.tip()}")
-    return encode(record.header)
-
-
-@cache
-def _genesis_flush(founding: VerifiedGenesis) -> StateFlush:
-    return genesis_flush(KNOWN, founding)

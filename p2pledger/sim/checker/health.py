@@ -1,0 +1,67 @@
+"""Check a chain that runs the health application: its logs, leases, expiry and tree depth (I14 to I16, and I18).
+
+The models advance when a node flushes its state, because a flush has the receipts of all its blocks. The reports of
+execution do not: a node that restarts executes its last blocks again without reporting them.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+
+from p2pledger.sim.checker.accesses import Accesses
+from p2pledger.sim.checker.blocks import Receipt, Transaction, read_receipt
+from p2pledger.sim.checker.epochs import KnownEpochs
+from p2pledger.sim.checker.leases import Vouching
+from p2pledger.sim.checker.ledgers import Chain
+from p2pledger.sim.checker.lines import Lines
+from p2pledger.sim.checker.tree_depth import Shape
+
+_BREAK_GLASS_WINDOW = 9
+"""The position of `break_glass_window_ms` among the parameters."""
+
+
+class HealthChecker:
+    """The models of one chain, which are compared with its state at each new checkpoint."""
+
+    def __init__(self, terms: KnownEpochs, chain: Chain, reached: Counter[str]) -> None:
+        self.accesses = Accesses(reached)
+        self.lines = Lines(self.accesses.check_line)
+        self.height = 0
+        """The last block that the models have executed."""
+        self._terms, self._chain, self._reached = terms, chain, reached
+        self._shape = Shape.of(terms.known(0))
+        self._transactions: dict[bytes, Transaction] = {}
+        self._receipts: dict[int, list[Receipt]] = {}
+        self._vouchings: list[Vouching] = []
+
+    def submitted(self, transaction: Transaction) -> None:
+        """Record a client's transaction."""
+        self._transactions[transaction.id] = transaction
+
+    def flushing(self, height: int, receipts: Iterable[bytes]) -> None:
+        """Record the receipts of a block that an honest node is about to flush."""
+        if height > self.height and height not in self._receipts:
+            self._receipts[height] = [read_receipt(data) for data in receipts]
+
+    def vouched(self, vouching: Vouching) -> None:
+        """Record a node's answer about a lease, to be checked when the models have reached its height."""
+        self._vouchings.append(vouching)
+        self._reached["lease vouched for"] += 1
+
+    def flushed(self, height: int, state: Mapping[bytes, bytes]) -> None:
+        """Check the state at a checkpoint, unless a later one has been checked. Raises InvariantBroken."""
+        blocks = range(self.height + 1, height + 1)
+        if not blocks or not self._receipts.keys() >= set(blocks):
+            return
+        for self.height in blocks:
+            header = self._chain.header(self.height)
+            receipts = self._receipts.pop(self.height)
+            self.accesses.execute(header, [(self._transactions.get(one.transaction), one) for one in receipts])
+            self._shape = self._shape.after_block(self._terms.known(header.epoch))
+            if self._shape.before != self._shape.depth:
+                self._reached["tree being deepened"] += 1
+        self.accesses.check(header, state, self._terms.known(header.epoch).parameters[_BREAK_GLASS_WINDOW])
+        self._shape.check(height, state)
+        for vouching in self._vouchings:
+            if vouching.tip <= height:
+                self.accesses.leases.check_vouching(vouching)
+        self._vouchings = [vouching for vouching in self._vouchings if vouching.tip > height]
