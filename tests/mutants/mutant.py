@@ -14,8 +14,12 @@ does not break them; `git apply` takes them as well.
 
 import shutil
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
+from difflib import SequenceMatcher
 from pathlib import Path
+
+from tests.mutants.crashes import guarded
 
 ROOT = Path(__file__).resolve().parents[2]
 FOLDER = Path(__file__).resolve().parent
@@ -23,6 +27,8 @@ SIMULATORS = {
     "core": "p2pledger.sim.core",  # replicas in a cluster: `p2pledger sim run --layer core`
     "spares": "p2pledger.sim.core.standby",  # replicas of which each has a second copy, and a signer for both
     "world": "p2pledger.sim.campaign",  # engines in a cluster: `p2pledger sim run`
+    "health": "tests.mutants.plain_run",  # the health workloads of that command
+    "node": "p2pledger.sim.whole",  # whole nodes: `p2pledger sim run --layer node`
     "doors": "tests.seeded.doors",  # what verification lets in
     "counts": "tests.seeded.counts",  # votes, claims, timers, silence
     "blocks": "tests.seeded.blocks",  # what may stand in a block, a batch, a synced range, the pool
@@ -37,6 +43,7 @@ SIMULATORS = {
     "keys": "tests.simulation.wards.campaign",  # worlds in which validators hold shares of keys
 }
 """What runs by seed, and the module whose `run_seed(seed, nodes)` does it."""
+NOTES = "crashes.txt"
 LINES_MAX = 5
 """A mutant changes so few lines: the rule is what is missing, not the code around it."""
 
@@ -99,7 +106,7 @@ class Mutant:
         return texts
 
     def plant(self, folder: Path) -> None:
-        """The tree as it would be with this defect; what it does not touch is linked, not copied."""
+        """Create the tree with this defect, whose crashes are noted in NOTES. Untouched folders are only linked."""
         texts = self.patched()
         (folder / "p2pledger").mkdir()
         for name in ("tests", "docs", "pyproject.toml"):
@@ -112,6 +119,16 @@ class Mutant:
                 planted.symlink_to(real)
         for file, text in texts.items():
             (folder / file).write_text(text)
+            with suppress(SyntaxError):  # The tests then cannot be collected, which is no finding either.
+                changed = _changed_lines((ROOT / file).read_text(), text)
+                (folder / file).write_text(guarded(text, changed, folder / NOTES))
+
+
+def _changed_lines(before: str, after: str) -> set[int]:
+    """Return the numbers of the new lines, and of the lines just before a removal."""
+    blocks = SequenceMatcher(None, before.splitlines(), after.splitlines(), autojunk=False).get_opcodes()
+    spans = [(first, last) for kind, _, _, first, last in blocks if kind != "equal"]
+    return {line for first, last in spans for line in range(min(first + 1, last), last + 1)}
 
 
 def load(path: Path) -> Mutant:

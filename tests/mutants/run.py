@@ -2,6 +2,7 @@
 
 Each mutant runs in a process of its own, forked from this one, which has loaded everything but p2pledger. Status 1
 if any survives. `--write` notes in found.tsv how seeds found them; `--cited` leaves the seeds out, as CI does.
+A test or seed that fails because the mutant merely crashes (`crashes.py`) has not found it.
 """
 
 import argparse
@@ -16,14 +17,15 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from types import FrameType
 
 import pytest
 
-from tests.mutants.mutant import FOLDER, ROOT, SIMULATORS, Mutant, Seeds, load_all
+from tests.mutants.crashes import crash_behind, take_note
+from tests.mutants.mutant import FOLDER, NOTES, ROOT, SIMULATORS, Mutant, Seeds, load_all
 from tests.mutants.report import Found, Outcome, load_found, store_found, table
 
 SECONDS_MAX = 120
@@ -45,36 +47,58 @@ def run(task: Task) -> Outcome:
         task.mutant.plant(Path(name))
         os.chdir(name)
         sys.path.insert(0, name)
-        signal.signal(signal.SIGALRM, _give_up)
-        survived = tuple(test for test in task.mutant.tests if not _is_failed_by(test))
+        signal.signal(signal.SIGPROF, _give_up)
+        crashes = _Crashes(Path(name) / NOTES)
+        survived = tuple(test for test in task.mutant.tests if not _is_failed_by(test, crashes))
         seeds = task.mutant.seeds if task.with_seeds else None
-        seed, invariant = (None, "") if seeds is None else _first_failing(seeds)
-    return Outcome(task.mutant, survived, seed, invariant, time.monotonic() - began)
+        seed, invariant = (None, "") if seeds is None else _first_failing(seeds, crashes.is_cause_of)
+    return Outcome(task.mutant, survived, seed, invariant, time.monotonic() - began, crashes.first)
+
+
+class _Crashes:
+    """The crashes of one planted mutant. It is also the pytest plugin that collects a test's errors."""
+
+    def __init__(self, notes: Path) -> None:
+        self.first = ""
+        self.errors: list[BaseException] = []
+        self._notes = notes
+
+    def pytest_runtest_makereport(self, call: pytest.CallInfo[None]) -> None:
+        if call.excinfo is not None:
+            self.errors.append(call.excinfo.value)
+
+    def is_cause_of(self, *errors: BaseException) -> bool:
+        """Return whether a crash has led to one of these errors, or was noted since the last call."""
+        crash = take_note(self._notes) or next(filter(None, map(crash_behind, errors)), "")
+        self.first = self.first or crash
+        return bool(crash)
 
 
 def _give_up(number: int, frame: FrameType | None) -> None:
     raise TimeoutError(f"nothing within {SECONDS_MAX} s")
 
 
-def _is_failed_by(test: str) -> bool:
-    """Whether the cited test fails; anything else (it is missing, it cannot be collected) is no proof."""
+def _is_failed_by(test: str, crashes: _Crashes) -> bool:
+    """Return whether the cited test fails. A crash is no proof, nor is a test that is missing or cannot be loaded."""
     options = ["-q", "-x", "-p", "no:cacheprovider", "-p", "no:xdist", "--tb=no", "--timeout-method=signal"]
+    crashes.errors.clear()
     with contextlib.redirect_stdout(io.StringIO()):
-        status = pytest.main([*options, f"--timeout={SECONDS_MAX}", test])
-    return status == pytest.ExitCode.TESTS_FAILED
+        status = pytest.main([*options, f"--timeout={SECONDS_MAX}", test], [crashes])
+    return not crashes.is_cause_of(*crashes.errors) and status == pytest.ExitCode.TESTS_FAILED
 
 
-def _first_failing(seeds: Seeds) -> tuple[int | None, str]:
-    """(the first seed that fails, what it broke)."""
+def _first_failing(seeds: Seeds, is_crash: Callable[[Exception], bool] = lambda _: False) -> tuple[int | None, str]:
+    """Return the first seed that fails without a crash, and what it broke."""
     simulate = importlib.import_module(SIMULATORS[seeds.simulator])
     for seed in range(seeds.first, seeds.beyond):
-        signal.alarm(SECONDS_MAX)
+        signal.setitimer(signal.ITIMER_PROF, SECONDS_MAX)  # CPU time, so that a busy machine finds nothing
         try:
             simulate.run_seed(seed, seeds.nodes)
         except Exception as error:  # a mutant may break in any way
-            return seed, _named(error)
+            if not is_crash(error):
+                return seed, _named(error)
         finally:
-            signal.alarm(0)
+            signal.setitimer(signal.ITIMER_PROF, 0)
     return None, ""
 
 
@@ -84,7 +108,7 @@ def _named(error: Exception) -> str:
     text = numbered[1] if numbered else str(error).removeprefix("InvariantBroken: ").splitlines()[0]
     if text.startswith("an honest "):
         return "an honest node stops"
-    head = text.partition(": ")[0]
+    head = text.partition(": ")[0].partition(", ")[0]
     if re.fullmatch(r"[IPF]?-?\d+b?|\w+Error", head):
         return head
     return text[:60].replace("|", "/")
@@ -161,6 +185,8 @@ def main() -> int:
     survivors = [outcome for outcome in outcomes if outcome.is_survivor(with_seeds=not arguments.cited)]
     for outcome in survivors:
         print(f"{outcome.mutant.name} SURVIVES {', '.join(outcome.survived) or 'its budget of seeds'}")
+        if outcome.crash:
+            print(f"  it merely crashes with {outcome.crash:.200}\n  rewrite the patch so that it breaks the rule")
     if arguments.write:
         fresh = {
             outcome.mutant.name: Found(int(outcome.seeds_needed), outcome.invariant)

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.mutants.crashes import crash_behind, guarded, take_note
 from tests.mutants.mutant import ROOT, PatchError, load
 from tests.mutants.run import affected_by
 
@@ -39,15 +40,37 @@ def outcome(folder: Path, text: str) -> subprocess.CompletedProcess[str]:
         (COUNTS, COUNTS.replace("+ 1", "+ 2"), 1),
         (COUNTS, COUNTS + " +", 1),
         (RETRY, "RETRY_MS = no_such_name", 1),
+        (COUNTS, COUNTS.replace("self.faults.get", "self.renamed.get"), 1),
         (COUNTS, COUNTS.replace("+ 1", "+ 0"), 0),
     ],
-    ids=["equivalent", "no Python", "not importable", "defect"],
+    ids=["equivalent", "no Python", "not importable", "crash", "defect"],
 )
 def test_only_a_failing_test_kills(tmp_path: Path, old: str, new: str, status: int) -> None:
     """A suite that cannot even be collected says nothing about the rule."""
     done = outcome(tmp_path, patch(old, new))
     assert done.returncode == status, done.stdout + done.stderr
     assert ("it SURVIVES" in done.stdout) == bool(status)
+    assert ("merely crashes with AttributeError" in done.stdout) == ("renamed" in new)
+
+
+@pytest.mark.parametrize(
+    ("call", "kind"),
+    [("len.renamed", "AttributeError"), ("unknown", "NameError"), ("len()", "TypeError"), ("{}[1]", "")],
+)
+def test_a_crash_is_noted_even_if_a_caller_swallows_it(tmp_path: Path, call: str, kind: str) -> None:
+    """The ledger does that with a contract's exception, and the test then fails on a receipt's code."""
+    source = f"def contract():\n    {call}\ntry:\n    contract()\nexcept Exception:\n    pass\n"
+    exec(guarded(source, {2}, tmp_path / "notes"), {})
+    assert take_note(tmp_path / "notes").partition(":")[0] == kind
+    assert take_note(tmp_path / "notes") == ""
+
+
+def test_a_crash_is_recognised_behind_other_errors() -> None:
+    wrapped = AssertionError("I12: a task has ended")
+    assert crash_behind(wrapped) == ""
+    wrapped.__cause__ = ExceptionGroup("tasks", [KeyError(1), ModuleNotFoundError("moved")])
+    assert crash_behind(wrapped) == "ModuleNotFoundError: moved"
+    assert crash_behind(AssertionError("the node said: NameError: gone")) == "NameError: gone"
 
 
 def test_a_patch_that_does_not_fit_is_an_error(tmp_path: Path) -> None:
