@@ -26,6 +26,7 @@ GROUPS = {
     "agreement": ("view", "new view", "tip", "primary_unfair", "proposal", "blocks_synced", "sync_", "equivocation"),
     "crashes": ("crash", "restart", "failed write", "disk", "stalled", "rollback", "kill"),
     "health": ("access", "lease", "lines", "log ", "tree "),
+    "gateways": ("gateway",),
     "network": ("partition", "one-way", "isolated", "disconnect", "message_rejected"),
     "liars": ("lie of",),
     "clients": ("client", "answer"),
@@ -104,7 +105,7 @@ def _kind(arguments: dict[str, Any]) -> "Kind":
         raise InvalidInput(
             f"--byzantine and --profile apply only to --layer engine; layer {kind.layer!r} chooses its own faults"
         )
-    for option, layers in (("workload", ("engine", "node")), ("rules", ("engine", "node"))):
+    for option, layers in (("workload", ("engine", "node")), ("rules", ("engine", "node", "gateway"))):
         if getattr(kind, option) and kind.layer not in layers:
             raise InvalidInput(f"--{option} does not apply to --layer {kind.layer}, only to {', '.join(layers)}")
     return kind
@@ -153,6 +154,8 @@ def run(
       spares   every replica runs twice, and both copies share a signer
       node     the real tasks, LMDB stores and write-ahead log, in virtual
                time; a kill loses the writes that were not synced
+      gateway  such nodes, and gateways that journal accesses while the
+               chain stalls; needs the extra 'gateway'
 
     On the layer 'engine', each seed runs 'registers' and then one of the health workloads, in turn. The layer 'node'
     runs 'hospital', and 'upgrade' for every fourth seed. The built-in workloads are:
@@ -268,7 +271,7 @@ def _situations(reached: Counter[str]) -> list[dict[str, object]]:
 @sim.command()
 @click.argument("seed")
 @_simulation_options
-@click.option("--trace", is_flag=True, help="Print every event (for the layers 'engine' and 'node').")
+@click.option("--trace", is_flag=True, help="Print every event (for the layers 'engine', 'node' and 'gateway').")
 @click.option(
     "--diagram",
     type=click.Path(dir_okay=False, path_type=Path),

@@ -40,6 +40,7 @@ MEANINGS = {
     "I16": "An access expired too early, or not at all",
     "I17": "A node dropped more of its old blocks than its retention policy allows",
     "I18": "The state tree does not have the depth that the members chose",
+    "I19": "What a gateway answered during an outage did not reach the patient's log as it should",
     "P3": "An invalid block was committed",
     "P9": "A validator voted in a view that it had already left",
     "P11": "A validator sent a view change that its peers cannot accept",

@@ -22,11 +22,12 @@ SLOW_CHUNK = 2
 """The number of seeds in a chunk of whole nodes, each of which takes several seconds."""
 HEALTH_WORKLOADS = ("hospital", "clinic", "hospital", "upgrade", "leases")
 """Unless a workload is named, each seed of the engine layer runs the key-value store, and then the next of these."""
-LAYERS = ("engine", "core", "twins", "spares", "node")
+LAYERS = ("engine", "core", "twins", "spares", "node", "gateway")
 """How much real code a run exercises: engines with their contracts (`engine`), replicas only (`core`), replicas with
-duplicated keys (`twins`), replicas with a standby and a shared signer (`spares`), or whole nodes (`node`).
+duplicated keys (`twins`), replicas with a standby and a shared signer (`spares`), whole nodes (`node`), or those
+and gateways' outage journals (`gateway`).
 """
-WHOLE_LAYERS = ("node",)
+WHOLE_LAYERS = ("node", "gateway")
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +136,12 @@ def run_twins(scenario: twins.Scenario, tally: Tally) -> None:
 
 def run_node(kind: Kind, seed: int, tally: Tally, events: list[str] | None = None) -> None:
     """Run one seed with whole nodes and add it to the tally. Raises InvariantBroken."""
-    outcome = whole.run_seed(seed, kind.nodes, events, kind.workload, kind.rules, kind.heights)
+    if kind.layer == "gateway":
+        from p2pledger.sim import gateway  # Only this layer needs the extra `gateway`.
+
+        outcome = gateway.run_seed(seed, kind.nodes, events, kind.rules)
+    else:
+        outcome = whole.run_seed(seed, kind.nodes, events, kind.workload, kind.rules, kind.heights)
     tally.messages += outcome.frames
     tally.simulated_ms += int(outcome.virtual_s * 1_000)
     tally.heights += max(outcome.heights)

@@ -29,6 +29,7 @@ SIMULATORS = {
     "world": "p2pledger.sim.campaign",  # engines in a cluster: `p2pledger sim run`
     "health": "tests.mutants.plain_run",  # the health workloads of that command
     "node": "p2pledger.sim.whole",  # whole nodes: `p2pledger sim run --layer node`
+    "gateway": "p2pledger.sim.gateway",  # outage journals: `p2pledger sim run --layer gateway`
     "doors": "tests.seeded.doors",  # what verification lets in
     "counts": "tests.seeded.counts",  # votes, claims, timers, silence
     "blocks": "tests.seeded.blocks",  # what may stand in a block, a batch, a synced range, the pool

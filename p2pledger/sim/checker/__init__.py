@@ -55,6 +55,7 @@ After `watch_health()`, the checker also reads what `flushing`, `served_log` and
 - I15: a lease is closed once, by its gateway, and no node vouches for a lease without reporting a revocation.
 - I16: an access leaves the state a week after it has ended, and an emergency access only after its review.
 - I18: the state tree is deepened as the chain's parameters say.
+- I19: what a gateway has answered from its outage journal reaches the patient's log (`journal.check_logged`).
 
 After healing, a new transaction must be executed within `(f + 2) × (timeout cap + 6 × longest delay)` plus two capped
 retransmission intervals; `violations.py` has the formulas. With more than f Byzantine validators nothing can prevent a
