@@ -13,7 +13,7 @@ from docs.generate.markdown import code, one_line, paragraphs, table
 _MODULES = (
     *("client.ledger", "client.links", "client.epochs", "client.feed", "client.export"),
     *("client.contracts", "contracts.testing"),
-    *("wallet.keyring", "wallet.consents"),
+    *("wallet.keyring", "wallet.consents", "wallet.consent_client", "wallet.consent_entries", "wallet.consent_effects"),
     *("records.reader", "records.chart_index", "records.vault"),
     *("custodian.ingest.seal", "custodian.ingest.commit"),
     "primitives.errors",

@@ -32,6 +32,7 @@ _REFUSALS: Mapping[int, str] = {
     Code.E_EXPIRED: "may.over",
     Code.E_SCOPE: "looked.tooMuch",
     Code.E_LABEL: "looked.tooMuch",
+    Code.E_OBJECTION: "wallet.effects.refused",
 }
 _KINDS: Mapping[str, tuple[ResourceClass, ...]] = {
     "allergies": ("allergy",),

@@ -52,7 +52,7 @@ SECTIONS = {
         TopLevelCommand(
             "patient", "records.patient:patient", "Record paper forms, issue claim codes, merge duplicates."
         ),
-        TopLevelCommand("consent", "consents.consent:consent", "Grant, revoke and list consents."),
+        TopLevelCommand("consent", "consents.consent:consent", "Grant, restrict, revoke and list consents."),
         TopLevelCommand(
             "access", "access_log.access:access", "Request access to records, and handle emergency access."
         ),

@@ -176,7 +176,8 @@ class Code(IntEnum):
     E_CAPACITY = 53, "This proxy is not authorised to do that for the patient. Check the proxy's powers and end date."
     E_UNENFORCEABLE = (
         54,
-        "The FHIR Consent has an element that the chain cannot enforce. Change the element named in the error.",
+        "The consent has a part that the chain cannot enforce. Change the element named in the error. To exclude a "
+        "named reader, use a restriction, as 'consent import' and 'consent restrict' of this release do.",
     )
     E_DECEASED = (
         55,
@@ -184,7 +185,8 @@ class Code(IntEnum):
     )
     E_OBJECTION = (
         56,
-        "The patient has objected to this, on paper or under a merged identity. Ask the patient for a new consent.",
+        "A restriction of the patient's covers this reader, or could cover a requested record. Ask for fewer records "
+        "and declare more about them, or ask the patient to lift the restriction or to set it aside.",
     )
     E_POLICY = (
         57,

@@ -45,11 +45,14 @@ class PreparedConsent:
     """Warnings about sensitive labels that the consent names but does not actually give access to."""
     is_dissent: bool = False
 
+    def document(self, sets_aside: Sequence[Bytes16] = ()) -> ConsentDocument:
+        """Return the consent in the form that `consent_client.grant_operations` takes."""
+        openings = [card.actor for card in self.cards if card.actor is not None]
+        return ConsentDocument(self.operation, openings, self.is_dissent, sets_aside=sets_aside)
+
     def entries(self, sets_aside: Sequence[Bytes16] = ()) -> tuple[tuple[ConsentEntry, ...], tuple[ConsentCard, ...]]:
         """Return the operations for protocol version 4, and the cards. A reader who is only excluded needs none."""
-        openings = [card.actor for card in self.cards if card.actor is not None]
-        entries = entries_of(ConsentDocument(self.operation, openings, self.is_dissent, sets_aside=sets_aside))
-        terms = self.operation
+        entries, terms = entries_of(self.document(sets_aside)), self.operation
         kept = terms.exceptions if terms.base == "deny" else ()
         named = {*terms.actor_commits, *terms.btg_commits, *(commit for one in kept for commit in one.actor_commits)}
         cards = tuple(card for card in self.cards if card.actor is None or actor_commit(card.actor) in named)
@@ -240,7 +243,7 @@ def _scope(one: Provision, names: Names, element: str, *, is_denied: bool = Fals
                 raise unenforceable(datum.element, f"the chart has a {datum.reference} from each of several servers")
         found = {handle for datum in data for handle in names.every(kind, datum.reference, datum.element)}
         if data:
-            found |= _meant_too(kind, [datum.reference for datum in data], names, is_denied=is_denied)
+            found |= meant_too(kind, [datum.reference for datum in data], names, is_denied=is_denied)
         if is_denied:
             return tuple(sorted(found))
         return _at_most(_RECORDS_MAX if kind == "record" else _NAMED_MAX, tuple(sorted(found)), element)
@@ -262,7 +265,7 @@ def _scope(one: Provision, names: Names, element: str, *, is_denied: bool = Fals
     }
 
 
-def _meant_too(kind: str, references: Sequence[str], names: Names, *, is_denied: bool) -> set[bytes]:
+def meant_too(kind: str, references: Sequence[str], names: Names, *, is_denied: bool) -> set[bytes]:
     """Return the extra handles that naming these authors or encounters implies (see `fhir.origins`).
 
     A denial also covers records whose author or encounter is unknown, and those written on a named organisation's

@@ -1,21 +1,12 @@
-"""Work out which earlier consents must be revoked when a patient grants a new one.
+"""Work out which earlier consents end when a patient grants or ends a consent.
 
-The chain evaluates only the consent that a reader presents, so an old permission keeps working even if a later consent
-denies the same access. The transaction that grants a consent therefore also revokes the consents that it contradicts:
+A new version of a FHIR Consent replaces everything that was made from the earlier one. From protocol version 4 on,
+nothing else ends: permissions add up, and restrictions hold against all of them.
 
-- An earlier version of the same FHIR Consent.
-- If the new consent applies to all readers: other consents for all readers that overlap with it in records and
-  purposes. FHIR does not say whether two such consents add up, so we choose the more restrictive reading.
-- If the new consent applies to all readers: consents for named readers that permit something it denies, whether to
-  everybody or only to some. Only the consent cards identify those readers, so any of them may be the excluded one.
-
-Consents for different periods do not contradict each other. A denial is not revoked by a consent that has not started
-yet, because nothing would forbid breaking the glass in the meantime.
-
-No consent revokes or overrules a block, which only the patient lifts.
-
-A consent for named readers revokes no other consent. Those readers' older cards may still permit what it excludes, and
-only the patient knows which cards are for the same readers.
+Before version 4 the chain evaluates only the consent that a reader presents, so an old permission would keep working
+against a later denial. A consent for all readers therefore also revokes the permissions that it contradicts, if their
+periods overlap. Only the consent cards identify their readers, so any of them may be an excluded one. A consent that
+denies something itself stays, unless the new one denies that too: only the patient lifts a restriction.
 """
 
 from collections.abc import Iterator, Sequence
@@ -23,7 +14,11 @@ from hashlib import blake2b
 
 from p2pledger.health.consent.blocks import is_block
 from p2pledger.health.consent.contracts import Consent, ConsentGrant, PolicyException
+from p2pledger.health.consent.denials import is_whole
+from p2pledger.health.consent.evaluator import serves
+from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.purposes import Purpose, covers
+from p2pledger.health.consent.restrictions import PermissionDetail, only_denies
 
 MARK_BYTES = 8
 
@@ -42,28 +37,42 @@ def versions_of(name: str, secrets: Sequence[bytes], held: Sequence[Consent], no
     return [one for one in _lasting(held, now_ms) if one.terms.consent_id[:MARK_BYTES] in marks]
 
 
+def withdrawn(versions: Sequence[Consent], held: PatientConsents) -> list[Consent]:
+    """Return those entries of a FHIR Consent that end when it is withdrawn. What a permitting one excluded stays."""
+    if any(_is_objection(one, held) for one in versions):
+        return list(versions)
+    details = (held.details.get(one.terms.consent_id) for one in versions)
+    dissents = {one for detail in details if isinstance(detail, PermissionDetail) for one in detail.sets_aside}
+    return [one for one in versions if not only_denies(one) or one.terms.consent_id in dissents]
+
+
+def _is_objection(consent: Consent, held: PatientConsents) -> bool:
+    """Return whether this is the main entry of a Consent that only denies."""
+    restriction = held.restriction(consent)
+    is_main = not is_block(consent) and (restriction is None or restriction.made_with is None)
+    return is_main and only_denies(consent)
+
+
 def contradicted(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> list[Consent]:
-    """Return the consents that must be revoked when `new` is granted. The module docstring has the rules."""
-    return [one for one in _concurrent(new, held, now_ms) if _ends(new, one.terms, now_ms)]
+    """Return the consents that `new` must revoke before protocol version 4. The module docstring has the rules."""
+    return [one for one in _concurrent(new, held, now_ms) if _ends(new, one.terms)]
 
 
 def overruled(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> list[Consent]:
     """Return the consents that stay in force and deny something that the consent `new` permits.
 
-    A reader who presents the new consent card gets that access anyway.
+    Before protocol version 4, gateways and custodian services uphold such a denial, but the chain does not.
     """
     return [
         one
         for one in _concurrent(new, held, now_ms)
-        if new.base == "permit" and not _ends(new, one.terms, now_ms) and _denies(one.terms, new)
+        if new.base == "permit" and not _ends(new, one.terms) and _denies(one.terms, new)
     ]
 
 
 def wider(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> list[Consent]:
     """Return the consents that stay in force and permit something that `new` excludes, possibly to the same readers."""
-    return [
-        one for one in _concurrent(new, held, now_ms) if not _ends(new, one.terms, now_ms) and _exceeds(one.terms, new)
-    ]
+    return [one for one in _concurrent(new, held, now_ms) if not _ends(new, one.terms) and _exceeds(one.terms, new)]
 
 
 def _denies(old: ConsentGrant, new: ConsentGrant) -> bool:
@@ -84,26 +93,33 @@ def _exceeds(old: ConsentGrant, new: ConsentGrant) -> bool:
 
 
 def _lasting(held: Sequence[Consent], now_ms: int) -> Iterator[Consent]:
-    return (one for one in held if one.revoked is None and now_ms < one.terms.valid_to_ms and not is_block(one))
+    return (one for one in held if one.revoked is None and now_ms < one.terms.valid_to_ms)
 
 
 def _concurrent(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> Iterator[Consent]:
     """Yield the consents that will be valid at some time when `new` is."""
     for one in _lasting(held, now_ms):
-        if max(now_ms, new.valid_from_ms, one.terms.valid_from_ms) < min(new.valid_to_ms, one.terms.valid_to_ms):
+        start = max(now_ms, new.valid_from_ms, one.terms.valid_from_ms)
+        if start < min(new.valid_to_ms, one.terms.valid_to_ms) and not is_block(one):
             yield one
 
 
-def _ends(new: ConsentGrant, old: ConsentGrant, now_ms: int) -> bool:
-    if old.base == "deny" and not old.exceptions and new.valid_from_ms > max(now_ms, old.valid_from_ms):
+def _ends(new: ConsentGrant, old: ConsentGrant) -> bool:
+    if new.actor_commits or not _share_purpose(new.purposes, old.purposes) or not _keeps_denials(new, old):
         return False
-    if new.actor_commits or not _share_purpose(new.purposes, old.purposes):
-        return False
-    if new.base == "deny" or (old.base == "deny" and not old.actor_commits):
-        return True
-    if not old.actor_commits and _share_records(old, new):
+    if new.base == "deny":
         return True
     return any(_share_purpose(denied.purposes, old.purposes) and _permits(old, denied) for denied in new.exceptions)
+
+
+def _keeps_denials(new: ConsentGrant, old: ConsentGrant) -> bool:
+    """Return whether `old` is a permission, and `new` denies whatever that excludes."""
+    if old.base == "deny" or not old.exceptions:
+        return bool(old.exceptions) or old.base == "permit"
+    has_purposes = all(serves(new.purposes, one) for one in old.purposes)
+    if not (has_purposes and is_whole(new) and old.valid_to_ms <= new.valid_to_ms):
+        return False
+    return set(old.exceptions) <= set(new.exceptions) if new.base == "permit" else not (new.exceptions or new.labels)
 
 
 def _permits(old: ConsentGrant, denied: PolicyException) -> bool:

@@ -232,6 +232,9 @@ def grant_consent(
     Empty `compartments` means the whole chart. The chain stores a commitment to `evidence` (how the consent was
     obtained), salted with the card's salt.
 
+    If the scope excludes something, pass the result to `consent_client.grant_operations`. Sent as it is, the exclusion
+    holds on the chain only against a reader who shows the card.
+
     Raises InvalidInput if `purposes` is empty or has duplicates, or if the period is empty.
     """
     if not purposes or len(set(purposes)) != len(purposes):

@@ -118,7 +118,8 @@ def request(
           --card consent.card --purpose treatment
     """
     from p2pledger.audit.disclosures import AccessStatement
-    from p2pledger.cli.consents.consent import purpose_of, read_card
+    from p2pledger.cli.consents.consent_options import purpose_of
+    from p2pledger.cli.consents.signing import read_card
     from p2pledger.cli.governance.tx import make_draft
     from p2pledger.health.records.commitments import SALT_BYTES, record_handle
     from p2pledger.node.home.home import write_new

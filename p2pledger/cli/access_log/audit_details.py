@@ -53,7 +53,7 @@ class PatientLogExport:
         from p2pledger.audit.access_details import by_access
         from p2pledger.audit.disclosures import SLIP_CHARACTERS_MAX, AccessStatement, LogContext, named
         from p2pledger.audit.readers import roles_of
-        from p2pledger.cli.consents.consent import read_card
+        from p2pledger.cli.consents.signing import read_card
         from p2pledger.client.partial_log import available_log
         from p2pledger.node.home.home import read_text
 

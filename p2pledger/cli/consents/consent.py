@@ -1,6 +1,5 @@
 """`p2pledger consent`: a patient decides who may read which records, for what purpose and until when."""
 
-import secrets
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -9,7 +8,6 @@ import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
-from p2pledger.cli.common.languages import language_option
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.scopes import scope_options
 from p2pledger.cli.common.values import (
@@ -22,40 +20,54 @@ from p2pledger.cli.common.values import (
     RecordName,
 )
 from p2pledger.cli.consents.consent_documents import end_of, import_, names
-from p2pledger.cli.consents.earlier_consents import grant_and_supersede
+from p2pledger.cli.consents.consent_options import (
+    CAPACITY,
+    PID,
+    actor_of,
+    grantor_of,
+    labels_of,
+    period_of,
+    purpose_of,
+)
+from p2pledger.cli.consents.effects import entry_fields, explain
+from p2pledger.cli.consents.granting import SET_ASIDE, confirmed_grant, submit_grant
 from p2pledger.cli.consents.proxies import deceased, proxy
+from p2pledger.cli.consents.restrictions import block, restore_default, restrict, sign_again
+from p2pledger.cli.consents.signing import (
+    Signing,
+    confirm,
+    fetch_situation,
+    read_card,
+    show_preview,
+    signing_options,
+    situation_with,
+    writer_for,
+)
 from p2pledger.cli.consents.templates import read_condition, templates, with_condition
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.i18n import ENGLISH
-from p2pledger.primitives.errors import InvalidInput, Refused, Rejected
+from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from p2pledger.client.ledger import LedgerClient, Receipt
-    from p2pledger.health.consent.contracts import Consent, ConsentGrant
-    from p2pledger.health.policies.conditions import Condition
-    from p2pledger.wallet.consents import Compartment, ConsentCard, RepresentedPatient, Scope
-    from p2pledger.wallet.keyring import Persona
+    from p2pledger.health.consent.contracts import Consent
+    from p2pledger.wallet.consent_entries import ConsentDocument
+    from p2pledger.wallet.consents import Compartment, ConsentCard, Scope
 
 REASONS = ("withdrawn", "error", "expired", "superseded", "other")
-CAPACITIES = ("proxy", "guardian")
 _COLUMNS = ["consent", "who", "what", "purposes", "from", "until", "state", "uses"]
 
 
-@click.group(cls=CommandGroup)
+@click.group(
+    cls=CommandGroup,
+    commands=[import_, names, restrict, block, restore_default, sign_again, explain, proxy, deceased, templates],
+)
 def consent() -> None:
-    """Grant, revoke and list consents."""
-
-
-consent.add_command(import_)
-consent.add_command(names)
-consent.add_command(proxy)
-consent.add_command(deceased)
-consent.add_command(templates)
+    """Grant, restrict, revoke and list consents."""
 
 
 @consent.command("grant")
-@click.option("--pid", type=Hex(16), help="The patient's id; needed only with --as. [default: the wallet's owner]")
+@PID
 @click.option(
     "--actor", required=True, metavar="KIND:NAME", help=f"Who may read. KIND is one of {', '.join(ACTOR_KINDS)}."
 )
@@ -115,19 +127,21 @@ consent.add_command(templates)
     type=FILE,
     help="The file from 'consent names'. Required for labels given as codes, such as PSY.",
 )
-@click.option(
-    "--as",
-    "capacity",
-    type=click.Choice(CAPACITIES),
-    help="Consent on behalf of the patient in --pid, in this capacity.",
-)
+@CAPACITY
 @click.option(
     "--max-uses", type=click.IntRange(0), default=0, help="Maximum number of accesses. [default: 0, meaning no limit]"
 )
 @click.option("--condition", metavar="NAME[,SETTING=N]", help="Permit only if this is met. See 'consent templates'.")
-@language_option("Explain the condition in this language.")
+@click.option(
+    "--only-this-permission",
+    "is_condition_local",
+    is_flag=True,
+    help="Do not let a condition on the whole chart hold against the default policy and other permissions.",
+)
+@SET_ASIDE
 @click.option("--never-break-glass", is_flag=True, help="Forbid emergency access (breaking the glass).")
 @click.option("--to", "target", type=FILE, help="Write the consent card to this file. [default: stdout]")
+@signing_options
 @with_connection
 def grant(
     connection: Connection,
@@ -150,12 +164,15 @@ def grant(
     names_file: Path | None,
     capacity: Any,
     condition: str | None,
-    language: str | None,
+    is_condition_local: bool,
+    sets_aside: tuple[bytes, ...],
+    signing: Signing,
 ) -> None:
-    """Grant a consent as the wallet's owner, or for somebody else with --as.
+    """Grant a permission as the wallet's owner, or for somebody else with --as.
 
-    Give either --compartment or --everything, and either --for or --until. The command prints a consent card, which the
-    reader needs in order to request access.
+    Give either --compartment or --everything, and either --for or --until. The command shows what will change, and
+    prints a consent card, which the reader needs in order to request access. --except-label, and --condition on the
+    whole chart, also write a restriction.
 
     \b
     Example:
@@ -163,6 +180,7 @@ def grant(
           --actor role:physician --purpose treatment --everything --for 30d \\
           --to consent.card
     """
+    from p2pledger.wallet.consent_entries import ConsentDocument
     from p2pledger.wallet.consents import grant_consent
 
     if everything == bool(compartments):
@@ -171,129 +189,47 @@ def grant(
         raise InvalidInput("use either --for or --until")
     if labels and nothing_sensitive:
         raise InvalidInput("use either --label or --nothing-sensitive")
+    if is_condition_local and condition is None:
+        raise InvalidInput("--only-this-permission needs --condition")
     owner = connection.persona()
-    patient = _grantor(owner, pid, capacity, connection.at)
+    patient = grantor_of(owner, pid, capacity, connection.at)
     kind, reader = actor_of(connection, actor)
-    start, end = _period(connection, connection.time_ms(owner.signing), from_ms, until_ms, span_ms)
+    period = period_of(connection, connection.time_ms(owner.signing), from_ms, until_ms, span_ms)
+    opened = labels_of(labels, names_file, "--label", is_denied=False) if labels or nothing_sensitive else None
+    excluded = labels_of(denied, names_file, "--except-label", is_denied=True)
     operation, card = grant_consent(
         patient,
         reader,
         compartments,
-        _purposes(purposes),
-        start,
-        end,
+        [purpose_of(text) for text in purposes],
+        *period,
         kind=kind,
-        scope=replace(
-            scope,
-            records=tuple(sorted(set(records))),
-            labels=_labels(labels, names_file, is_denied=False) if labels or nothing_sensitive else None,
-            denied_labels=_labels(denied, names_file, is_denied=True),
-        ),
+        scope=replace(scope, records=tuple(sorted(set(records))), labels=opened, denied_labels=excluded),
         capacity=capacity or "patient",
         max_uses=max_uses,
         btg="never" if never_break_glass else "policy",
     )
-    height = _submit_grant(connection, owner, operation, card, target, read_condition(connection, condition, language))
-    say(f"consent {card.consent_id.hex()} is in force since height {height}, proven")
-    say(f"it ends {moment(end)}. Keep the card, and give the reader a copy")
+    chosen, openings = read_condition(connection, condition, signing.language), [*filter(None, [card.actor])]
+    document = ConsentDocument(operation, openings, False, chosen, sets_aside, is_condition_local)
+    _grant(connection, signing.with_cards([card]), document, card, target)
 
 
-def _period(
-    connection: Connection, now: int, from_ms: int | None, until_ms: int | None, span_ms: int | None
-) -> tuple[int, int]:
-    """Return when a consent starts and ends."""
-    # Backdate the start, because our clock may be ahead of the chain's by up to the tolerated drift. The consent cannot
-    # take effect before its block anyway.
-    start = now - connection.founding().parameters.drift_ms if from_ms is None else from_ms
-    end = until_ms if span_ms is None else span_ms + (now if from_ms is None else from_ms)
-    assert end is not None, "one of the two was given"
-    return start, end
-
-
-def _labels(given: tuple[bytes | str, ...], names_file: Path | None, *, is_denied: bool) -> tuple[bytes, ...]:
-    """Return the handles of the labels. A code expands as it does in a FHIR Consent; a handle means only itself."""
-    from p2pledger.fhir.sensitivity import LABELS, excluded, within
-    from p2pledger.node.home.home import read_text
-    from p2pledger.records.consent_names import NAMES_CHARACTERS_MAX, Names
-
-    option, reach = ("--except-label", excluded) if is_denied else ("--label", within)
-    handles = {one for one in given if isinstance(one, bytes)}
-    codes = {label for one in given if isinstance(one, str) for label in reach(LABELS[one])}
-    if not codes:
-        if len(handles) == 1 and not is_denied:
-            say(
-                "warning: a record is covered only if the consent lists all its labels, and most sensitive records "
-                "have several. Give labels as codes, with --names"
-            )
-        return tuple(sorted(handles))
-    if names_file is None:
-        raise InvalidInput(f"{option} with a code needs --names FILE, which the custodian creates with 'consent names'")
-    known = Names.load(read_text(names_file, NAMES_CHARACTERS_MAX))
-    if not is_denied and "R" not in codes and "label/r" not in known.handles:
-        say(
-            "warning: this names file was made under protocol version 1, where only the label R covers sensitive "
-            "records"
-        )
-    return tuple(sorted({*handles, *known.labels(sorted(codes), option, is_denied=is_denied)}))
-
-
-def _submit_grant(
-    connection: Connection,
-    owner: "Persona",
-    operation: "ConsentGrant",
-    card: "ConsentCard",
-    target: Path | None,
-    condition: "Condition | None",
-) -> int:
-    """Submit the grant and return its height. The card is written first, because the consent is useless without it."""
+def _grant(
+    connection: Connection, signing: Signing, document: "ConsentDocument", card: "ConsentCard", target: Path | None
+) -> None:
+    """Confirm and submit a grant. The card is written first, because the consent is useless without it."""
     from p2pledger.node.home.home import write_new
 
+    confirmed = confirmed_grant(connection, signing, document, None, is_kept=False)
     if target is not None:
         write_new(target, card.dump().encode(), 0o600)
-
-    async def work(ledger: "LedgerClient") -> "Receipt":
-        return await grant_and_supersede(ledger, connection, operation, None, is_kept=False, condition=condition)
-
-    try:
-        receipt = connection.ask(owner.signing, work)
-    except (Refused, Rejected):
-        if target is not None:
-            target.unlink()  # The grant was refused, so the card will never be valid.
-        raise
+    receipt = submit_grant(connection, confirmed, [] if target is None else [target])
     if target is None:
         click.echo(card.dump(), nl=False)
-    return receipt.executed.receipt.height
-
-
-@consent.command("block")
-@click.option("--actor", required=True, metavar="KIND:NAME", help="person:ID, organisation:NAME or group:HANDLE.")
-@with_connection
-def block(connection: Connection, actor: str) -> None:
-    """Deny every request of a person or an organisation, except in an emergency.
-
-    A block overrides all consents and the default policy. All members can see whom it names. 'consent revoke' lifts it.
-
-    \b
-    Example:
-      p2pledger consent block --actor person:$DOCTOR --wallet alice.wallet \\
-          --at "City Hospital"
-    """
-    from p2pledger.client.patients import require_enrolment
-    from p2pledger.fhir.pcf import FOREVER_MS
-    from p2pledger.health.consent.blocks import ReaderBlock
-    from p2pledger.primitives.ids import Millis
-
-    (kind, handle), persona = actor_of(connection, actor), connection.persona()
-    if kind == "role":
-        raise InvalidInput("a role cannot be blocked; name a person, an organisation or a group")
-    operation = ReaderBlock(secrets.token_bytes(16), persona.did, "patient", kind, handle, Millis(FOREVER_MS))
-
-    async def work(ledger: "LedgerClient") -> None:
-        await require_enrolment(ledger, "blocking a reader")
-        await ledger.submit(operation)
-
-    connection.ask(persona.signing, work)
-    connection.session.show({"consent": operation.consent_id, "blocked": actor})
+    say(f"consent {card.consent_id.hex()} is in force since height {receipt.executed.receipt.height}, proven")
+    say(f"it ends {moment(card.valid_to_ms)}. Keep the card, and give the reader a copy")
+    for one in confirmed.restrictions:
+        say(f"restriction {one.hex()} was signed with it, and lasts as long even if you revoke the permission")
 
 
 @consent.command("revoke")
@@ -301,11 +237,13 @@ def block(connection: Connection, actor: str) -> None:
 @click.option(
     "--reason", type=click.Choice(REASONS), default="withdrawn", show_default=True, help="Why the consent is revoked."
 )
+@click.option("--pid", type=Hex(16), help="As a proxy: the patient's id, so that the effect can be shown.")
+@signing_options
 @with_connection
-def revoke(connection: Connection, consent_id: bytes, reason: Any) -> None:
-    """Revoke the consent with id CONSENT.
+def revoke(connection: Connection, consent_id: bytes, reason: Any, pid: bytes | None, signing: Signing) -> None:
+    """End the permission, or lift the restriction, with id CONSENT.
 
-    Nobody can use the consent once the revocation is committed. 'consent show' lists the ids.
+    The command first shows what will change and what stays open. 'consent show' lists the ids.
 
     \b
     Example:
@@ -315,10 +253,15 @@ def revoke(connection: Connection, consent_id: bytes, reason: Any) -> None:
     from p2pledger.cli.governance.tx import show_receipt
     from p2pledger.wallet.consents import revoke_consent
 
-    async def work(ledger: "LedgerClient") -> "Receipt":
-        return await ledger.submit(revoke_consent(consent_id, reason))
-
-    show_receipt(connection, connection.ask(connection.persona().signing, work).executed)
+    owner, operation = connection.persona(), revoke_consent(consent_id, reason)
+    situation = fetch_situation(connection, owner.signing, pid or owner.did, signing)
+    if situation is not None:
+        if any(one.terms.consent_id == consent_id for held in situation.held.identities for one in held.consents):
+            show_preview(connection, signing, situation, [operation])
+        else:
+            say("this is not one of this patient's consents, so the effect cannot be shown. A proxy can add --pid")
+    confirm(signing)
+    show_receipt(connection, connection.ask(owner.signing, lambda ledger: ledger.submit(operation)).executed)
 
 
 @consent.command("show")
@@ -340,47 +283,24 @@ def show(connection: Connection, cards: tuple[Path, ...], pid: bytes | None) -> 
     asking, patient = connection.about(pid)
     opened = {card.consent_id: card for card in (read_card(path) for path in cards)}
 
-    async def work(ledger: "LedgerClient") -> "list[Consent]":
-        return await ledger.consents(patient)
-
-    found = connection.ask(asking, work)
-    rows = [_row(connection, one, opened.get(one.terms.consent_id)) for one in found]
+    held = connection.ask(asking, lambda ledger: situation_with(ledger, patient, ())).held
     conditions = connection.ask(asking, lambda ledger: chosen_templates(ledger, patient))
-    for row, one in zip(rows, found, strict=True):
+    writer, rows = writer_for(connection, ENGLISH, [*opened.values()]), []
+    for one in held.consents:
+        row, restriction = _row(connection, one, opened.get(one.terms.consent_id)), held.restriction(one)
+        if restriction is not None:
+            says = writer.restriction(restriction)
+            row |= {"who": says["who"], "what": says["what"]}
         row["state"] = with_condition(row["state"], one, conditions, ENGLISH)
+        rows.append(row | entry_fields(one, held))
     connection.session.show_all(rows, _COLUMNS)
+    found = [one for one in held.consents if held.restriction(one) is None]
     closed = sum(one.terms.consent_id not in opened for one in found)
     if closed:
         say(
             f"{closed} of {counted(len(found), 'consent has', 'consents have')} no card here, so readers' names are "
             "missing. Pass the consent cards as arguments to see them"
         )
-
-
-def read_card(path: Path) -> "ConsentCard":
-    """Read a consent card from a file. Raise InvalidInput if it is malformed."""
-    from p2pledger.node.home.home import read_text
-    from p2pledger.wallet.consents import CARD_CHARACTERS_MAX, ConsentCard
-
-    return ConsentCard.load(read_text(path, CARD_CHARACTERS_MAX))
-
-
-def _grantor(
-    owner: "Persona", pid: bytes | None, capacity: str | None, at: str | None
-) -> "Persona | RepresentedPatient":
-    """Return the patient who consents: the wallet's owner, or with --as the patient in --pid."""
-    from p2pledger.wallet.consents import RepresentedPatient
-
-    if capacity is None:
-        if pid not in (None, owner.did):
-            raise InvalidInput(
-                f"--pid does not match the wallet's owner, who is {owner.did.hex()} at {at}. To consent for somebody "
-                "else, add --as"
-            )
-        return owner
-    if pid is None:
-        raise InvalidInput(f"--as {capacity} needs the patient: --pid HEX")
-    return RepresentedPatient(pid, owner.organisation)
 
 
 def _row(connection: Connection, found: "Consent", card: "ConsentCard | None") -> dict[str, Any]:
@@ -417,44 +337,3 @@ def _state(found: "Consent") -> str:
     if now >= found.terms.valid_to_ms:
         return "expired"
     return "in force" if found.is_in_force(now) else "not yet in force"
-
-
-def _purposes(texts: tuple[str, ...]) -> Any:
-    return tuple(purpose_of(text) for text in texts)
-
-
-def purpose_of(text: str) -> Any:
-    """Parse a purpose, given as a PurposeOfUse code in any case or in words such as "treatment"."""
-    from typing import get_args
-
-    from p2pledger.audit.words import PURPOSES
-    from p2pledger.health.consent.purposes import Purpose
-
-    in_words: dict[str, str] = {words: code for code, words in PURPOSES.items()}
-    code = in_words.get(text.strip().lower(), text.strip().upper())
-    if code not in get_args(Purpose):
-        raise InvalidInput(
-            f"purpose {text!r} is neither a PurposeOfUse code, such as TREAT, nor one of {', '.join(in_words)}"
-        )
-    return code
-
-
-def actor_of(connection: Connection, text: str) -> tuple[Any, bytes]:
-    """Parse `person:HEX`, `organisation:NAME`, `role:physician` or `group:HEX` into a kind and a handle."""
-    from p2pledger.cli.identities.identity import ROLES
-    from p2pledger.health.consent.contracts import role_handle
-
-    kind, _, name = text.partition(":")
-    match kind:
-        case "organisation":
-            return kind, connection.member(name).organisation
-        case "role" if name in ROLES:
-            return kind, role_handle(name)  # type: ignore[arg-type]
-        case "role":
-            raise InvalidInput(f"role {name!r} must be one of {', '.join(ROLES)}")
-        case "person" | "group":
-            return kind, Hex(16).convert(name, None, None)
-        case _:
-            raise InvalidInput(
-                f"actor {text!r} does not have the form KIND:NAME, where KIND is one of {', '.join(ACTOR_KINDS)}"
-            )

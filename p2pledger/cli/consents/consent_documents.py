@@ -1,6 +1,7 @@
 """`p2pledger consent import` and `consent names`: grant a FHIR Consent exactly as written, or refuse it."""
 
 import re
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -9,16 +10,20 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.common.values import Hex
-from p2pledger.cli.consents.earlier_consents import end_versions, grant_and_supersede
+from p2pledger.cli.consents.earlier_consents import imported_from
+from p2pledger.cli.consents.granting import SET_ASIDE, confirmed_grant, submit_grant
+from p2pledger.cli.consents.signing import Signing, confirm, fetch_situation, show_preview, signing_options
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
-from p2pledger.primitives.errors import InvalidInput, Refused, Rejected
+from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from p2pledger.client.ledger import LedgerClient, Receipt
     from p2pledger.fhir.pcf import EndedConsent
-    from p2pledger.health.consent.contracts import Consent, ConsentGrant
+    from p2pledger.health.consent.blocks import ReaderBlock
+    from p2pledger.health.consent.contracts import ConsentGrant
+    from p2pledger.health.consent.restrictions import Restrict
     from p2pledger.records.consent_documents import ConsentingPatient, PreparedConsent
+    from p2pledger.wallet.consents import ConsentCard
 
 
 @click.command("import")
@@ -34,7 +39,11 @@ if TYPE_CHECKING:
 @click.option(
     "--to", "folder", type=click.Path(file_okay=False, path_type=Path), help="Write the consent cards to this folder."
 )
-@click.option("--keep", is_flag=True, help="Keep earlier consents in force even if this one contradicts them.")
+@click.option(
+    "--keep", is_flag=True, help="Before protocol version 4: keep earlier permissions that this consent contradicts."
+)
+@SET_ASIDE
+@signing_options
 @with_connection
 def import_(
     connection: Connection,
@@ -45,15 +54,18 @@ def import_(
     guardian: bool,
     folder: Path | None,
     keep: bool,
+    sets_aside: tuple[bytes, ...],
+    signing: Signing,
 ) -> None:
     """Grant the consent described by the FHIR R4 Consent (IHE PCF) in FILE.
 
     If an element cannot be enforced, the command names it and exits with status 4.
 
-    The import revokes earlier versions of the same Consent, and any consents that it contradicts. Importing a Consent
-    whose status is inactive, rejected or entered-in-error revokes what was granted from it.
+    What the Consent permits becomes a permission, and what it denies becomes restrictions. They replace earlier
+    versions of the same Consent. Importing a Consent whose status is inactive, rejected or entered-in-error ends it.
     """
     from p2pledger.fhir.pcf import BYTES_MAX, read_ended
+    from p2pledger.health.consent.restrictions import Restrict
     from p2pledger.node.home.home import read_text
     from p2pledger.records.consent_documents import ConsentingPatient
 
@@ -62,7 +74,7 @@ def import_(
     whose = ConsentingPatient(patient, owner.did if pid is None else pid, owner.organisation)
     ended = read_ended(data)
     if ended is not None:
-        _revoke_imported(connection, whose, ended)
+        _revoke_imported(connection, signing, whose, ended)
         return
     made = _grant_from_document(connection, data, whose, names_file, is_guardian=guardian)
     operation = made.operation
@@ -75,13 +87,18 @@ def import_(
         say(f"warning: {sentence}")
     if operation.btg == "never":
         say("warning: while this consent is in force, nobody may break the glass, not even in an emergency")
-    cards = _write_cards(made, folder)
-    receipt = _submit_grant(connection, made, cards, is_kept=keep)
+    grant = confirmed_grant(
+        connection, signing.with_cards(made.cards), made.document(sets_aside), made.name, is_kept=keep
+    )
+    # Before protocol version 4, the custodian needs an excluded reader's card in order to recognise them.
+    cards = _write_cards(made.entries()[1] if connection.epochs().can(Restrict) else made.cards, folder)
+    receipt = submit_grant(connection, grant, cards)
     connection.session.show(
         {
             "consent": operation.consent_id,
             "base": operation.base,
             "exceptions": len(operation.exceptions),
+            "restrictions": grant.restrictions,
             "break-glass": operation.btg,
             "from": moment(operation.valid_from_ms),
             "until": end_of(connection, operation),
@@ -94,7 +111,7 @@ def import_(
         say("no consent card was written, but readers need one. Use --to FOLDER to write the cards")
 
 
-def end_of(connection: Connection, terms: "ConsentGrant") -> str:
+def end_of(connection: Connection, terms: "ConsentGrant | Restrict | ReaderBlock") -> str:
     """Format a consent's expiry time. A consent that never expires is described in words, or as `never` in JSON."""
     from p2pledger.fhir.pcf import FOREVER_MS
 
@@ -115,7 +132,7 @@ def _grant_from_document(
     return grant_of_document(data, whose, names, policy, is_guardian=is_guardian, secret=secret)
 
 
-def _write_cards(made: "PreparedConsent", folder: Path | None) -> list[Path]:
+def _write_cards(cards: "Sequence[ConsentCard]", folder: Path | None) -> list[Path]:
     """Write the consent cards and return their paths. Do this first: a consent is useless without its card."""
     from p2pledger.node.home.home import write_new
     from p2pledger.storage.files import make_folder
@@ -126,39 +143,35 @@ def _write_cards(made: "PreparedConsent", folder: Path | None) -> list[Path]:
         make_folder(folder)
     except OSError as error:
         raise InvalidInput(f"cannot create {folder}: {error.strerror}") from error
-    paths = [folder / f"{made.operation.consent_id.hex()}-{number}.card" for number in range(len(made.cards))]
-    for path, card in zip(paths, made.cards, strict=True):
+    paths = [folder / f"{card.consent_id.hex()}-{number}.card" for number, card in enumerate(cards)]
+    for path, card in zip(paths, cards, strict=True):
         write_new(path, card.dump().encode(), 0o600)
     return paths
 
 
-def _submit_grant(connection: Connection, made: "PreparedConsent", cards: list[Path], *, is_kept: bool) -> "Receipt":
-    async def work(ledger: "LedgerClient") -> "Receipt":
-        return await grant_and_supersede(ledger, connection, made.operation, made.name, is_kept=is_kept)
+def _revoke_imported(
+    connection: Connection, signing: Signing, whose: "ConsentingPatient", ended: "EndedConsent"
+) -> None:
+    from p2pledger.wallet.consent_replacement import withdrawn
+    from p2pledger.wallet.consents import revoke_consent
 
-    try:
-        return connection.ask(connection.persona().signing, work)
-    except (Refused, Rejected):
-        for path in cards:
-            path.unlink()  # The grant was refused, so the card will never be valid.
-        raise
-
-
-def _revoke_imported(connection: Connection, whose: "ConsentingPatient", ended: "EndedConsent") -> None:
     if ended.patient != whose.reference:
         raise InvalidInput(f"the consent is about {ended.patient}, not about {whose.reference}")
-
-    async def work(ledger: "LedgerClient") -> "tuple[list[Consent], Receipt] | None":
-        return await end_versions(ledger, connection, whose.pid, ended.name, ended.reason)
-
-    done = connection.ask(connection.persona().signing, work)
-    if done is None:
+    key = connection.persona().signing
+    situation = fetch_situation(connection, key, whose.pid, signing)
+    found = [] if situation is None else imported_from(connection, situation, ended.name)
+    if situation is not None and ended.reason != "error":
+        found = withdrawn(found, situation.held)
+    if situation is None or not found:
         raise InvalidInput(
             f"Consent.status says that the consent has ended, but no consent in force was imported from {ended.name} "
             "with this wallet. Find it with 'wallet consents' and revoke it with 'wallet revoke'"
         )
-    found, receipt = done
-    ids = [one.terms.consent_id for one in found]
+    operations = [revoke_consent(one.terms.consent_id, ended.reason) for one in found]
+    show_preview(connection, signing, situation, operations)
+    confirm(signing)
+    receipt = connection.ask(key, lambda ledger: ledger.submit(*operations))
+    ids = [one.consent_id for one in operations]
     connection.session.show({"ended": ids, "height": receipt.executed.receipt.height, "proven": True})
 
 

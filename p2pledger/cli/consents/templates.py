@@ -46,7 +46,7 @@ def templates(connection: Connection, language: str | None) -> None:
     connection.session.show_all(rows, ["condition", "meaning"])
 
 
-def read_condition(connection: Connection, text: str | None, language: str | None) -> "Condition | None":
+def read_condition(connection: Connection, text: str | None, language: Language) -> "Condition | None":
     """Turn the value of --condition into a condition, and tell the patient what it means."""
     from p2pledger.client.policies import choose_template
 
@@ -57,9 +57,7 @@ def read_condition(connection: Connection, text: str | None, language: str | Non
     if len(settings) != len(parts):
         raise InvalidInput("--condition takes a name and each setting once, such as emergency-window,hours=24")
     chosen = connection.ask(connection.persona().signing, lambda ledger: choose_template(ledger, name, settings))
-    words = Language(language or "en")
-    say(words.say("policies.condition", sentence=chosen.sentence(words.code)))
-    say(words.say("policies.others"))
+    say(language.say("policies.condition", sentence=chosen.sentence(language.code)))
     return chosen.condition
 
 

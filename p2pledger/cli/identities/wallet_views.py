@@ -3,7 +3,8 @@
 Each organisation knows a patient under a different id. Only the wallet can link these ids to one person.
 """
 
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -13,6 +14,8 @@ from p2pledger.cli.access_log.gaps import LOST, gap_sentence, gap_time_ms, requi
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.languages import explainer_for, language_option, show_translated
 from p2pledger.cli.common.output import say
+from p2pledger.cli.consents.effects import entry_fields, say_advice, say_overview, show_effects
+from p2pledger.cli.consents.signing import Signing, read_card, show_preview, signing_options, situation_with, writer_for
 from p2pledger.cli.consents.templates import with_condition
 from p2pledger.client.plurals import counted, for_people
 from p2pledger.client.time_display import moment
@@ -28,10 +31,12 @@ if TYPE_CHECKING:
     from p2pledger.client.policies import ChosenTemplate
     from p2pledger.health.consent.contracts import Consent
     from p2pledger.health.records.erasure import Erasure
+    from p2pledger.wallet.consent_effects import Situation
     from p2pledger.wallet.consents import ConsentCard
     from p2pledger.wallet.identities import OpenAs, RegisteredIdentity
 
 T = TypeVar("T")
+_PAPER = "terms.bases.paper"
 
 
 @click.command("who")
@@ -48,60 +53,87 @@ def who(connection: Connection) -> None:
 
 @click.command("consents")
 @click.argument("cards", nargs=-1, type=FILE)
+@click.option("--effects", is_flag=True, help="Print who can see what as data, in place of the list.")
 @language_option()
 @with_connection
-def consents(connection: Connection, cards: tuple[Path, ...], language: str | None) -> None:
-    """List your consents at all custodians: who may read what, and until when.
+def consents(connection: Connection, cards: tuple[Path, ...], effects: bool, language: str | None) -> None:
+    """Show who can see what now and why, and list your permissions and restrictions at all custodians.
 
-    Pass the consent CARDS to see the readers' names.
+    Pass the consent CARDS to see the readers' names. The list goes to stdout, and the sentences to stderr.
 
     \b
     Example:
       p2pledger wallet consents --wallet alice.wallet
     """
-    from p2pledger.audit import words
-    from p2pledger.cli.common.clock import now_ms
-    from p2pledger.cli.consents.consent import read_card
-
-    opened = {card.consent_id: card for card in (read_card(path) for path in cards)}
-    if explainer := explainer_for(connection, language):
-        _show_translated_consents(connection, explainer, opened)
-        return
-    members, paper, conditions = connection.members(), _paper_consents(connection), _conditions(connection)
-    rows = []
-    for number, (one, consent) in enumerate(_numbered(connection), start=1):
-        card = _checked(opened.get(consent.terms.consent_id), consent)
-        says = words.consent(consent, card, members, now_ms())
-        if connection.session.form == "table":
-            says["now"] = words.consent_status(consent, now_ms())
-        if consent.terms.consent_id in paper:
-            says["now"] += f" ({ENGLISH.say('terms.bases.paper')})"
-        says["now"] = with_condition(says["now"], consent, conditions, ENGLISH)
-        rows.append({"number": number, "at": _name(connection, one), **says})
-    connection.session.show_all(rows, ["number", "at", "who", "what", "why", "until", "now"])
-    if rows:
-        say("to revoke one, run 'p2pledger wallet revoke NUMBER' with the same options")
+    opened, spoken = [read_card(path) for path in cards], Language(language or "en")
+    situations = _situations(connection, opened)
+    entries = _numbered(situations)
+    numbers = {bytes(entry.consent.terms.consent_id): str(number) for number, entry in enumerate(entries, start=1)}
+    writer = replace(writer_for(connection, spoken, opened), labels=numbers)
+    places = [(_name(connection, one), situation) for one, situation in situations]
+    if effects:
+        show_effects(connection, writer, places)
+    else:
+        _show_entries(connection, entries, opened, language)
+        for at, situation in places:
+            say_overview(writer, at, situation)
+    for at, situation in places:
+        say_advice(writer, at, situation)
 
 
-def _show_translated_consents(
-    connection: Connection, explainer: "Explainer", opened: "Mapping[bytes, ConsentCard]"
+@dataclass(frozen=True, slots=True)
+class _Entry:
+    """One of the owner's consents, with the identity and the other consents that it belongs to."""
+
+    identity: "RegisteredIdentity"
+    consent: "Consent"
+    situation: "Situation"
+
+
+def _show_entries(
+    connection: Connection, entries: list[_Entry], cards: "list[ConsentCard]", language: str | None
 ) -> None:
     from p2pledger.audit.sentences import is_partial
 
-    found, paper, rows = _numbered(connection), _paper_consents(connection), []
-    conditions = _conditions(connection)
-    for number, (one, consent) in enumerate(found, start=1):
-        card = _checked(opened.get(consent.terms.consent_id), consent)
-        says = explainer.permission(consent, card)
-        if consent.terms.consent_id in paper:
-            says["now"] += f" {explainer.language.say('history.recorded')}"
-        says["now"] = with_condition(says["now"], consent, conditions, explainer.language)
-        rows.append({"number": number, "at": _name(connection, one), **says})
-    show_translated(connection, explainer.language, rows, ["number", "at", "who", "what", "why", "now"])
-    if any(is_partial(consent.terms) for _, consent in found):
-        say(explainer.language.say("wallet.details"))
+    explainer, conditions, rows = explainer_for(connection, language), _conditions(connection), []
+    spoken = ENGLISH if explainer is None else explainer.language
+    for number, entry in enumerate(entries, start=1):
+        says = _described(connection, entry, cards, explainer)
+        says["now"] = with_condition(says["now"], entry.consent, conditions, spoken)
+        fields = {"consent": entry.consent.terms.consent_id, **entry_fields(entry.consent, entry.situation.held)}
+        rows.append({"number": number, "at": _name(connection, entry.identity), **says, **fields})
+    if explainer is None:
+        connection.session.show_all(rows, ["number", "at", "who", "what", "why", "until", "now"])
+        if rows:
+            say("to revoke one, run 'p2pledger wallet revoke NUMBER' with the same options")
+        return
+    show_translated(connection, spoken, rows, ["number", "at", "who", "what", "why", "now"])
+    if any(is_partial(entry.consent.terms) for entry in entries):
+        say(spoken.say("wallet.details"))
     if rows:
-        say(explainer.language.say("wallet.revoke"))
+        say(spoken.say("wallet.revoke"))
+
+
+def _described(
+    connection: Connection, entry: _Entry, cards: "Sequence[ConsentCard]", explainer: "Explainer | None"
+) -> dict[str, str]:
+    """Describe a consent in phrases for `who`, `what`, `why` and `now`, and without an explainer also `until`."""
+    from p2pledger.audit import words
+    from p2pledger.cli.common.clock import now_ms
+
+    consent, held = entry.consent, entry.situation.held
+    card = next((one for one in reversed(cards) if one.consent_id == consent.terms.consent_id), None)
+    if explainer is None:
+        says, paper = words.consent(consent, card, connection.members(), now_ms()), f"({ENGLISH.say(_PAPER)})"
+        if connection.session.form == "table":
+            says["now"] = words.consent_status(consent, now_ms())
+    else:
+        says, paper = explainer.permission(consent, card), explainer.language.say("history.recorded")
+    if held.is_paper(consent):
+        says["now"] += f" {paper}"
+    if (restriction := held.restriction(consent)) is not None:
+        says |= writer_for(connection, explainer.language if explainer else ENGLISH, cards).restriction(restriction)
+    return says
 
 
 @click.command("log")
@@ -278,44 +310,39 @@ async def _erasures(ledger: "LedgerClient", one: "RegisteredIdentity") -> "list[
 
 @click.command("revoke")
 @click.argument("number", type=click.IntRange(min=1))
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@language_option("Ask for confirmation in this language.")
+@signing_options
 @with_connection
-def revoke(connection: Connection, number: int, yes: bool, language: str | None) -> None:
-    """Revoke the consent that 'wallet consents' lists under NUMBER.
+def revoke(connection: Connection, number: int, signing: Signing) -> None:
+    """End the permission, or lift the restriction, that 'wallet consents' lists under NUMBER.
 
-    Nobody can use the consent once the revocation is committed.
+    The command first shows what will change and what stays open.
 
     \b
     Example:
       p2pledger wallet revoke 2 --wallet alice.wallet
     """
-    from p2pledger.audit import words
-    from p2pledger.cli.common.clock import now_ms
     from p2pledger.cli.governance.tx import show_receipt
     from p2pledger.wallet.consents import revoke_consent
 
-    found = _numbered(connection)
+    found = _numbered(_situations(connection, signing.cards))
     if number > len(found):
         raise InvalidInput(f"there is no number {number} among {counted(len(found), 'consent')}; see 'wallet consents'")
-    one, consent = found[number - 1]
-    says = words.consent(consent, None, connection.members(), now_ms())
-    identifier = consent.terms.consent_id
-    if consent.revoked is not None:
-        raise InvalidInput(f"consent {identifier.hex()} was already revoked at height {consent.revoked}")
-    at, explainer = _name(connection, one), explainer_for(connection, language)
+    entry = found[number - 1]
+    identifier, revoked = entry.consent.terms.consent_id, entry.consent.revoked
+    if revoked is not None:
+        raise InvalidInput(f"consent {identifier.hex()} was already revoked at height {revoked}")
+    at, explainer = _name(connection, entry.identity), explainer_for(connection, signing.chosen_language)
+    says, operation = _described(connection, entry, signing.cards, explainer), revoke_consent(identifier)
     if explainer is None:
         say(for_people(f"consent {identifier.hex()} at {at}: {says['who']}, {says['what']}, {says['until']}"))
     else:
-        say(f"{at}: {'; '.join(explainer.permission(consent, None).values())}")
+        say(f"{at}: {'; '.join(says.values())}")
+    show_preview(connection, signing, entry.situation, [operation])
     question = "Revoke this consent?" if explainer is None else explainer.language.say("wallet.sure")
-    if not yes and not click.confirm(question, err=True):
+    if not signing.is_confirmed and not click.confirm(question, err=True):
         raise InvalidInput("cancelled; nothing was revoked")
-
-    async def work(ledger: "LedgerClient") -> Any:
-        return await ledger.submit(revoke_consent(identifier))
-
-    show_receipt(connection, connection.ask(one.persona.signing, work).executed)
+    receipt = connection.ask(entry.identity.persona.signing, lambda ledger: ledger.submit(operation))
+    show_receipt(connection, receipt.executed)
 
 
 async def _guarding(ledger: "LedgerClient", one: "RegisteredIdentity") -> "GuardianStatus | None":
@@ -359,22 +386,22 @@ def _conditions(connection: Connection) -> "dict[bytes, ChosenTemplate]":
     return {consent_id: chosen for _, conditions in found for consent_id, chosen in conditions.items()}
 
 
-def _paper_consents(connection: Connection) -> set[bytes]:
-    """Return the ids of the owner's consents and objections that a hospital recorded."""
-    from p2pledger.client.patients import visible_status
+def _situations(connection: Connection, cards: "Sequence[ConsentCard]") -> "list[tuple[RegisteredIdentity, Situation]]":
+    """Return the owner's consents at each custodian. Raises Rejected if a card does not match its consent."""
+    return _at_each_organisation(
+        connection, lambda ledger, one: situation_with(ledger, one.persona.did, cards), "patient"
+    )
 
-    found = _at_each_organisation(connection, lambda ledger, one: visible_status(ledger, one.persona.did), "patient")
-    return {consent_id for _, status in found if status is not None for consent_id in status.paper}
 
+def _numbered(situations: "Sequence[tuple[RegisteredIdentity, Situation]]") -> list[_Entry]:
+    """Return all consents, oldest first, so that a new one never renumbers the others.
 
-def _numbered(connection: Connection) -> "list[tuple[RegisteredIdentity, Consent]]":
-    """Return the owner's consents at all custodians, oldest first, so that a new one never renumbers the others."""
+    A permission comes before the restrictions that were signed with it.
+    """
+    from p2pledger.health.consent.restrictions import only_denies
 
-    async def all_of(ledger: "LedgerClient", one: "RegisteredIdentity") -> "list[Consent]":
-        return await ledger.consents(one.persona.did)
-
-    found = [(one, consent) for one, held in _at_each_organisation(connection, all_of, "patient") for consent in held]
-    return sorted(found, key=lambda pair: (pair[1].granted, pair[1].terms.consent_id))
+    found = [_Entry(one, consent, situation) for one, situation in situations for consent in situation.held.consents]
+    return sorted(found, key=lambda one: (one.consent.granted, only_denies(one.consent), one.consent.terms.consent_id))
 
 
 def _at_each_organisation(
@@ -409,21 +436,12 @@ def _at_each_organisation(
 
 def _read_checked_cards(connection: Connection, paths: tuple[Path, ...]) -> "list[ConsentCard]":
     """Read consent cards, and check each against its consent on the chain. Raise InvalidInput on a mismatch."""
-    from p2pledger.cli.consents.consent import read_card
-
     cards = [read_card(path) for path in paths]
-    consents = {found.terms.consent_id: found for _, found in _numbered(connection)} if cards else {}
+    known = {one.consent.terms.consent_id for one in _numbered(_situations(connection, cards))} if cards else set()
     for card in cards:
-        if card.consent_id not in consents:
+        if card.consent_id not in known:
             raise InvalidInput(f"the card is for consent {card.consent_id.hex()}, which is not one of this patient's")
-        _checked(card, consents[card.consent_id])
     return cards
-
-
-def _checked(card: "ConsentCard | None", consent: "Consent") -> "ConsentCard | None":
-    if card is not None:
-        card.check(consent.terms)
-    return card
 
 
 def _name(connection: Connection, one: "RegisteredIdentity") -> str:

@@ -106,7 +106,7 @@ def consent(
       p2pledger patient consent Patient/123 --purpose treatment \\
           --document form.pdf --clerk m.rossi --gateway gw
     """
-    from p2pledger.cli.consents.consent import actor_of, purpose_of
+    from p2pledger.cli.consents.consent_options import actor_of, purpose_of
     from p2pledger.client.patients import patient_status
     from p2pledger.fhir.pcf import FOREVER_MS
     from p2pledger.node.home.home import write_new
@@ -154,7 +154,7 @@ def object_(
       p2pledger patient object Patient/123 --purpose research \\
           --document form.pdf --clerk m.rossi --gateway gw
     """
-    from p2pledger.cli.consents.consent import purpose_of
+    from p2pledger.cli.consents.consent_options import purpose_of
     from p2pledger.fhir.pcf import FOREVER_MS
     from p2pledger.wallet.enrolment import objection
 

@@ -321,7 +321,8 @@ def _request(
     name_records: bool,
 ) -> "tuple[AccessRequest, Ticket]":
     from p2pledger.audit.disclosures import AccessStatement
-    from p2pledger.cli.consents.consent import purpose_of, read_card
+    from p2pledger.cli.consents.consent_options import purpose_of
+    from p2pledger.cli.consents.signing import read_card
     from p2pledger.node.home.home import write_new
     from p2pledger.records.reader import ask_for
 
@@ -372,14 +373,15 @@ def _obtain_access(connection: Connection, reader: "Persona", **asked: "Any") ->
     """Request access and return its ticket. Exit with status 4 if it is denied.
 
     Without a consent card, we cannot know which attributes the consent depends on. So if the request is denied as out
-    of scope, ask once more and declare them all.
+    of scope, ask once more and declare them all. No card shows the patient's restrictions, so do the same after those.
     """
-    from p2pledger.cli.consents.consent import read_card
+    from p2pledger.cli.consents.signing import read_card
 
     operation, ticket = _request(connection, reader, **asked)
     code = _submit_request(connection, reader, operation, ticket)
     unsaid = [flag for flag, said in _FIELD_SET_BY.items() if not getattr(operation, said)]
-    if code == Code.E_SCOPE and unsaid and asked["card_file"] is None and asked["slip_file"] is None:
+    may_say_too_little = code == Code.E_OBJECTION or (code == Code.E_SCOPE and asked["card_file"] is None)
+    if may_say_too_little and unsaid and asked["slip_file"] is None:
         more = _fuller_request(connection, reader, **asked)
         if more is not None:
             say(
@@ -396,7 +398,7 @@ def _obtain_access(connection: Connection, reader: "Persona", **asked: "Any") ->
             "if the consent covers these records, the request must declare more about them: try it with "
             f"{' and '.join(unsaid)}"
         )
-    elif code == Code.E_SCOPE and len(ticket.scope) > 1:
+    elif code in (Code.E_SCOPE, Code.E_OBJECTION) and len(ticket.scope) > 1:
         say("a consent may exclude some of these records, and then the whole request is denied: ask for fewer")
     raise click.exceptions.Exit(DENIED)
 

@@ -149,7 +149,7 @@ def store_cards(session: CommandContext, folder: Path, cards: tuple[Path, ...]) 
     """Store patients' consent CARDS with the custodian service, which presents them on behalf of staff."""
     import trio
 
-    from p2pledger.cli.consents.consent import read_card
+    from p2pledger.cli.consents.signing import read_card
     from p2pledger.gateway.wiring import store_consent_cards
 
     trio.run(store_consent_cards, load_gateway_setup(session, folder), [read_card(path) for path in cards])

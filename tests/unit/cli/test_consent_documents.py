@@ -9,7 +9,7 @@ from p2pledger.fhir.sensitivity import SENSITIVE
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.records.consent_names import Names
-from tests.consents import KINDS, consent, data, deny, document, permit
+from tests.consents import KINDS, consent, data, deny, document, permit, purposes
 from tests.unit.cli.town import NAMES, run, said
 
 EVIDENCE = "e1" * 32
@@ -160,17 +160,18 @@ def test_a_newer_copy_of_a_record_is_excluded_or_told(town):
 
 
 def test_what_a_new_consent_contradicts_is_said_and_can_be_kept(town):
-    """F-06: two consents for everybody, of which the patient may want both."""
-    one, other = (town.file(f"{name}.json", json.dumps(KINDS["treatment"] | {"id": name})) for name in ("one", "other"))
+    """F-06: before version 4, a refusal ends an older permission, whose card would still work on the chain."""
+    one = town.file("one.json", json.dumps(KINDS["treatment"] | {"id": "one"}))
+    other = town.file("other.json", json.dumps(consent(deny(**purposes("TREAT", "HPAYMT")), id="other")))
     whose = ("--patient", "Patient/ann", *town.as_person("patient.wallet"), "--output", "json")
     first = json.loads(run("consent", "import", one, *whose).stdout)["consent"]
     both = run("consent", "import", other, *whose, "--keep")
     assert f"consent {first}" in both.stderr and "stays in force" in both.stderr
-    again = run("consent", "import", one, *whose)
-    assert (
-        "contradicts the new one and will be revoked" in again.stderr
-        and json.loads(both.stdout)["consent"] in again.stderr
-    )
+    again = run("consent", "import", other, *whose)
+    assert re.search(f"consent {first} .* contradicts the new one and will be revoked", again.stderr)
+    refusal = json.loads(again.stdout)["consent"]
+    assert re.search(f"consent {refusal} .* denies part of the new one", run("consent", "import", one, *whose).stderr)
+    run("consent", "revoke", refusal, *town.as_person("patient.wallet"))
 
 
 def test_a_grant_says_what_stands_against_it_before_it_is_signed(town):

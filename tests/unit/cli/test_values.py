@@ -7,7 +7,7 @@ import click
 import pytest
 
 from p2pledger.cli.common.values import DurationValue, Instant, MonthsValue
-from p2pledger.cli.consents.consent import purpose_of
+from p2pledger.cli.consents.consent_options import purpose_of
 from p2pledger.primitives.errors import InvalidInput
 
 HOUR_MS, DAY_MS = 3_600_000, 86_400_000

@@ -165,11 +165,19 @@ def said(result: Result) -> str:
 
 
 @contextmanager
-def town_in(folder: Path, monkeypatch: Any, rules: Application = one.RULES) -> Iterator[Town]:
+def town_in(folder: Path, monkeypatch: Any, rules: Application = one.RULES, **parameters: str) -> Iterator[Town]:
     """The town, served from a thread while the block lasts; everybody's clock is the chain's."""
     members = [(NAMES[0], "hospital"), (NAMES[1], "hospital"), (NAMES[2], "insurer"), (NAMES[3], "agency")]
     number = max(number for number, known in KNOWN.items() if isinstance(rules, type(known)))
-    made = create_consortium(folder / "homes", members, name="Town", created_ms=GENESIS_MS, base_port=0, rules=number)
+    made = create_consortium(
+        folder / "homes",
+        members,
+        name="Town",
+        created_ms=GENESIS_MS,
+        base_port=0,
+        rules=number,
+        parameters=parameters or None,
+    )
     homes = [Home.load(one.home, {}) for one in made]
     chain = HomesChain(homes, rules)
     chain.tick()

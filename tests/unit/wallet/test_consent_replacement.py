@@ -1,4 +1,4 @@
-"""What a patient says last counts: which earlier consents a new one ends (F-06)."""
+"""Which earlier consents a new one ends, before protocol version 4 (F-06)."""
 
 import json
 from typing import Any
@@ -45,17 +45,21 @@ def terms(provision: dict[str, Any]) -> ConsentGrant:
         (deny(), permit(**actors(DOCTOR)), True),
         (deny(**purposes("TREAT")), permit(**purposes("COC")), True),
         (deny(**purposes("TREAT")), permit(**purposes("HRESCH")), False),
-        (permit(), deny(), True),
-        (permit(**labels("N")), permit(), True),
+        (permit(), deny(), False),
+        (permit(**labels("N")), permit(), False),
+        (permit(deny(**B)), permit(deny(**A)), False),
+        (permit(deny(**B), deny(**A)), permit(deny(**A)), True),
+        (deny(), permit(deny(**A)), True),
+        (deny(**purposes("TREAT")), permit(deny(**A)), False),
         (permit(**purposes("HRESCH")), permit(), False),
         (permit(**A), permit(**B), False),
         (
-            permit(dataPeriod={"start": "2021", "end": "2021"}),
+            permit(deny(dataPeriod={"start": "2021", "end": "2021"})),
             permit(dataPeriod={"start": "2022", "end": "2023"}),
             False,
         ),
         (
-            permit(dataPeriod={"start": "2021", "end": "2022"}),
+            permit(deny(dataPeriod={"start": "2021", "end": "2022"})),
             permit(dataPeriod={"start": "2022", "end": "2023"}),
             True,
         ),
@@ -70,7 +74,7 @@ def terms(provision: dict[str, Any]) -> ConsentGrant:
     ],
 )
 def test_a_new_consent_ends_what_it_contradicts(new: dict[str, Any], old: dict[str, Any], ends: bool) -> None:
-    """A refusal to everybody ends every permission for it; a permission for one reader ends nobody else's."""
+    """A refusal to everybody ends every permission for it; no consent lifts what an earlier one denies."""
     before = granted(old)
     assert contradicted(terms(new), [before], NOW) == [before] * ends
 

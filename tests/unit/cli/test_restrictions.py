@@ -1,0 +1,215 @@
+"""Permissions and restrictions as a patient types them, under a default policy that allows treatment."""
+
+import json
+import re
+import shlex
+from itertools import count
+
+import pytest
+
+from p2pledger.cli.consents import signing
+from p2pledger.health.records.commitments import RecordRef
+from p2pledger.records.chart_index import ChartIndex, IndexEntry
+from p2pledger.rules import four, three
+from tests.consents import ANN, DOCTOR, actors, also, consent, data, deny, permit, purposes
+from tests.unit.cli.town import NAMES, run, said, town_in
+from tests.unit.health.policy_world import EXAMPLES
+
+pytestmark = pytest.mark.slow
+ALLERGY, VISIT, OTHER_VISIT, PSY = "a1" * 16, "b1" * 16, "b2" * 16, "c1" * 16
+HOSPITAL, TREAT = "Organization/city", purposes("TREAT")
+NUMBERS = count()
+
+
+class Patient:
+    """A new patient of the first hospital, which employs a doctor and a nurse."""
+
+    def __init__(self, town, staff):
+        self.town, self.staff, self.name = town, staff, f"patient{next(NUMBERS)}"
+        self.pid, self.options = town.enrol(self.name, "patient"), town.as_person(self.name)
+        known = {DOCTOR: staff["physician"], HOSPITAL: town.homes[0].card.organisation.hex()}
+        names = {"format": "p2pledger/names/1", "actors": known, "handles": {"encounter/Encounter/private": VISIT}}
+        self.names = town.file("names.json", json.dumps(names))
+
+    def types(self, *words, **options):
+        return run(*words, *self.options, **options)
+
+    def gets(self, *words):
+        return json.loads(self.types(*words, "--output", "json").stdout)
+
+    def imports(self, provision, **changes):
+        file = self.town.file("consent.json", json.dumps(consent(provision, **changes)))
+        options = ("--patient", ANN, "--names", self.names, "--to", self.town.folder / "cards", "--output", "json")
+        done = self.types("consent", "import", file, *options)
+        return {**json.loads(done.stdout), "told": done.stderr}
+
+    def grants(self, actor, *options, **more):
+        card = self.town.file(f"{next(NUMBERS)}.card")
+        words = ("consent", "grant", "--actor", actor, "--purpose=TREAT", "--for=1d", "--everything", "--to", card)
+        return card, self.types(*words, *options, **more).stderr
+
+    def is_read_by(self, role, *options):
+        words = ("access", "request", "--purpose=TREAT", "--compartment", ALLERGY, *self.town.as_person(role), *options)
+        try:
+            run(*words, *([] if "--card" in options else ["--pid", self.pid]))
+        except AssertionError as error:
+            assert "DENIED" in str(error)
+            return False
+        return True
+
+    def in_force(self):
+        return {row["consent"] for row in self.gets("consent", "show") if row["state"].startswith("in force")}
+
+
+def staffed(rules, factory):
+    folder = factory.mktemp("town")
+    with pytest.MonkeyPatch.context() as patch, town_in(folder, patch, rules, default_policy="basic-normal") as town:
+        staff = {role: town.enrol(role, "practitioner") for role in ("physician", "nurse")}
+        for role, did in staff.items():
+            run("identity", "credential", "--subject", did, "--role", role, *town.as_organisation())
+        yield town, staff
+
+
+@pytest.fixture(scope="class")
+def version_four(tmp_path_factory):
+    yield from staffed(four.RULES, tmp_path_factory)
+
+
+@pytest.fixture(scope="class")
+def version_three(tmp_path_factory):
+    yield from staffed(three.RULES, tmp_path_factory)
+
+
+BUT_THE_VISIT = permit(deny(**data("related", "Encounter/private")), **TREAT)
+BUT_THE_DOCTOR = permit(deny(**actors(DOCTOR)), **actors(HOSPITAL), **TREAT)
+
+
+class TestVersionFour:
+    @pytest.fixture
+    def ann(self, version_four):
+        return Patient(*version_four)
+
+    def test_an_excluded_visit_holds_against_an_older_card_and_outlasts_its_permission(self, ann):
+        older, _ = ann.grants("role:physician")
+        made = ann.imports(BUT_THE_VISIT)
+        assert ann.is_read_by("physician", "--card", older, "--encounter", OTHER_VISIT)
+        assert not ann.is_read_by("physician", "--card", older, "--encounter", VISIT)
+        rows = ann.gets("wallet", "consents")
+        assert [row["kind"] for row in rows] == ["permission", "permission", "restriction"]
+        assert (rows[2]["what"], rows[2]["made with"]) == ("Restriction: no access to certain visits", made["consent"])
+        ended = ann.imports(BUT_THE_VISIT, status="inactive")
+        assert ended["ended"] == [made["consent"]] and f"consent revoke {made['restrictions'][0]}" in ended["told"]
+        assert not ann.is_read_by("nurse", "--encounter", VISIT)
+        assert "Einschränkungen stand dem entgegen" in ann.types("wallet", "log", "--language=de").stdout
+
+    def test_a_reader_declares_more_when_a_restriction_could_apply(self, ann):
+        card, _ = ann.grants("role:physician")
+        ann.types("consent", "restrict", "--visit=Encounter/private", "--names", ann.names)
+        for visit, status in ((OTHER_VISIT, 0), (VISIT, 4)):
+            kind = ("allergy", bytes(16), (bytes(16),), (), (bytes(16),), bytes.fromhex(visit))
+            entries = (IndexEntry(RecordRef(bytes(16), 0), *kind, 202401),)
+            index = ChartIndex(bytes.fromhex(ann.pid), ann.town.homes[0].card.organisation, entries)
+            words = ("--index", ann.town.file("chart.index", index.dump()), "--all", "--purpose=TREAT", "--card", card)
+            run("record", "ask", *words, *ann.town.as_person("physician"), expect=status)
+
+    def test_the_hospital_except_one_doctor(self, ann):
+        made = ann.imports(BUT_THE_DOCTOR)
+        (card,) = made["cards"]
+        assert "can see whom a restriction names" in made["told"]
+        assert ann.is_read_by("nurse", "--card", card, "--label", PSY)
+        assert not ann.is_read_by("physician", "--card", card) and not ann.is_read_by("physician")
+        overview = ann.types("wallet", "consents", card).stderr
+        assert "(Physician), for treatment (TREAT): nothing. Restricted by consent 2." in overview
+        words = ("consent", "explain", card, "--pid", ann.pid, *ann.town.as_organisation(), "--output=json", "--reader")
+        him, her = (json.loads(run(*words, did).stdout)[0] for did in ann.staff.values())
+        assert (him["normal"]["extent"], him["normal"]["limited by"]) == ("none", made["restrictions"])
+        assert (her["sensitive"]["extent"], her["normal"]["through"]) == ("all", [made["consent"], "default"])
+
+    def test_only_a_new_version_replaces_a_restriction(self, ann):
+        first, other = ann.imports(BUT_THE_VISIT), ann.imports(permit(**TREAT), id="other")
+        assert f"--set-aside {first['restrictions'][0]}" in other["told"] and len(ann.in_force()) == 3
+        second = ann.imports(BUT_THE_DOCTOR)
+        assert ann.in_force() == {other["consent"], second["consent"], *second["restrictions"]}
+
+    @pytest.mark.parametrize("provision", [deny(**TREAT), deny(also(**actors(HOSPITAL), **TREAT))])
+    def test_a_denying_consent_ends_as_a_whole(self, ann, provision):
+        ann.imports(provision)
+        assert not ann.is_read_by("physician")
+        ann.imports(provision, status="inactive")
+        assert ann.in_force() == set() and ann.is_read_by("physician")
+
+    def test_a_permission_sets_aside_only_what_it_lists(self, ann):
+        restriction = ann.gets("consent", "restrict", "--label", PSY)["consent"]
+        card, told = ann.grants("role:physician")
+        assert f"--set-aside {restriction}" in told and not ann.is_read_by("physician", "--card", card, "--label", PSY)
+        listed, _ = ann.grants("role:physician", "--set-aside", restriction)
+        assert ann.is_read_by("physician", "--card", listed, "--label", PSY)
+        ann.grants("role:nurse", "--set-aside", json.loads(card.read_text())["consent"], expect=2)
+
+    def test_the_command_that_a_revocation_offers_closes_what_stays_open(self, ann):
+        card, _ = ann.grants(f"organisation:{NAMES[0]}")
+        told = ann.types("wallet", "revoke", 1, "--yes", "--card", card).stderr
+        assert "This stays open" in told and ann.is_read_by("nurse")
+        (command,) = re.findall("To close it: p2pledger (.*)", told)
+        restriction = ann.gets(*shlex.split(command))["consent"]
+        assert not ann.is_read_by("nurse")
+        ann.types("consent", "revoke", restriction)
+        assert ann.is_read_by("nurse")
+
+    def test_at_a_terminal_nothing_is_signed_without_a_yes(self, ann, monkeypatch):
+        monkeypatch.setattr(signing, "has_terminal", lambda: True)
+        card, told = ann.grants("role:nurse", "--language=fr", input="n\n", expect=2)
+        assert "Une fois signé" in told and not card.exists() and ann.in_force() == set()
+        ann.grants("role:nurse", input="y\n")
+        ann.grants("role:nurse", "--yes")
+        assert len(ann.in_force()) == 2
+
+    def test_a_condition_on_the_whole_chart_also_binds_the_default_policy(self, ann):
+        town, template = ann.town, ["--as=template", "--sentence=en=Only physicians may read."]
+        text = (EXAMPLES / "emergency_window.py").read_text()
+        rule = (
+            '@holds\ndef only(access: Access) -> None:\n    require("physician" in access.roles, "not a physician")\n'
+        )
+        source = town.file("only.py", "\n".join([*re.findall("^from .*", text, re.MULTILINE), rule]))
+        made = run("contract", "propose", "only", source, *template, *town.as_organisation(), "--output=json")
+        for name in NAMES[1:]:
+            run("contract", "agree", 1, json.loads(made.stdout)["hash"], *town.as_organisation(name))
+        town.chain.tick()
+        town.chain.tick()
+        _, told = ann.grants(f"organisation:{NAMES[0]}", "--condition=only", "--only-this-permission")
+        assert "This stays open" in told and ann.is_read_by("nurse")
+        _, told = ann.grants(f"organisation:{NAMES[0]}", "--condition=only")
+        assert "also holds against the default policy" in told
+        assert ann.is_read_by("physician") and not ann.is_read_by("nurse")
+
+    def test_a_restriction_that_would_say_something_else_is_refused(self, ann):
+        for wrong, advice in (
+            ((), "either --everything"),
+            (("--everything", "--label", PSY), "either --everything"),
+            (("--everything", "--purpose=BTG"), "breaking the glass"),
+            (("--everything", "--until=2001-01-01"), "never be in force"),
+            (("--label", PSY, "--condition=only"), "needs --everything"),
+            (("--visit=Encounter/private",), "needs --names"),
+        ):
+            assert advice in said(ann.types("consent", "restrict", *wrong, expect=2))
+
+
+class TestVersionThree:
+    @pytest.fixture
+    def ann(self, version_three):
+        return Patient(*version_three)
+
+    def test_an_excluded_doctor_is_blocked_until_a_new_version_lets_him_in(self, ann):
+        made = ann.imports(BUT_THE_DOCTOR)
+        assert "Warning" not in made["told"] and ann.is_read_by("nurse")
+        assert not any(ann.is_read_by("physician", "--card", card) for card in made["cards"])
+        ann.imports(permit(**actors(HOSPITAL), **TREAT))
+        assert ann.is_read_by("physician")
+
+    def test_what_the_chain_cannot_enforce_is_told_or_refused(self, ann):
+        assert "not yet switched on full enforcement" in ann.imports(BUT_THE_VISIT)["told"]
+        assert "needs protocol version 4" in said(ann.types("consent", "restrict", "--label", PSY, expect=4))
+        ann.grants("role:nurse", "--set-aside", PSY, expect=2)
+        ann.types("consent", "restrict", "--everything", "--actor", f"person:{ann.staff['nurse']}")
+        assert not ann.is_read_by("nurse", "--encounter", OTHER_VISIT)
+        assert ann.is_read_by("physician", "--encounter", OTHER_VISIT)
