@@ -186,6 +186,30 @@ class Authoriser:
         )
 
     async def _outcome(self, query: RecordQuery, visit: Visit, rules: Chart, index: ChartIndex) -> AccessOutcome:
+        """Ask the chain, and ask again for the records that were denied only because a permission has been revoked.
+
+        The gateway may not have heard of the revocation yet, above all while the custodian service is down. Another
+        permission, or the default policy, may still allow those records.
+        """
+        first = await self._ask(query, visit, rules, index)
+        if not first.has_met_revocation:
+            return first
+        requester = visit.requester
+        denied = (one for one in rules.trials(requester, index) if not one.places <= first.places)
+        ended = {*filter(None, (rules.decide(requester, one.operation).consent_id for one in denied))}
+        rules = rules.without_permissions(ended)
+        left = sorted(rules.predict(requester, index) - first.places)
+        if not ended or not left:
+            return first
+        second = await self._outcome(query, visit, rules, index.at(left))
+        return AccessOutcome(
+            first.places.union(left[at] for at in second.places),
+            second.is_journalled,
+            (*first.access_ids, *second.access_ids),
+            (*first.leases, *second.leases),
+        )
+
+    async def _ask(self, query: RecordQuery, visit: Visit, rules: Chart, index: ChartIndex) -> AccessOutcome:
         """Cover the records with leases if possible, and otherwise have the chain decide on this answer."""
         if self.leased is not None and self._may_lease(query):
             leased = await self.leased.leases.cover(visit, rules, index)

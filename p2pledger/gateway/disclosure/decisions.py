@@ -28,6 +28,7 @@ from p2pledger.gateway.disclosure.ledgers import Ledgers
 from p2pledger.gateway.errors import NO_LEDGER
 from p2pledger.gateway.precheck.chart import Request
 from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.health.access.contracts import AccessDecided
 from p2pledger.health.consent.contracts import AccessRequest, sign_pop
 from p2pledger.http.errors import RequestError
 from p2pledger.network.api import AccountReply, GetAccount
@@ -59,6 +60,8 @@ class AccessOutcome:
     access_ids: tuple[bytes, ...] = ()
     leases: tuple[Lease, ...] = ()
     """The leases among those accesses."""
+    has_met_revocation: bool = False
+    """Whether the chain has denied a request that it was expected to allow, because a permission was revoked."""
 
 
 class Decisions:
@@ -104,7 +107,7 @@ class Decisions:
                 outcomes = await self._send(ledger, signed)
             if not any(isinstance(outcome, Unavailable) for outcome in outcomes):
                 self._caught_up.clear()
-                return _outcome(requests, [self._is_allowed(outcome) for outcome in outcomes])
+                return _decided(requests, [_decision(outcome) for outcome in outcomes])
             self.is_degraded = True
             _log.warning("decisions_missing")
             requests = [await _check_without_quorum(one, requester) for one in requests]
@@ -207,11 +210,6 @@ class Decisions:
         except Unavailable as error:
             raise RequestError(NO_LEDGER) from error
 
-    def _is_allowed(self, outcome: Outcome) -> bool:
-        if isinstance(outcome, Rejected | Unavailable):
-            raise outcome
-        return outcome.code == Code.OK and decision_of(outcome.executed).is_allowed
-
 
 def with_access_id(request: Request, access_id: bytes, requester: Requester, chain: ChainId) -> Request:
     """Return the same request under another id, with this reader's proof of possession."""
@@ -254,6 +252,19 @@ async def _sign_with(nonce: Nonce, ledger: LedgerClient, requester: Requester, r
         .transaction()
         .data
     )
+
+
+def _decision(outcome: Outcome) -> AccessDecided | None:
+    """Return the chain's decision, or None if the transaction has failed."""
+    if isinstance(outcome, Rejected | Unavailable):
+        raise outcome
+    return decision_of(outcome.executed) if outcome.code == Code.OK else None
+
+
+def _decided(requests: Sequence[Request], decisions: Sequence[AccessDecided | None]) -> AccessOutcome:
+    outcome = _outcome(requests, [one is not None and one.is_allowed for one in decisions])
+    expected = (one for request, one in zip(requests, decisions, strict=True) if request.should_allow and one)
+    return replace(outcome, has_met_revocation=any(one.decision == Code.E_REVOKED for one in expected))
 
 
 def _outcome(requests: Sequence[Request], allowed: Sequence[bool], *, is_journalled: bool = False) -> AccessOutcome:

@@ -20,6 +20,7 @@ from p2pledger.health.consent.evaluator import Decision, EvaluationContext
 from p2pledger.health.consent.older_form import with_exclusions
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.reach import ReachQuery
+from p2pledger.health.policies.conditions import used_up
 from p2pledger.health.policies.forecast import Case, Forecast
 from p2pledger.network.dry_run_api import PolicyCheck
 from p2pledger.primitives.errors import Code, InvalidInput
@@ -117,6 +118,11 @@ class Chart:
     @property
     def consents(self) -> Sequence[Consent]:
         return self.held.consents
+
+    def without_permissions(self, ids: Collection[bytes]) -> "Chart":
+        """Return a copy of this chart in which these consents permit nothing. What they deny stays denied."""
+        held = replace(self.held, consents=used_up(self.consents, ids))
+        return replace(self, forecast=Forecast.of(held, self.forecast.rule.openings))
 
     async def with_policies(self, requester: Requester, index: ChartIndex) -> "Chart":
         """Return a copy of this chart that knows which of these records the policies refuse. Raises NO_LEDGER."""

@@ -126,14 +126,13 @@ class Leases:
                     return None
             elif not left or self._open.get(visit.key) is before:
                 break
-        if left:
-            opened = await self._open_new(visit, chart, index.at(left))
-            if opened is None:
-                return None
-            used += opened
-            left = [place for place in left if not any(one.covers(index.entries[place]) for one in opened)]
+        opened = await self._open_new(visit, chart, index.at(left)) if left else AccessOutcome(frozenset())
+        if opened is None:
+            return None
+        used += opened.leases
+        left = [place for place in left if not any(one.covers(index.entries[place]) for one in opened.leases)]
         places = frozenset(range(len(index.entries))).difference(left)
-        return AccessOutcome(places, access_ids=tuple(one.request.access_id for one in used), leases=tuple(used))
+        return replace(opened, places=places, access_ids=tuple(one.request.access_id for one in used), leases=(*used,))
 
     async def _existing(self, visit: Visit, chart: Chart, index: ChartIndex) -> tuple[list[Lease], list[int]]:
         """Return the confirmed leases that cover some of the records, and the places of the other records."""
@@ -146,17 +145,17 @@ class Leases:
                 left = others
         return used, left
 
-    async def _open_new(self, visit: Visit, chart: Chart, index: ChartIndex) -> list[Lease] | None:
-        """Ask the chain for leases on these records. Return those that it has allowed, or None without a decision."""
+    async def _open_new(self, visit: Visit, chart: Chart, index: ChartIndex) -> AccessOutcome | None:
+        """Ask the chain for leases on these records. Return its decision with those that it allows, or else None."""
         if not self._is_connected or visit.requester.is_waiting or chart.is_waiting:
             return None
         opening = self._opening[visit.key] = _Opening()
         try:
             requests = await self._plan_requests(visit.requester, chart, index)
             opened = await self._submit(visit.requester, chart, requests) if requests else None
-            if opened:
+            if opened is not None and opened.leases:
                 opening.is_allowed = True
-                self._add(visit, opened)
+                self._add(visit, opened.leases)
             return opened
         finally:
             del self._opening[visit.key]
@@ -175,7 +174,7 @@ class Leases:
         checks = await chart.check(requester, [one.operation for one in requests])
         return [] if any(one.code for one in checks) else requests
 
-    async def _submit(self, requester: Requester, chart: Chart, requests: Sequence[Request]) -> list[Lease] | None:
+    async def _submit(self, requester: Requester, chart: Chart, requests: Sequence[Request]) -> AccessOutcome | None:
         assert self.own is not None
         try:  # On disk first: after a crash, every lease that the chain has must still be closed.
             await self.details.with_chains(partial(_begin, requests))
@@ -191,10 +190,11 @@ class Leases:
         self.timing.record(trio.current_time() - asked_s)
         ledger = self.ledgers.of(requester.keys.signing)
         allowed = [one.operation for one in requests if one.operation.access_id in outcome.access_ids]
-        return [
+        leases = tuple(
             Lease(one, ledger, self.own, self.settings.trust_s, asked_s, chart, chart.case_of(requester, one))
             for one in allowed
-        ]
+        )
+        return replace(outcome, leases=leases)
 
     def _add(self, visit: Visit, opened: Sequence[Lease]) -> None:
         self._open[visit.key] = [*self.of(visit), *opened]
