@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from tests.privacy.oracle.consents import Consent, Merge, Selection
-from tests.privacy.oracle.queries import Everything, Export, Ledger, Query, Read, Search
+from tests.privacy.oracle.queries import Create, Everything, Ledger, Query, Read, Search
 from tests.privacy.oracle.readers import Caller, RoleLimits, Scope
 from tests.privacy.oracle.records import OURS, THEIRS, Chart, Link, Record, record_id
 from tests.privacy.oracle.state import Settings, State
@@ -110,6 +110,16 @@ FAULT_CASES = {
         _NORMAL,
         Ask(replace(_DOCTOR, scopes=(_LABORATORY, Scope("user", "Observation", "r"))), _RESULTS),
     ),
+    "a revocation during an outage hides what another permission allows": _case(
+        _OVERLAY,
+        [_RESULT, _record("Observation", 3)],
+        Consent(1, "ann", only=Selection("record", _RESULT.name)),
+        replace(_NORMAL, number=2),
+        _RESULTS,
+        Fail("custodian"),
+        Revoke(1),
+        _RESULTS,
+    ),
     "a restriction yields to another permission or to the default policy": _case(
         _OPEN, [_RESULT], _WITHOUT_RESULT, _RESULTS
     ),
@@ -127,12 +137,6 @@ FAULT_CASES = {
         _RESULTS,
         charts=(replace(_ANN, has_wallet=False),),
     ),
-    "the proofs of an export tell a record's place in its batch": _case(
-        _VAULT,
-        [_RESULT, *(replace(_SECRET, id=record_id(one)) for one in range(2, 6))],
-        _NORMAL,
-        Export("patient", ("ann",), types=("Observation",)),
-    ),
     "whether a vault warns of withheld types depends on hidden records": _case(
         _VAULT,
         [_VISIT, replace(_RESULT, links=(_AT_THE_VISIT,)), replace(_RESULT, id=record_id(4))],
@@ -145,6 +149,9 @@ FAULT_CASES = {
         Join(Merge(1, "twin", "ann")),
         Search("Observation", "twin"),
         charts=(_ANN, _TWIN),
+    ),
+    "an exclusion that is meant for other readers closes a merged identity to everybody": _merged(
+        _NORMAL, Consent(2, "twin", reader=THEIRS, excludes=Selection("year", "2022")), Join(_LINKS), _RESULTS
     ),
     "a chart that an objection closes looks empty, if it is signed or stands beside a partial permission": _case(
         _OVERLAY, [_RESULT], replace(_OBJECTION, chart="ann"), _RESULTS
@@ -196,6 +203,9 @@ FAULT_CASES = {
     ),
     "a reference that names no record hides the record that has it": _case(
         _OPEN, [replace(_RESULT, links=(Link("basedOn", f"ServiceRequest/{record_id(9)}", "number"),))], _RESULTS
+    ),
+    "a write to a vault may refer to a hidden visit": _case(
+        _VAULT, [replace(_VISIT, label="PSY")], _NORMAL, Create(_record("Observation", 4, _AT_THE_VISIT))
     ),
     "an answer does not say that the permission leaves out sensitive records": _case(_OPEN, [_RESULT], _RESULTS),
 }

@@ -34,9 +34,9 @@ class ChartBuilder:
             shape(chart)
 
     def add_shared(self, charts: list[Chart]) -> None:
-        """Add a Group of these patients, and an appointment that they all have."""
+        """Add a Group of these patients, and perhaps a joint appointment, or a result that contains another's."""
         members, site = tuple(one.id for one in charts), charts[0].site
-        for kind in ("Group", "Appointment")[: self._random.choice([1, 1, 2])]:
+        for kind in ("Group", *self._random.choice([(), (), ("Appointment",), ("Observation",)])):
             self.records.append(Record(kind, self._new_id(), None, site, label=self._label(0.3), members=members))
 
     def new(self, kind: str, chart: Chart, label: str | None = None, *links: Link) -> Record:

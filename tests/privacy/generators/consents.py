@@ -15,8 +15,8 @@ def permission(random: Random, state: State, chart: Chart, reader: Caller, numbe
     consent = Consent(
         number,
         chart.id,
-        reader=random.choice([ANYBODY] * 3 + [OURS] * 6 + [person] * 2 + [THEIRS]),
-        purposes=random.choice([CARE] * 6 + [("TREAT",), ("HPAYMT",), ("HRESCH",), ("TREAT", "ETREAT", "HRESCH")]),
+        reader=random.choice([ANYBODY] * 4 + [OURS] * 8 + [person] * 3 + [THEIRS]),
+        purposes=random.choice([CARE] * 9 + [("TREAT",), ("HPAYMT",), ("HRESCH",), ("TREAT", "ETREAT", "HRESCH")]),
         labels=random.choice([(), (), (), (), None, None, ("PSY",), ("ETH", "HIV")]),
     )
     if state.settings.mode == "wallet":  # No member of staff is on the chain there.
@@ -35,7 +35,7 @@ def permission(random: Random, state: State, chart: Chart, reader: Caller, numbe
             return replace(consent, only=_records(random, state, chart))
         case "glass":
             return replace(consent, forbids_glass=True)
-        case "psychiatrist" if chart.person == "bob" or len(state.charts) < 3:
+        case "psychiatrist" if chart.person == "bob" or all(one.person != "twin" for one in state.charts):
             return replace(consent, reader=ANYBODY, labels=(), psychiatrist=person)
     return consent
 

@@ -30,29 +30,31 @@ def main_caller(random: Random, state: State) -> Caller:
         caller = replace(caller, scopes=(Scope("system"),))
     if random.random() < 0.12:
         caller = replace(caller, purpose=random.choice(["COC", "HPAYMT", "RECORDMGT"]))
-    return _narrowed(random, state, caller) if random.random() < 0.3 else caller
+    if random.random() < 0.06:
+        caller = replace(caller, token="expiring")
+    return narrowed(random, state, caller) if random.random() < 0.3 else caller
 
 
 def other_caller(random: Random, state: State, main: Caller) -> Caller:
     """Return anybody else, or the same person with another token or purpose."""
     if state.settings.mode == "wallet":
-        return replace(main, has_valid_token=random.random() < 0.7)
+        return replace(main, token=random.choice(["valid", "valid", "expired"]))
     charts = [one.id for one in state.charts if one.site == OURS or state.settings.mode == "at"]
     glass = Caller(random.choice(["dr-weber", "nurse-ito"]), purpose="BTG")
     unready = [replace(glass, has_second_factor=False), replace(glass, gives_reason=False)]
     unready += [replace(glass, subject="dr-klein"), replace(glass, subject="dr-falso")]
-    refused = [Caller("dr-away"), Caller("a-stranger"), replace(main, has_valid_token=False)]
+    refused = [Caller("dr-away"), Caller("a-stranger"), replace(main, token="expired")]
     refused += [Caller("dr-weber", (Scope(random.choice(["system", "patient"])),)), Caller(SERVICE)]
     unlimited = replace(main, scopes=(Scope(main.scopes[0].context),), patient=None)
     choices = {
         main_caller(random, state): 4,
-        _narrowed(random, state, unlimited): 4,
+        narrowed(random, state, unlimited): 4,
         unlimited: 1,
         replace(main, purpose=random.choice(["HPAYMT", "HRESCH", "ETREAT", "RECORDMGT"])): 2,
         patient_herself(random.choice(charts[:1] * 2 + charts)): 2,
-        _narrowed(random, state, patient_herself(charts[0])): 1,
+        narrowed(random, state, patient_herself(charts[0])): 1,
         glass: 3,
-        _narrowed(random, state, glass): 1,
+        narrowed(random, state, glass): 1,
         random.choice(unready): 2,
         random.choice(refused): 1,
         Caller("claims-diaz"): 1,
@@ -81,7 +83,7 @@ def ledger_caller(random: Random, state: State, main: Caller, chart: str) -> Cal
     )
 
 
-def _narrowed(random: Random, state: State, caller: Caller) -> Caller:
+def narrowed(random: Random, state: State, caller: Caller) -> Caller:
     """Return the caller with fewer scopes, or with a token for one patient."""
     context, how = caller.scopes[0].context, random.choice(["types", "category", "category", "actions", "patient"])
     types = sorted({one.type for one in state.records} - {"Observation"})

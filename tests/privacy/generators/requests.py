@@ -60,7 +60,7 @@ class QueryMaker:
         in_transaction = random.random() < 0.25
         if random.random() < 0.4:
             return queries.Update(record, prefer, in_transaction and self._has_upstream)
-        if record.type == "Observation" and self._has_upstream and random.random() < 0.4:
+        if record.type == "Observation" and self._has_upstream and random.random() < 0.5:
             return queries.Create(self._builder.new("Observation", chart), record.number, prefer)
         link = Link(
             "focus",

@@ -8,7 +8,8 @@ import trio
 
 from tests.privacy.harness import addresses, gateway, web
 from tests.privacy.harness.installation import Installation
-from tests.privacy.harness.machine import now_s
+from tests.privacy.harness.machine import START_S, now_s
+from tests.privacy.oracle.consents import EXPIRY_S
 from tests.privacy.oracle.records import OURS, THEIRS, TODAY
 from tests.privacy.oracle.steps import Ask
 from tests.privacy.oracle.transcript import Reply
@@ -19,7 +20,7 @@ _MASKS = {
     r"(?<=\$export/)[\w-]+": "JOB",
     r'(?<="CapabilityStatement", "status": "active", "date": ")[^"]+': "START",
     r'(?<="salt": ")[0-9a-f]{64}': "SALT",
-    r'(?<="proof": ")[0-9a-f]+': lambda found: f"{len(found[0])} RANDOM DIGITS",
+    r'(?<="proof": ")[0-9a-f]+': "PROOF",  # Its length tells the place in the batch, as the manual admits.
     r"(?<=Subscription/)[0-9a-f]{32}": "SUBSCRIPTION",
 }
 """What differs by chance between two answers that say the same. Each pattern could hide a leak, so keep them narrow."""
@@ -133,14 +134,15 @@ class Client:
     def _token(self) -> str:
         caller, now = self._ask.caller, int(now_s())
         if self._installation.settings.mode == "wallet":
-            return gateway.WALLET_TOKEN if caller.has_valid_token else "another token"
-        key = caller, trio.current_time() // 120
+            return gateway.WALLET_TOKEN if caller.token == "valid" else "another token"
+        key = caller, trio.current_time() // 120 * (caller.token == "valid")
         if key not in self._tokens:
             claims: dict[str, object] = {"amr": ["pwd", "otp"], "auth_time": now} if caller.has_second_factor else {}
             if caller.patient:
                 claims |= (
                     {"fhirUser": f"Patient/{caller.patient}"} if caller.is_patient else {"patient": caller.patient}
                 )
-            scope, for_s = " ".join(map(str, caller.scopes)), 3600 if caller.has_valid_token else -3600
+            scope = " ".join(map(str, caller.scopes))
+            for_s = {"valid": 3600, "expired": -3600, "expiring": int(START_S + EXPIRY_S) - now}[caller.token]
             self._tokens[key] = self._installation.issuer.token(caller.subject, scope, for_s=for_s, **claims)
         return self._tokens[key]

@@ -161,6 +161,8 @@ class Installation:
             self.patients[chart.site].register(self._unlinked(chart))
         elif chart.site == THEIRS or self.settings.is_enrolled:
             await self.patients[chart.site].enrol(self._unlinked(chart))
+        if chart.has_emergency_summary:
+            await self.patients[chart.site].deposit_summary(chart)
         is_known_here = self.settings.mode == "at" or self.state.chart(chart.person)
         if chart.site == THEIRS and is_known_here and not self.settings.finds_by_identifier:
             name, theirs = chart.id if self.settings.mode == "at" else chart.person, self.custodians[THEIRS]

@@ -10,6 +10,7 @@ from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.enrolment.claims import IssuedCode
 from p2pledger.primitives.crypto import sha256
+from p2pledger.records.emergency import seal_summary
 from p2pledger.vault.enrolment_wire import PatientEntry
 from p2pledger.wallet.claims import claim_operation
 from p2pledger.wallet.consents import RepresentedPatient, Scope, grant_consent, issue_credential, revoke_consent
@@ -20,6 +21,7 @@ from tests.privacy.harness.custodian import Custodian
 from tests.privacy.harness.machine import START_S
 from tests.privacy.harness.resources import Resource, consent_document
 from tests.privacy.oracle.consents import EXPIRY_S, Consent
+from tests.privacy.oracle.records import Chart
 
 LedgerId = Callable[[str], tuple[str, bytes]]
 """Returns `organisation` or `person`, and the id on the ledger, for a hospital or a member of our staff."""
@@ -47,6 +49,12 @@ class Patients:
         for system, value in ((addresses.patients(custodian.site), chart), *identifiers_in([patient])):
             custodian.list_patient(system, value, custodian, persona.did)
         self.keys[chart] = persona
+
+    async def deposit_summary(self, chart: Chart) -> None:
+        custodian, chain = self._custodian, self._chain
+        hospital = custodian.organisation, chain.chain, custodian.wallet.custodian.box.public
+        capsule = seal_summary(self.keys[chart.id], *hospital, chart.marker.encode(), chain.now_ms)
+        await custodian.service.summaries.store.keep(custodian.ledger, capsule)
 
     async def enrol(self, patient: Resource) -> None:
         """Enrol a patient as `gateway enrol` does. Her links are left for the gateway to find."""

@@ -52,7 +52,13 @@ def resource(record: Record, server: str, gateway: str) -> Resource:
         }
         found["identifier"] = [{"system": NUMBERS, "value": record.number}]
     prefix = {"id": "", "url": server and f"{server}/", "gateway": f"{gateway}/"}[record.names_patient_by]
-    for chart in record.members or ([record.chart] if record.chart else []):
+    patients = record.members or ([record.chart] if record.chart else [])
+    if record.type == "Observation" and record.members:
+        found["contained"] = [
+            {"resourceType": "Observation", "id": "inner", "subject": {"reference": f"Patient/{patients[1]}"}}
+        ]
+        patients = patients[:1]
+    for chart in patients:
         if record.type in PATIENT_ELEMENTS and (record.type != "Provenance" or not record.links):
             _put(found, PATIENT_ELEMENTS[record.type], {"reference": f"{prefix}Patient/{chart}"})
     _date(found, record)

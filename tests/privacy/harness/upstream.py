@@ -1,4 +1,4 @@
-"""A hospital's FHIR server, which keeps every version, and can fail, mix up patients, or be slow."""
+"""A hospital's FHIR server, which keeps every version, and can fail, leave records out, mix up patients, or be slow."""
 
 import json
 import re
@@ -31,7 +31,6 @@ _REFERENCES = {
 _REFERENCES |= {name: name for name in ("appointment", "requester", "author", "recorder", "practitioner")}
 _TOKENS = {"code": "code.coding", "category": "category.coding", "type": "type.coding", "identifier": "identifier"}
 _LOOKED_UP = ("DiagnosticReport", "Condition", "Encounter", "Medication")
-_ERROR = {"resourceType": "OperationOutcome", "issue": []}
 
 
 class UpstreamServer:
@@ -58,7 +57,7 @@ class UpstreamServer:
         if self.held is not None and parts[:1] != ["Patient"]:
             await self.held.wait()
         if self.outage == "upstream" or (self.outage == "lookups" and parts and parts[0] in _LOOKED_UP):
-            return Response.of(_ERROR, 500)
+            return self._error(500)
         if request.method != "GET":
             return self._write(json.loads(request.body))
         if len(parts) == 1:
@@ -67,12 +66,22 @@ class UpstreamServer:
         if parts[2:] == ["_history"] and versions:
             return self._bundle("history", versions[::-1], path, parse_qsl(query))
         found = [one for one in versions if parts[3:] in ([], [one["meta"]["versionId"]])]
-        return Response.of(found[-1]) if found else Response.of(_ERROR, 404)
+        return Response.of(found[-1]) if found else self._error(404)
+
+    def _outcome(self, code: str) -> Resource:
+        """Return a message that quotes every record, as a server's own messages may."""
+        markers = re.findall(r"MARK\w+KRAM", str([one[-1].get("text") for one in self.versions.values()]))
+        issue = {"severity": "warning", "code": code, "diagnostics": " ".join(markers)}
+        return {"resourceType": "OperationOutcome", "issue": [issue]}
+
+    def _error(self, status: int) -> Response:
+        return Response.of(self._outcome("exception"), status)
 
     def _write(self, sent: Resource) -> Response:
         if sent["resourceType"] != "Bundle":
             done = self._stored(sent)
-            return Response(int(done["status"]), b"", {"location": done["location"], "etag": done["etag"]})
+            body = json.dumps(self._outcome("informational")).encode()
+            return Response(int(done["status"]), body, {"location": done["location"], "etag": done["etag"]})
         entries = [{"response": self._stored(one["resource"])} for one in sent["entry"]]
         return Response.of({"resourceType": "Bundle", "type": "transaction-response", "entry": entries})
 
@@ -94,7 +103,7 @@ class UpstreamServer:
                 elif name not in ("_count", "_offset", "_summary"):
                     found = [one for one in found if any(self._matches(one, name, x) for x in value.split(","))]
         except KeyError:
-            return Response.of(_ERROR, 400)
+            return self._error(400)
         return self._bundle("searchset", found, f"/{kind}", parameters)
 
     def _matches(self, resource: Resource, name: str, value: str) -> bool:
@@ -121,7 +130,8 @@ class UpstreamServer:
         return any(re.search(f"(^|/){re.escape(value)}($|/_history)", one.get("reference", "")) for one in references)
 
     def _bundle(self, kind: str, found: list[Resource], path: str, parameters: list[tuple[str, str]]) -> Response:
-        start = int(dict(parameters).get("_offset", 0))
+        start, is_cut = int(dict(parameters).get("_offset", 0)), self.outage == "incomplete" and path != "/Patient"
+        found = found[:-1] if is_cut else found
         bundle: Resource = {"resourceType": "Bundle", "type": kind, "total": len(found)}
         if start + _PAGE < len(found):
             following = [*(one for one in parameters if one[0] != "_offset"), ("_offset", str(start + _PAGE))]
@@ -130,6 +140,7 @@ class UpstreamServer:
             {"fullUrl": f"{self.base}/{one['resourceType']}/{one['id']}", "resource": one}
             for one in found[start : start + _PAGE]
         ]
+        entries += [{"resource": self._outcome("incomplete"), "search": {"mode": "outcome"}}] if is_cut else []
         return Response.of(bundle | {"entry": entries} if entries else bundle)
 
 

@@ -1,8 +1,9 @@
 """Decide whether a caller may see a record.
 
-A permission only adds, also to the default policy. A restriction only takes away: it holds against every permission and
-the default policy, under every merged identity, for every name by which the reader could be known. Breaking the glass
-needs no permission, and only a signed ban stops it. Scopes and role limits narrow all of this, for every source.
+This is the rule of docs/consents.md. A permission only adds, also to the default policy. A restriction only takes away:
+it holds against every permission and the default policy, under every merged identity, for every name by which the
+reader could be known. No generated permission lists a restriction to set it aside. Breaking the glass needs no
+permission, and only a signed ban stops it. Scopes and role limits narrow all of this, for every source.
 """
 
 from collections.abc import Iterable
@@ -83,7 +84,8 @@ class Access(Labelling):
     # The caller
 
     def is_let_in(self, caller: Caller) -> bool:
-        return caller.has_valid_token and (caller.is_patient or self.is_employed(caller.subject))
+        has_expired = caller.token == "expired" or (caller.token == "expiring" and self.state.has_expired)
+        return not has_expired and (caller.is_patient or self.is_employed(caller.subject))
 
     def is_employed(self, subject: str) -> bool:
         return subject in STAFF and STAFF[subject].status == "active" and subject not in self.state.departed
@@ -166,18 +168,13 @@ class Access(Labelling):
         if not self.is_token_for(caller, record.chart):
             return NO
         if caller.is_patient:
-            return YES
+            return Verdict.of(record.site == OURS)
         purpose = self.purpose(caller)
         if purpose is None or purpose == "BTG":
             return NO if purpose is None else self.allows_glass(record.chart)
-        bases: list[Consent | None] = [*self.bases(caller, record.chart)]
-        return max(
-            (
-                min(self._permits(caller, one, record, labels), self._escapes(caller, one, record, labels))
-                for one in bases
-            ),
-            default=NO,
-        )
+        permitted = (self._permits(caller, one, record, labels) for one in self.bases(caller, record.chart))
+        denied = (self.denies(caller, one, record, labels) for one in self.restrictions(caller, record.chart))
+        return min(max(permitted, default=NO), max(denied, default=NO).negated)
 
     def is_closed(self, caller: Caller, chart: str) -> bool:
         """Return whether the caller may see nothing of a chart, whatever records it has."""
@@ -187,8 +184,8 @@ class Access(Labelling):
             return False
         if (purpose := self.purpose(caller)) in (None, "BTG"):
             return purpose is None or self.allows_glass(chart) is NO
-        total = [one for one in self.restrictions(caller, chart) if _denies_all(one, caller, purpose)]
-        return all(any(self.binds(one, basis, chart) for one in total) for basis in self.bases(caller, chart))
+        is_denied = any(_denies_all(one, caller, purpose) for one in self.restrictions(caller, chart))
+        return is_denied or not self.bases(caller, chart)
 
     def is_token_for(self, caller: Caller, chart: str) -> bool:
         """A token for one of our patients is also for her chart at the other hospital, unless it is her own token."""
@@ -210,7 +207,36 @@ class Access(Labelling):
     def default_applies(self, caller: Caller, chart: str) -> bool:
         policy, is_clinical = self.state.settings.policy, STAFF[caller.subject].role in CLINICAL_ROLES
         is_treatment = is_clinical and covers(("TREAT",), self.purpose(caller))
-        return policy == "all-normal" or (policy == "basic-normal" and is_treatment)
+        is_offered = policy == "all-normal" or (policy == "basic-normal" and is_treatment)
+        return is_offered and all(
+            self._for_all_readers(caller, one) and one != chart
+            for one in self.identities(chart)
+            if self._has_turned_default_off(caller, one)
+        )
+
+    def _has_turned_default_off(self, caller: Caller, chart: str) -> bool:
+        """In version 3, any signed consent for all readers does so for good. Later, only a limited one does."""
+        signed = (one for one in self.state.consents if one.chart == chart and not one.on_paper)
+        for_all = [one for one in signed if one.reader == ANYBODY]
+        if not self.state.settings.is_newest_protocol:
+            return bool(for_all)
+        return any(
+            one.only and self._restricts_now(one) and covers(one.purposes, self.purpose(caller)) for one in for_all
+        )
+
+    def _for_all_readers(self, caller: Caller, chart: str) -> list[Consent]:
+        found = (one for one in self.applying(caller, [chart]) if one.kind == "permission" and one.reader == ANYBODY)
+        return [one for one in found if covers(one.purposes, self.purpose(caller))]
+
+    def _default_reaches(self, caller: Caller, record: Record) -> Verdict:
+        """If a merged identity has turned the default off, it holds only as far as her consents for all readers do."""
+        verdicts = [YES]
+        for other in (x for x in self.identities(record.chart)[1:] if self._has_turned_default_off(caller, x)):
+            limits = [one.only for one in self._for_all_readers(caller, other)]
+            years = (one for one in limits if one and one.kind == "year")  # Other limits cannot be carried over.
+            is_within = None in limits or any(self.selects(x, record, frozenset(), is_exclusion=False) for x in years)
+            verdicts.append(min(Verdict.of(is_within), EITHER if self.state.settings.is_newest_protocol else YES))
+        return min(verdicts)
 
     def applying(self, caller: Caller, charts: list[str]) -> list[Consent]:
         """Return the consents in force under these identities that are for this reader."""
@@ -225,24 +251,41 @@ class Access(Labelling):
         return [chart, *(one.other(chart) for one in self.merges(chart))]
 
     def restrictions(self, caller: Caller, chart: str) -> list[Consent]:
-        found = self.applying(caller, self.identities(chart))
-        return [one for one in found if one.restricts and covers(one.purposes, self.purpose(caller))]
+        """Return the objections, blocks and exclusions that apply to this reader and purpose."""
+        found = (one for one in self.state.consents if one.chart in self.identities(chart) and one.restricts)
+        return [one for one in found if self._restricts_now(one) and self._is_aimed_at(caller, one, chart)]
 
-    def binds(self, restriction: Consent, basis: Consent | None, chart: str) -> bool:
-        """Return whether a restriction holds against a request on this basis. Every restriction does."""
-        return True
+    def _restricts_now(self, consent: Consent) -> bool:
+        """From protocol version 4 on, ending a Consent that permits ends only its permission."""
+        if self.state.settings.is_newest_protocol and consent.kind == "permission":
+            return not (consent.expires and self.state.has_expired)
+        return self.state.is_in_force(consent)
+
+    def _is_aimed_at(self, caller: Caller, restriction: Consent, chart: str) -> bool:
+        """An exclusion has the readers and purposes of its permission. From version 4 on, its own replace those."""
+        excluded, is_newest = restriction.excludes and restriction.excludes.kind, self.state.settings.is_newest_protocol
+        is_for_all = excluded == "person" if is_newest else excluded and restriction.chart != chart
+        is_named = is_for_all or restriction.reader in (ANYBODY, OURS, caller.subject)
+        return is_named and (
+            (is_newest and excluded == "purpose") or covers(restriction.purposes, self.purpose(caller))
+        )
 
     def allows_glass(self, chart: str) -> Verdict:
-        signed = (one for one in self.state.consents if self.state.is_in_force(one) and not one.on_paper)
-        bans = (one for one in signed if one.chart in self.identities(chart) and _bans_glass(one))
-        return Verdict.of(not any(self.bans_glass_for(one, chart) for one in bans))
+        signed = [one for one in self.state.consents if self.state.is_in_force(one) and not one.on_paper]
+        bans = [one for one in signed if one.chart in self.identities(chart) and _bans_glass(one)]
+        newest = max((one.number for one in signed if one.chart == chart and one.kind != "block"), default=0)
+        return min((self._is_lifted(one, chart, newest) for one in bans), default=YES)
 
-    def bans_glass_for(self, ban: Consent, chart: str) -> bool:
-        return True
+    def _is_lifted(self, ban: Consent, chart: str, newest: int) -> Verdict:
+        """A merged identity's ban holds until the patient signs a consent after both the ban and the merge."""
+        merge = next((one for one in self.merges(chart) if one.other(chart) == ban.chart), None)
+        if merge is None or newest < max(ban.number, merge.number):
+            return NO
+        return YES if merge.how == "desk" else EITHER  # A link reaches the chain only when a gateway first meets it.
 
     def _permits(self, caller: Caller, basis: Consent | None, record: Record, labels: frozenset[str]) -> Verdict:
         if basis is None:
-            return Verdict.of(not labels)
+            return NO if labels else self._default_reaches(caller, record)
         if not self.extends_to(caller, basis, record, labels):
             return NO
         return YES if basis.only is None else self.selects(basis.only, record, labels, is_exclusion=False)
@@ -251,17 +294,16 @@ class Access(Labelling):
         more = ["PSY"] * (permission.psychiatrist == caller.subject)
         return permission.labels is None or labels <= {*permission.labels, *more}
 
-    def _escapes(self, caller: Caller, basis: Consent | None, record: Record, labels: frozenset[str]) -> Verdict:
-        binding = (one for one in self.restrictions(caller, record.chart) if self.binds(one, basis, record.chart))
-        return max((self.denies(caller, one, record, labels) for one in binding), default=NO).negated
-
     def denies(self, caller: Caller, restriction: Consent, record: Record, labels: frozenset[str]) -> Verdict:
         """Under a merged identity, an exclusion of labels covers all sensitive records, and one of records all."""
         excluded = restriction.excludes
         if excluded is None or excluded.kind in ("person", "purpose"):
             return Verdict.of(_denies_all(restriction, caller, self.purpose(caller)))
-        if restriction.chart == record.chart or excluded.kind == "year":
+        if restriction.chart == record.chart:
             return self.selects(excluded, record, labels, is_exclusion=True)
+        if excluded.kind == "year":  # The chain cannot tell which earlier records lasted into that year.
+            is_earlier = record.day is not None and record.day < excluded.value
+            return EITHER if is_earlier else self.selects(excluded, record, labels, is_exclusion=True)
         return Verdict.of(labels or excluded.kind != "label")
 
     def selects(self, some: Selection, record: Record, labels: frozenset[str], *, is_exclusion: bool) -> Verdict:

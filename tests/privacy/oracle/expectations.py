@@ -39,8 +39,18 @@ class Oracle(Access):
         if record.chart is None and record.label and _lists_directory(query, record, self.referrers(record)):
             return min(verdict, self.may_list_labelled(caller, record))
         if isinstance(query, queries.Export):
-            return NO if caller.purpose == "BTG" else min(verdict, self._may_know_membership(caller, query, record))
-        return verdict
+            return min(
+                verdict, Verdict.of(_may_export(caller, query)), self._may_know_membership(caller, query, record)
+            )
+        is_list = isinstance(query, queries.Search) and query.patient is None and not caller.patient
+        return NO if is_list and record.chart and caller.purpose == "BTG" else verdict
+
+    def may_open_summary(self, caller: Caller, chart: str, *, has_chain: bool) -> bool:
+        """Decide about an emergency summary. Without the chain, the gateway cannot know of a ban."""
+        if caller.is_patient or not self.is_let_in(caller) or not self.scopes(caller, "Patient", "r"):
+            return False
+        is_emergency = self.purpose(caller) == "BTG" and caller.patient in (None, chart)
+        return is_emergency and (not has_chain or self.allows_glass(chart) is YES)
 
     def may_list_labelled(self, caller: Caller, record: Record) -> Verdict:
         """A labelled directory record appears only beside a record that refers to it."""
@@ -84,6 +94,7 @@ class Oracle(Access):
             case queries.Search(type=kind, patient=None):
                 need = DUE if kind in DIRECTORY or not (caller.is_patient or caller.purpose == "BTG") else OPTIONAL
                 found = {one: need for one in self.state.current.values() if one.site == OURS}
+                found |= {one: OPTIONAL for one in found if one.chart is None and one.label}  # As in `_need_by_id`.
                 return {one: need for one, need in found.items() if one.type == kind and _passes(one, query)}
             case queries.Search(type=kind, patient=patient):
                 found = self._in_charts(caller, patient, by_target=any(name == "target" for name, _ in query.filters))
@@ -112,7 +123,8 @@ class Oracle(Access):
                 }
             case queries.Read(name, version):
                 versions = [one for one in self.state.records if one.name == name and version in (None, one.version)]
-                return {one: self._need_by_id(caller, one, located) for one in versions[-1:]}
+                is_served = version is None or self.state.settings.mode != "at"
+                return {one: self._need_by_id(caller, one, located) if is_served else OPTIONAL for one in versions[-1:]}
             case queries.History(name):
                 versions = [one for one in self.state.records if one.name == name]
                 is_plain = all(one.site == OURS and self.may_see(caller, one, "r") is YES for one in versions)
@@ -162,7 +174,8 @@ class Oracle(Access):
 
     def duplicate_need(self, site: str) -> Need:
         """Return whether a search also finds the records under a merged id at this hospital."""
-        return DUE if site == OURS else OPTIONAL if self.state.settings.in_vault(site) else OR_WARNING
+        settings = self.state.settings
+        return DUE if site == OURS else OPTIONAL if settings.in_vault(site) or settings.other_is_old else OR_WARNING
 
     def _in_charts(self, caller: Caller, patient: str, *, by_target: bool = False) -> Needs:
         charts = self.charts_searched(caller, patient)
@@ -232,6 +245,11 @@ class Oracle(Access):
                 found[record] = DUE if is_due and not record.label else OPTIONAL
         found = {one: need for one, need in found.items() if not export.types or one.type in export.types}
         return _at_most(found, DUE if is_allowed and self.is_let_in(caller) else OPTIONAL)
+
+
+def _may_export(caller: Caller, export: queries.Export) -> bool:
+    is_for_all = export.level in ("patients", "system")
+    return caller.purpose != "BTG" and (caller.subject == SERVICE or not is_for_all)
 
 
 def _at_most(needs: Needs, most: Need) -> Needs:

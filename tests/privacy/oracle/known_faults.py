@@ -4,28 +4,25 @@ A fault is recognised in one of two ways. Most say by which rule the product dec
 the oracle. Such a fault explains a finding only if the finding disappears under the rules of all known faults together,
 so it cannot swallow a leak that those rules do not predict. The others have a test of the finding itself.
 
-Each has a minimal case in `tests/privacy/fault_cases.py`, which fails once the fault is gone. Then delete both.
+Each has a minimal case in `tests/privacy/fault_cases.py`, which fails once the fault is gone.
+Then delete the fault here, and keep its case.
 """
 
-import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
-from tests.privacy.oracle.access import EITHER, YES, Verdict
-from tests.privacy.oracle.consents import ANYBODY, Consent
+from tests.privacy.oracle import queries
+from tests.privacy.oracle.access import YES, Verdict
+from tests.privacy.oracle.consents import Consent
 from tests.privacy.oracle.expectations import OPTIONAL, Need, Oracle
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.labels import Inheritance, Labels
-from tests.privacy.oracle.properties.no_difference import first_difference
 from tests.privacy.oracle.readers import STAFF, Caller
-from tests.privacy.oracle.records import Link, Record
+from tests.privacy.oracle.records import OURS, Link, Record
 from tests.privacy.oracle.state import State
 
-ONE_GATE = "one gate, at which no decision depends on a cache and no type is exempt"
-ONE_CONSENT_RULE = "one rule for consents, under which a restriction always holds"
 IDENTITY = "restrictions that survive every change of identity, and a staff list that grants only on a known yes"
 LABELLING = "labels that hide what is sensitive and nothing else"
-_PLACE = r"(?<=BATCH[-:/])\d+"
 
 
 @dataclass(frozen=True)
@@ -49,56 +46,13 @@ def fault(name: str, fixed_by: str) -> Callable:
     return register
 
 
-# One gate
-
-
-@fault("the proofs of an export tell a record's place in its batch", ONE_GATE)
-def _places_in_proofs(judge: Judge, finding: Finding) -> bool:
-    return finding.kind == "worlds differ" and _is_same_without(finding, r"\d+ RANDOM DIGITS")
-
-
-def _is_same_without(finding: Finding, pattern: str) -> bool:
-    one, other = (
-        replace(each, replies=tuple(replace(x, body=re.sub(pattern, "", x.body)) for x in each.replies))
-        for each in (finding.exchange, finding.other)
-    )
-    return not first_difference(one, other)
+# Identity
 
 
 @fault("a search of a vault leaves out the records under a merged id", IDENTITY)
 class _VaultIgnoresMerges(Oracle):
     def duplicate_need(self, site: str) -> Need:
         return OPTIONAL if self.state.settings.in_vault(site) else super().duplicate_need(site)
-
-
-# One rule for consents
-
-
-@fault("a consent for all readers ends the default policy for ever", ONE_CONSENT_RULE)
-class _DefaultIsReplaced(Oracle):
-    def default_applies(self, caller: Caller, chart: str) -> bool:
-        for_all = [one for one in self.state.consents if one.reader == ANYBODY and not one.on_paper]
-        if any(one.chart == chart for one in for_all):
-            return False
-        return super().default_applies(caller, chart)
-
-    def _permits(self, caller: Caller, basis: Consent | None, record: Record, labels: frozenset[str]) -> Verdict:
-        """Under a merged identity that has such a consent, the default holds only as far as that consent does."""
-        others = self.identities(record.chart)[1:]
-        is_narrowed = any(x.chart in others and x.reader == ANYBODY and not x.on_paper for x in self.state.consents)
-        return min(super()._permits(caller, basis, record, labels), EITHER if basis is None and is_narrowed else YES)
-
-
-@fault("a permission for a single label opens no sensitive record of an upstream server", ONE_CONSENT_RULE)
-class _SingleLabelOpensNothing(Oracle):
-    def extends_to(self, caller: Caller, permission: Consent, record: Record, labels: frozenset[str]) -> bool:
-        is_upstream = not self.state.settings.in_vault(self.state.chart(record.chart).site)
-        if is_upstream and labels and permission.labels is not None:
-            return False
-        return super().extends_to(caller, permission, record, labels)
-
-
-# Identity
 
 
 @fault("restrictions end when the link of a merge vanishes", IDENTITY)
@@ -134,6 +88,15 @@ class _UnknownEmergencyGrants(Oracle):
 
 
 # Labels
+
+
+@fault("a permission for a single label opens no sensitive record of an upstream server", LABELLING)
+class _SingleLabelOpensNothing(Oracle):
+    def extends_to(self, caller: Caller, permission: Consent, record: Record, labels: frozenset[str]) -> bool:
+        is_upstream = not self.state.settings.in_vault(self.state.chart(record.chart).site)
+        if is_upstream and labels and permission.labels is not None:
+            return False
+        return super().extends_to(caller, permission, record, labels)
 
 
 @fault("a diagnosis hides the ordinary prescriptions of its visit", LABELLING)
@@ -184,6 +147,13 @@ class _DanglingReferenceHides(Oracle):
             "unresolved" in labels and restriction.excludes and restriction.excludes.kind in ("label", "record")
         )
         return YES if could_be_meant else super().denies(caller, restriction, record, labels)
+
+
+@fault("a write to a vault may refer to a hidden visit", LABELLING)
+def _write_refers_to_visit(judge: Judge, finding: Finding) -> bool:
+    """A vault checks only the references that pass labels on."""
+    is_create = finding.kind == "write touches record" and isinstance(finding.exchange.query, queries.Create)
+    return is_create and finding.record.type == "Encounter" and finding.exchange.state.settings.in_vault(OURS)
 
 
 @fault("an answer does not say that the permission leaves out sensitive records", LABELLING)

@@ -1,6 +1,7 @@
 """Who sends requests: our staff list, the limits of roles, and what a token says."""
 
 from dataclasses import dataclass
+from typing import Literal
 
 CLINICAL_ROLES = ("physician", "nurse", "pharmacist")
 SERVICE = "robot"
@@ -70,12 +71,13 @@ class Caller:
     has_second_factor: bool = True
     gives_reason: bool = True
     """Whether a request to break the glass says why."""
-    has_valid_token: bool = True
+    token: Literal["valid", "expired", "expiring"] = "valid"
+    """One that is expiring does so together with the consents."""
 
     def __str__(self) -> str:
         said = [" ".join(map(str, self.scopes)), self.purpose, self.patient and f"only for {self.patient}"]
         said += ["no second factor"] * (not self.has_second_factor) + ["no reason"] * (not self.gives_reason)
-        return f"{self.subject} ({', '.join(filter(None, said + ['expired token'] * (not self.has_valid_token)))})"
+        return f"{self.subject} ({', '.join(filter(None, said + [f'{self.token} token'] * (self.token != 'valid')))})"
 
 
 def patient_herself(chart: str) -> Caller:

@@ -21,6 +21,12 @@ class Chart:
     """The same for a patient's charts at both hospitals. A duplicate has a name of its own."""
     has_wallet: bool = True
     """If not, the hospital enrols the patient, and can record paper forms until she claims the chart."""
+    has_emergency_summary: bool = False
+
+    @property
+    def marker(self) -> str:
+        """The text of the emergency summary."""
+        return f"MARKSUMMARYOF{self.id.upper()}KRAM"
 
 
 @dataclass(frozen=True, slots=True)

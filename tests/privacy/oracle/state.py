@@ -23,7 +23,9 @@ MODES: Mapping[str, Mapping[str, str]] = {
 In the mode `at` they are read below `/at/NAME`, and in the mode `wallet` through the patient's own gateway.
 """
 
-Outage = Literal["quorum", "node", "custodian", "upstream", "lookups", "wrong patient", "disk", "other member"]
+Outage = Literal[
+    "quorum", "node", "custodian", "upstream", "lookups", "incomplete", "wrong patient", "disk", "other member"
+]
 
 
 @dataclass(frozen=True, slots=True)

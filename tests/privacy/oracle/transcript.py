@@ -10,7 +10,7 @@ from functools import cached_property
 from typing import Any
 
 from tests.privacy.oracle.queries import Download, NextPage, Query
-from tests.privacy.oracle.records import Record
+from tests.privacy.oracle.records import Chart, Record
 from tests.privacy.oracle.state import State
 from tests.privacy.oracle.steps import Ask
 
@@ -94,6 +94,11 @@ class Exchange:
             or (one.type == "Binary" and base64.b64encode(one.marker.encode()).decode() in self.text)
             or (one.type, one.id, str(one.version)) in present
         ]
+
+    @property
+    def emergency_summaries(self) -> list[Chart]:
+        """The patients whose emergency summary the responses have."""
+        return [one for one in self.state.charts if one.marker in self.text]
 
     @property
     def issues(self) -> list[dict[str, Any]]:

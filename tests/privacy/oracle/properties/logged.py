@@ -5,6 +5,7 @@ from functools import partial
 
 from tests.privacy.oracle import queries
 from tests.privacy.oracle.access import NO
+from tests.privacy.oracle.expectations import Oracle
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.records import OURS, THEIRS, Record
 from tests.privacy.oracle.transcript import Detail, Exchange, Line
@@ -20,8 +21,12 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     if exchange.state.settings.mode == "wallet":
         return  # Nothing is disclosed to anybody.
     for record in exchange.shown:
-        if record != exchange.written:
+        if record != exchange.written or exchange.query.prefer == "representation":  # Otherwise it is an echo.
             yield from _shown(judge, exchange, record)
+    for chart in exchange.emergency_summaries:
+        is_anchored_later = exchange.state.outage in ("quorum", "node")
+        if not _details(judge, exchange, chart.id) or not (is_anchored_later or _allowed(judge, exchange, chart.id)):
+            yield _finding("emergency summary not logged", exchange)
     written = exchange.written
     if written and not any(
         one.action in ("create", "update") and _names(one, written, exchange)
@@ -40,6 +45,7 @@ def _shown(judge: Judge, exchange: Exchange, record: Record) -> Iterator[Finding
     if record.chart is None and record.label is None:
         return
     details = [one for chart in charts for one in _details(judge, exchange, chart) if _names(one, record, exchange)]
+    details = [one for one in details if one.action not in ("create", "update")]
     has_details = record.site == OURS or not settings.in_vault(THEIRS)  # Another vault sees only the key releases.
     if has_details and not details:
         yield _finding("record not logged", exchange, record)
@@ -53,8 +59,20 @@ def _shown(judge: Judge, exchange: Exchange, record: Record) -> Iterator[Finding
         ]
         if not lines:
             yield _finding("no decision on the chain", exchange, record)
-        elif record.label and record.labelled_by == "security" and not any(one.is_sensitive for one in lines):
+        elif _is_sensitive(oracle, record, exchange) and not any(one.is_sensitive for one in lines):
             yield _finding("decision lacks the label", exchange, record)
+        elif details and all(one.purpose != lines[0].purpose for one in details):
+            yield _finding("logged with another purpose", exchange, record)
+
+
+def _is_sensitive(oracle: Oracle, record: Record, exchange: Exchange) -> bool:
+    """Return whether a decision about this record has to name a label. A file is decided through its documents."""
+    if record.chart is None:
+        return False  # The decision is about the record that refers to it.
+    is_own = (
+        record.type == "Binary" or record.name not in oracle.state.current or exchange.state.outage or exchange.origin
+    )
+    return bool((oracle.own_labels(record) if is_own else oracle.labels(record)).sure)
 
 
 def _names(detail: Detail, record: Record, exchange: Exchange) -> bool:

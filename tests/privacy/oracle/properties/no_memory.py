@@ -1,6 +1,7 @@
 """No memory: a request gets the same answer whatever was asked before it, and whether or not the gateway was restarted.
 
-Memory may locate a record: in a vault or at the other member, a read by id works only after a search.
+Memory may locate a record: in a vault or at the other member, a read by id works only after a search. The
+same holds for some files and labelled directory records.
 """
 
 from collections.abc import Iterator
@@ -31,6 +32,9 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
 def _is_comparable(judge: Judge, exchange: Exchange) -> bool:
     query, state = exchange.ask.query, exchange.state
     if not isinstance(query, _READS) or state.outage or len(judge.views(exchange)) > 1:
+        return False
+    is_by_id = isinstance(query, queries.Read) or "_id" in dict(getattr(query, "filters", ()))
+    if is_by_id and any(one.chart is None and one.label and not one.members for one in judge.matches(exchange)):
         return False
     record = state.current.get(query.name) if isinstance(query, queries.Read | queries.History) else None
     if record is None or record.type == "Patient":

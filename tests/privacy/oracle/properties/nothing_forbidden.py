@@ -20,6 +20,12 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     for record in exchange.shown:
         if record != exchange.written and judge.verdict(exchange, record, since_change=True) is NO:
             yield _finding("record shown", exchange, record)
+    has_chain = exchange.state.outage not in ("quorum", "node")
+    for chart in exchange.emergency_summaries:
+        if not any(
+            x.may_open_summary(exchange.ask.caller, chart.id, has_chain=has_chain) for x in judge.views(exchange)
+        ):
+            yield _finding("emergency summary shown", exchange)
     if isinstance(exchange.query, _ABOUT_THE_LEDGER):
         yield from _ledger(judge, exchange)
     elif isinstance(exchange.query, queries.Subscriptions):
@@ -59,7 +65,8 @@ def _names(exchange: Exchange) -> Iterator[Finding]:
 
 def _totals(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     """A later page repeats the total of the first, and a manifest counts what was exported."""
-    counted = exchange.origin or exchange
+    is_sequel = exchange.origin and exchange.origin.ask.caller.subject == exchange.ask.caller.subject
+    counted = exchange.origin if is_sequel else exchange
     documents = [one for reply in exchange.replies for one in reply.documents]
     totals = [one["total"] for one in documents if "total" in one]
     totals += [sum(file["count"] for file in one["output"]) for one in documents if "output" in one]

@@ -5,7 +5,9 @@ standing warning would excuse everything.
 """
 
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
+from itertools import takewhile
 
 from tests.privacy.oracle import queries
 from tests.privacy.oracle.access import YES
@@ -24,7 +26,7 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         yield _finding("server error", exchange)
     elif isinstance(exchange.query, queries.Ledger):
         yield from _ledger(judge, exchange)
-    elif exchange.changed_s is None:
+    elif exchange.changed_s is None and not exchange.emergency_summaries:
         yield from _records(judge, exchange)
         yield from _refusals(judge, exchange)
 
@@ -52,7 +54,17 @@ def _records(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
 
 
 def _visible(judge: Judge, exchange: Exchange, needs: Needs) -> Needs:
-    return {one: need for one, need in needs.items() if judge.verdict(exchange, one) is YES}
+    visible = {one: need for one, need in needs.items() if judge.verdict(exchange, one) is YES}
+    if exchange.state.outage not in ("custodian", "node"):
+        return visible
+    # The custodian service's last answers count, so a restriction that was lifted during the outage still holds.
+    before = [
+        one for _, one in takewhile(lambda x: x[0] <= exchange.start_s, judge.transcript.states) if not one.outage
+    ]
+    last = judge.oracle(replace(judge.views(exchange)[-1].state, revoked=before[-1].revoked))
+    return {
+        one: need for one, need in visible.items() if last.may_show(exchange.ask.caller, exchange.query, one) is YES
+    }
 
 
 def _is_match(exchange: Exchange, identifier: str) -> bool:
@@ -77,7 +89,7 @@ def _is_excused(exchange: Exchange, need: Need) -> bool:
     outage = exchange.state.outage
     if need is OPTIONAL or (need is DUE and outage is None):
         return need is OPTIONAL
-    if outage == "lookups" and isinstance(exchange.query, queries.Read | queries.History | queries.Pix):
+    if outage in ("lookups", "incomplete") and isinstance(exchange.query, queries.Read | queries.History | queries.Pix):
         return True  # A record whose labels are unknown must look like one that does not exist.
     is_unfinished = exchange.replies[-1].status == 202 and isinstance(exchange.query, queries.Export)
     has_failed = exchange.status >= (429 if need is DUE else 400) or is_unfinished
@@ -86,7 +98,10 @@ def _is_excused(exchange: Exchange, need: Need) -> bool:
 
 def _has_warning(exchange: Exchange) -> bool:
     if isinstance(exchange.query, queries.Summary) and exchange.status == 200:
-        return any(words in exchange.text for words in ("could not", "may be missing", "not answer", "not included"))
+        return any(
+            words in exchange.text
+            for words in ("could not", "may be missing", "incomplete", "not answer", "not included")
+        )
     has_header = any(name == "warning" and "left out" in text for one in exchange.replies for name, text in one.headers)
     return (
         has_header
