@@ -20,14 +20,14 @@ BY_TEST = -n $(WORKERS) --dist worksteal
 APT_INSTALL = bash tests/system/apt-install
 SINCE ?= main
 COVER ?= tests
-EXTENDED := simulate-all mutants model-short model test-pages gateway-faults gateway-peers renewals observers first-step released-programs \
+EXTENDED := simulate-all mutants model-short model test-pages privacy gateway-faults gateway-peers renewals observers first-step released-programs \
 	bench-guard bench-cometbft test-remote test-containers consent-reference fuzz chaos soak mutation coverage docs
 
 # Tests start thousands of processes: each would compile the whole package anew.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step released-programs renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages screenshots requirements clean
+.PHONY: remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step released-programs renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system privacy gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages screenshots requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 20
@@ -164,8 +164,7 @@ unit: $(VENV)/.dev  ## the fast and slow tests that run in one process, without 
 	$(PYTEST) $(BY_FILE) --ignore=tests/simulation -m "not (process or system or extended)"
 
 consent-reference: $(VENV)/.dev  ## 100,000 random histories of consents, judged by the evaluator and by its reference
-	CONSENT_CASES=100000 $(PY) -m pytest -q --timeout 3600 tests/unit/health/test_consent_histories.py \
-		tests/unit/health/test_evaluator.py::test_decide_agrees_with_the_reference
+	CONSENT_CASES=100000 $(PY) -m pytest -q --timeout 3600 tests/unit/health/test_consent_histories.py tests/unit/health/test_evaluator.py::test_decide_agrees_with_the_reference
 
 simulate: $(VENV)/.dev  ## the simulator, with a sample of each large campaign
 	$(PY) -m pytest -n $(WORKERS) -q tests/simulation -m "not long"
@@ -212,6 +211,9 @@ observers: $(VENV)/.dev  ## thirty observers on one machine, a third of which fr
 
 chaos: $(VENV)/.dev  ## real nodes with bad networks, kills, full disks and wrong clocks, MINUTES=2 SEED=7; needs root
 	$(PY) -m p2pledger chaos --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
+
+privacy: $(VENV)/.dev  ## the long run of the gateway's generated privacy test
+	$(PYTEST) -s --group privacy
 
 gateway-faults: $(VENV)/.dev  ## two gateways behind a balancer, while each part of a hospital fails; needs haproxy
 	$(PYTEST) --group hospital

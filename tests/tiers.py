@@ -28,6 +28,7 @@ GROUPS = {
     "hospital": 0,
     "observers": 0,
     "peers": 0,
+    "privacy": 0,
     "remote": 0,
     "renewals": 0,
 }

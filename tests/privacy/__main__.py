@@ -7,14 +7,15 @@ python -m tests.privacy --mode vault --seeds 17 --shrink   replay a failure, and
 
 import argparse
 import sys
+from collections.abc import Sequence
 
 from tests.privacy.campaign import LONG_RUN, run_seed
-from tests.privacy.coverage import Coverage
+from tests.privacy.coverage import Coverage, untested_routes
 from tests.privacy.report import describe_case, explain
 from tests.privacy.runner import shrink
 
 
-def main() -> int:
+def main(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(
         "python -m tests.privacy", description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
@@ -22,7 +23,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=_seeds, help="such as 7 or 0-49,60; by default those of the long run")
     parser.add_argument("--shrink", action="store_true", help="print a smaller case that fails in the same way")
     parser.add_argument("--verbose", action="store_true", help="print every case with its answers")
-    options = parser.parse_args()
+    options = parser.parse_args(arguments)
     coverage = {mode: Coverage(mode) for mode in options.mode}
     # The modes take turns, so that a defect in the last one is not the last to be found.
     runs = [(mode, seed) for mode in options.mode for seed in options.seeds or range(LONG_RUN[mode])]
@@ -41,7 +42,7 @@ def main() -> int:
         if done % 20 == 0:
             print(f"{done} of {len(runs)} cases have passed", file=sys.stderr, flush=True)
     print(*coverage.values(), sep="\n")
-    untested = [f"{mode}: {route}" for mode, one in coverage.items() for route in one.untested_routes()]
+    untested = untested_routes([*coverage.values()])
     if untested and options.seeds is None:
         print("These routes never met a hidden record:", *untested, sep="\n  ")
         return 1
@@ -60,4 +61,4 @@ def _seeds(text: str) -> list[int]:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

@@ -1,6 +1,7 @@
 """Count how often each route was used, showed a record, and met one that it had to keep back."""
 
 from collections import Counter, defaultdict
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from tests.privacy.oracle.properties.nothing_forbidden import meets_something_hidden
@@ -9,6 +10,8 @@ from tests.privacy.runner import Result
 
 _NEVER_SHOW_RECORDS = ("/metadata", "/.well-known/smart-configuration", "DELETE /$export/{job}")
 """The ends of the routes that cannot meet a hidden record."""
+_MAIN_MODES = ("overlay", "vault")
+"""The other modes combine the same routes and sources, and have fewer cases."""
 _NOT_SERVED = {
     "at": ("/_history", "/_history/{version}", "/Binary/{id}", "PATCH", "DELETE"),
     "vault": ("/Binary/{id}",),
@@ -41,13 +44,6 @@ class Coverage:
                 for route in transcript.routes[exchange.step]:
                     self.routes[route].update(used=1, showed=bool(exchange.shown), met=has_met)
 
-    def untested_routes(self) -> list[str]:
-        """Return the routes that were used and can meet a hidden record, but never did."""
-        exempt = (*_NEVER_SHOW_RECORDS, *_NOT_SERVED.get(self.mode, ()))
-        return sorted(
-            route for route, counts in self.routes.items() if not counts["met"] and not route.endswith(exempt)
-        )
-
     def __str__(self) -> str:
         lines = [f"{self.mode}: {self.cases} cases, {self.answers} answers, {self.compared} of them in two worlds"]
         lines.append(f"  {'used':>6} {'showed':>6} {'hidden':>6}")
@@ -55,3 +51,15 @@ class Coverage:
             lines.append(f"  {counts['used']:6} {counts['showed']:6} {counts['met']:6}  {route}")
         lines += (f"  known fault in {count} cases: {name}" for name, count in self.known.most_common())
         return "\n".join(lines)
+
+
+def untested_routes(modes: Sequence[Coverage]) -> list[str]:
+    """Return the routes that can meet a hidden record, but never did in any mode, or never in one of the main modes."""
+    met = {route for one in modes for route, counts in one.routes.items() if counts["met"]}
+    return sorted(
+        f"{one.mode}: {route}"
+        for one in modes
+        for route, counts in one.routes.items()
+        if not (counts["met"] if one.mode in _MAIN_MODES else route in met)
+        if not route.endswith((*_NEVER_SHOW_RECORDS, *_NOT_SERVED.get(one.mode, ())))
+    )

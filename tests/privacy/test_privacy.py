@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.privacy.__main__ import main
 from tests.privacy.campaign import SHORT_RUN, run_seed
 from tests.privacy.report import explain
 
@@ -11,3 +12,9 @@ from tests.privacy.report import explain
 def test_a_generated_case_keeps_the_properties(mode, seed):
     result = run_seed(mode, seed)
     assert not result.new, explain(result)
+
+
+@pytest.mark.extended("privacy")
+@pytest.mark.timeout(4 * 3600)
+def test_the_long_run_keeps_the_properties_and_every_route_meets_a_hidden_record():
+    assert main([]) == 0, "the output above has the failed case, or the routes"
