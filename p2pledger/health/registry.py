@@ -19,7 +19,7 @@ from p2pledger.execution.steps import Metered
 from p2pledger.health import pruning, trials, vitals
 from p2pledger.health.access import break_glass, emergency, leases
 from p2pledger.health.access import contracts as access_contracts
-from p2pledger.health.consent import blocks, proxies, restrictions
+from p2pledger.health.consent import blocks, proxies, proxy_limits, proxy_rules, restrictions
 from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.deployed import calls, changes
 from p2pledger.health.deployed import proposals as contract_proposals
@@ -68,6 +68,8 @@ Operation: TypeAlias = (
     | consent_contracts.AccessRequest
     | proxies.ProxyGrant
     | proxies.ProxyRevoke
+    | proxy_limits.ProxyLimit
+    | proxy_rules.ProxyRuleVote
     | proxies.DeceasedMark
     | break_glass.BtgReview
     | integrity.IntegrityAlert
@@ -159,6 +161,8 @@ Event: TypeAlias = (
     | access_contracts.AccessDecided
     | proxies.ProxyGranted
     | proxies.ProxyRevoked
+    | proxy_limits.ProxyLimited
+    | proxy_rules.ProxyRuleVoted
     | proxies.DeceasedMarked
     | break_glass.BreakGlassReviewed
     | break_glass.BreakGlassUsed

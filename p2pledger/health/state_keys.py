@@ -32,6 +32,9 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x37   | code key (32)                     | RecoveryCode: a pending code from the desk        |
 | 0x38   | pid (16) ‖ consent (16)           | ConsentDetail: a restriction's terms, and the like |
 | 0x39   | –                                 | empty: the chain enforces restrictions            |
+| 0x3A   | pid (16) ‖ did (16)               | whether a proxy's powers cover sensitive records  |
+| 0x3B   | –                                 | ProxyRules: the consortium's rules for proxies    |
+| 0x3C   | pid (16) ‖ consent (16)           | the did of the proxy who signed the consent       |
 | 0x40   | access (16)                       | Access: the request with its decision             |
 | 0x41   | access (16)                       | EmergencyAccess: an emergency access and its review   |
 | 0x42   | due (8, BE) ‖ access (16)         | empty: index of open reviews                      |
@@ -115,6 +118,9 @@ HAS_BLOCKS = b"\x36"
 RECOVERY_CODE = b"\x37"
 CONSENT_DETAIL = b"\x38"
 CONSENT_RULE = b"\x39"
+PROXY_LIMIT = b"\x3a"
+PROXY_RULES = b"\x3b"
+CONSENT_SIGNER = b"\x3c"
 CONDITIONS = b"\xc6"
 POLICY_RESULT = b"\xc7"
 ACCESS = b"\x40"
@@ -304,6 +310,16 @@ def proxies(pid: bytes) -> bytes:
 
 def proxy(pid: bytes, did: bytes) -> bytes:
     return proxies(pid) + did
+
+
+def proxy_limit(pid: bytes, did: bytes) -> bytes:
+    """Return the state key that says whether a proxy's powers cover sensitive records."""
+    return PROXY_LIMIT + pid + did
+
+
+def consent_signer(pid: bytes, identifier: bytes) -> bytes:
+    """Return the state key of the did of the proxy who signed a consent."""
+    return CONSENT_SIGNER + pid + identifier
 
 
 def proxy_for(did: bytes, pid: bytes) -> bytes:

@@ -6,7 +6,7 @@ This version is still open: its operations may change until a release closes it.
 from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.execution.contract import Contracts
 from p2pledger.execution.governance import Governance, Periods, Ready
-from p2pledger.health.consent import granting
+from p2pledger.health.consent import granting, proxy_contracts
 from p2pledger.health.deployed.proposals import ContractVoting
 from p2pledger.health.threshold_key import holder_rules
 from p2pledger.rules import three, two
@@ -36,6 +36,7 @@ def _contracts(periods: Periods) -> Contracts:
         **_governance_contracts(periods),
         **holder_rules.CONTRACTS,
         **granting.CONTRACTS,
+        **proxy_contracts.CONTRACTS,
     }
 
 

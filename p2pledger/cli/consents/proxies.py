@@ -8,9 +8,11 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.values import Hex, Instant
+from p2pledger.cli.consents.proxy_rules import require_version_four, rules
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import InvalidInput
 
+_SENSITIVE = click.Choice(("withheld", "included", "default"))
 _WITH = click.option(
     "--with",
     "others",
@@ -22,9 +24,9 @@ _TO = click.option("--to", "target", type=FILE, help="Write the draft to this fi
 _EVIDENCE = click.option("--evidence", required=True, type=Hex(32), help="A commitment to the supporting document.")
 
 
-@click.group(cls=CommandGroup)
+@click.group(cls=CommandGroup, commands=[rules])
 def proxy() -> None:
-    """Appoint, revoke and show proxies: parents, attorneys and legal guardians."""
+    """Appoint, limit, revoke and show proxies: parents, attorneys and legal guardians."""
 
 
 @proxy.command("grant")
@@ -52,6 +54,13 @@ def proxy() -> None:
     type=Instant(),
     help="When the proxy expires (exclusive). For a parent, the day the child comes of age.",
 )
+@click.option(
+    "--sensitive",
+    type=_SENSITIVE,
+    default="default",
+    show_default=True,
+    help="Whether the powers cover sensitive records, as in 'consent proxy limit'.",
+)
 @_EVIDENCE
 @_WITH
 @_TO
@@ -63,6 +72,7 @@ def grant(
     kind: Any,
     powers: tuple[Any, ...],
     until_ms: int,
+    sensitive: Any,
     evidence: bytes,
     others: tuple[str, ...],
     target: Path | None,
@@ -74,6 +84,7 @@ def grant(
     """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.health.consent.proxies import ProxyGrant
+    from p2pledger.health.consent.proxy_limits import ProxyLimit
     from p2pledger.primitives.ids import Bytes16, Bytes32, Millis
 
     start = now_ms() - connection.founding().parameters.drift_ms  # Our clock may be ahead of the chain's.
@@ -82,7 +93,37 @@ def grant(
     operation = ProxyGrant(
         Bytes16(whose), Bytes16(did), kind, named, Millis(start), Millis(until_ms), Bytes32(evidence)
     )
-    _send(connection, operation, others, target)
+    if sensitive == "default":
+        _send(connection, [operation], others, target)
+        return
+    connection.ask(connection.signer(), require_version_four)
+    _send(connection, [operation, ProxyLimit(operation.pid, operation.proxy, sensitive)], others, target)
+
+
+@proxy.command("limit")
+@click.option("--pid", type=Hex(16), help="The patient's id. [default: the wallet's owner]")
+@click.option("--proxy", "did", required=True, type=Hex(16), help="The proxy's id.")
+@click.option("--sensitive", required=True, type=_SENSITIVE, help="Whether the powers cover sensitive records.")
+@_WITH
+@_TO
+@with_connection
+def limit(
+    connection: Connection, pid: bytes | None, did: bytes, sensitive: Any, others: tuple[str, ...], target: Path | None
+) -> None:
+    """Withhold sensitive records from a proxy, or include them, as whoever made the appointment.
+
+    By default they are included, except for a parent whose child has reached the consortium's age of confidential care.
+    Needs protocol version 4.
+
+    \b
+    Example:
+      p2pledger consent proxy limit --wallet alice.wallet --proxy $SON --sensitive withheld
+    """
+    from p2pledger.health.consent.proxy_limits import ProxyLimit
+    from p2pledger.primitives.ids import Bytes16
+
+    connection.ask(connection.signer(), require_version_four)
+    _send(connection, [ProxyLimit(Bytes16(_patient_id(connection, pid)), Bytes16(did), sensitive)], others, target)
 
 
 @proxy.command("revoke")
@@ -96,7 +137,7 @@ def revoke(connection: Connection, pid: bytes | None, did: bytes, others: tuple[
     from p2pledger.health.consent.proxies import ProxyRevoke
     from p2pledger.primitives.ids import Bytes16
 
-    _send(connection, ProxyRevoke(Bytes16(_patient_id(connection, pid)), Bytes16(did)), others, target)
+    _send(connection, [ProxyRevoke(Bytes16(_patient_id(connection, pid)), Bytes16(did))], others, target)
 
 
 @proxy.command("show")
@@ -108,31 +149,29 @@ def show(connection: Connection, pid: bytes, did: bytes) -> None:
 
     Only members can run this command.
     """
-    from p2pledger.client.fresh import fresh_state
-    from p2pledger.client.ledger import LedgerClient
-    from p2pledger.health import state_keys
-    from p2pledger.health.consent.proxies import decode_proxy
-    from p2pledger.primitives.ids import Height
+    from p2pledger.client.proxies import proven_proxy
 
-    async def work(ledger: LedgerClient) -> tuple[Height, bytes | None]:
-        return await fresh_state(ledger, state_keys.proxy(pid, did))
-
-    height, data = connection.ask(connection.signer(), work)
-    if data is None:
-        raise InvalidInput(f"{did.hex()} was not a proxy of {pid.hex()} at height {height}, as the checkpoint proves")
-    found = decode_proxy(data)
+    proven = connection.ask(connection.signer(), lambda ledger: proven_proxy(ledger, pid, did))
+    found = proven.proxy
     connection.session.show(
         {
             "kind": found.terms.kind,
             "powers": list(found.terms.powers),
+            "sensitive records": _sensitive_records(proven.limited_from_ms, found.terms.valid_from_ms),
             "from": moment(found.terms.valid_from_ms),
             "until": moment(found.terms.valid_to_ms),
             "entered by": "the patient" if found.is_by_patient else "two organisations",
             "ended": "no" if found.ended is None else f"at height {found.ended}",
-            "checkpoint": height,
+            "checkpoint": proven.checkpoint,
             "proven": True,
         }
     )
+
+
+def _sensitive_records(limited_from_ms: int | None, valid_from_ms: int) -> str:
+    if limited_from_ms is None:
+        return "included"
+    return "withheld" if limited_from_ms <= valid_from_ms else f"withheld from {moment(limited_from_ms)}"
 
 
 @click.command("deceased")
@@ -152,7 +191,7 @@ def deceased(
     from p2pledger.health.consent.proxies import DeceasedMark
     from p2pledger.primitives.ids import Bytes16, Bytes32
 
-    _send(connection, DeceasedMark(Bytes16(pid), not mistake, Bytes32(evidence)), others, target)
+    _send(connection, [DeceasedMark(Bytes16(pid), not mistake, Bytes32(evidence))], others, target)
 
 
 def _patient_id(connection: Connection, pid: bytes | None) -> bytes:
@@ -163,17 +202,17 @@ def _patient_id(connection: Connection, pid: bytes | None) -> bytes:
     return connection.persona().did
 
 
-def _send(connection: Connection, operation: Any, others: tuple[str, ...], target: Path | None) -> None:
-    """Write a draft if there are cosigners; otherwise submit the operation."""
+def _send(connection: Connection, operations: list[Any], others: tuple[str, ...], target: Path | None) -> None:
+    """Write a draft if there are cosigners; otherwise submit the operations."""
     from p2pledger.cli.governance.tx import make_draft, show_receipt
     from p2pledger.client.ledger import LedgerClient, Receipt
 
     if others:
         cosigners = [connection.member(name) for name in others]
-        make_draft(connection, connection.signer(), operation, cosigners, target)
+        make_draft(connection, connection.signer(), operations, cosigners, target)
         return
 
     async def work(ledger: LedgerClient) -> Receipt:
-        return await ledger.submit(operation)
+        return await ledger.submit(*operations)
 
     show_receipt(connection, connection.ask(connection.signer(), work).executed)

@@ -47,22 +47,33 @@ FOLDER = click.Path(file_okay=False, path_type=Path)
     is_flag=True,
     help="Include earlier versions, which can be read only for the purposes RECORDMGT and HLEGAL.",
 )
+@click.option("--proxy", "did", type=Hex(16), help="Only the records that this proxy of the patient may read.")
 @click.option("--to", "target", type=FILE, help="Write the index to this file. [default: stdout]")
 @with_connection
 def index(
-    connection: Connection, pid: bytes, classes: tuple[str, ...], with_earlier: bool, target: Path | None
+    connection: Connection,
+    pid: bytes,
+    classes: tuple[str, ...],
+    with_earlier: bool,
+    did: bytes | None,
+    target: Path | None,
 ) -> None:
     """Write the index (table of contents) of a patient's chart.
 
-    A reader needs the index as well as the consent card.
+    A reader needs the index as well as the consent card. It shows which records are sensitive, so always use --proxy
+    when it is for a parent or another proxy.
 
     \b
     Example:
       p2pledger record index $PID --to chart.index
     """
+    from dataclasses import replace
+
     from p2pledger.node.home.home import write_new
     from p2pledger.records.chart_index import ChartIndex
 
+    if did is not None and with_earlier:
+        raise InvalidInput("a proxy cannot read earlier versions; leave out --earlier")
     vault = vault_of(connection, connection.organisation())
     manifests = list(vault.chart(pid))
     if not manifests:
@@ -70,11 +81,25 @@ def index(
     found = ChartIndex.of(manifests, with_earlier=with_earlier)
     if classes:
         found = found.of_classes(*classes)
+    if did is not None and _is_limited_reader(connection, pid, did):
+        found = replace(found, entries=tuple(one for one in found.entries if not one.labels))
+        say("this proxy's powers leave out sensitive records, so the index does too")
     if target is None:
         sys.stdout.write(found.dump())
     else:
         write_new(target, found.dump().encode(), 0o600)
     say(f"{counted(len(found.entries), 'record')} that permitted readers can decrypt")
+
+
+def _is_limited_reader(connection: Connection, pid: bytes, did: bytes) -> bool:
+    """Return whether a proxy's powers leave out sensitive records. Raises InvalidInput if they may read nothing."""
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.client.proxies import proven_proxy
+
+    proven = connection.ask(connection.organisation().account, lambda ledger: proven_proxy(ledger, pid, did))
+    if "read" not in proven.proxy.terms.powers or not proven.proxy.is_valid(now_ms()):
+        raise InvalidInput(f"{did.hex()} has no power to read for this patient now; see 'consent proxy show'")
+    return proven.limited_from_ms is not None and proven.limited_from_ms <= now_ms()
 
 
 def _request_options(command: "Callable[..., Any]") -> "Callable[..., Any]":

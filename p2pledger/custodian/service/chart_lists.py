@@ -15,6 +15,7 @@ from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.known_restrictions import KnownRestrictions
 from p2pledger.health import state_keys
+from p2pledger.health.consent import proxies
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.consent.evaluator import presented_actor
 from p2pledger.health.consent.older_form import with_exclusions
@@ -77,7 +78,8 @@ class ChartLists:
         if not allowed.parts:
             return ChangedReply(allowed, b"", refusing_card=await self._refusing_card(reader, request.question))
         consents = with_exclusions(await patient_consents(self._ledger(), request.question.pid))
-        return ChangedReply(allowed, b"" if Code.E_POLICY in codes else stamp, _limits_classes(consents))
+        is_unsteady = Code.E_POLICY in codes or request.question.purpose in proxies.READING
+        return ChangedReply(allowed, b"" if is_unsteady else stamp, _limits_classes(consents))
 
     async def _refusing_card(self, reader: AccountKey, request: ListAllowed) -> str | None:
         """Return the card of a consent that shuts this reader out, if the chain would not know that without it."""
@@ -102,7 +104,7 @@ class ChartLists:
         return AllowedReply(tuple(_allowed_part(part, chart, entries) for part in parts))
 
     async def _stamp(self, reader: AccountKey, pid: Bytes16) -> bytes:
-        """Return a hash of everything, apart from policies, that can add a record to a list or remove one.
+        """Return a hash of everything, apart from policies and proxies, that can add a record to a list or remove one.
 
         It leaves out how often a consent was used, because the reader's own access counts as a use.
         """
@@ -113,7 +115,9 @@ class ChartLists:
         self._batches[pid] = batches = known.union([one for one in new if await self._is_committed(one)])
         held, now_ms = await patient_consents(ledger, pid), ledger.time.now_ms()
         identities = held.identities
-        consents = [(one.terms.consent_id, one.is_in_force(now_ms)) for each in identities for one in each.consents]
+        every = (one for each in identities for one in each.consents)
+        # A consent loses its labels when the proxy who signed it becomes limited.
+        consents = [(one.terms.consent_id, one.is_in_force(now_ms), one.terms.labels) for one in every]
         try:
             described = encode(await ReaderDirectory(self._ledger).describe(reader))
         except Rejected:  # This is a patient, or a reader who is allowed nothing.

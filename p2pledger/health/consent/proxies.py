@@ -4,6 +4,7 @@ Patients appoint an attorney themselves. Parents, legal guardians, and attorneys
 one are registered jointly by the patient's custodian and a second organisation, so that no single organisation can take
 a patient's place. A parent's powers end at the age of majority, by block time and without a transaction. An attorney's
 powers end when the patient dies. A consent granted by a proxy cannot run past the end of the proxy's period.
+`proxy_limits` says whether a proxy's powers cover sensitive records.
 """
 
 from typing import Annotated
@@ -209,6 +210,14 @@ def require_two_organisations(pid: bytes, call: Call, state: StateView) -> None:
         raise Refused(Code.E_COSIGNERS)
 
 
+def require_appointer(proxy: Proxy, call: Call, state: StateView) -> None:
+    """Check that a call is signed as the proxy's appointment was: by the patient, or by two organisations."""
+    if proxy.is_by_patient:
+        directory.require_owner(proxy.terms.pid, call, state)
+    else:
+        require_two_organisations(proxy.terms.pid, call, state)
+
+
 # Contracts
 
 
@@ -259,10 +268,7 @@ def revoke(operation: ProxyRevoke, call: Call, state: StateView) -> Outcome:
         raise Refused(Code.E_STATE)
     author = directory.identity_by_key(call.author, state)
     if author is None or author.did != operation.proxy:
-        if proxy.is_by_patient:
-            directory.require_owner(operation.pid, call, state)
-        else:
-            require_two_organisations(operation.pid, call, state)
+        require_appointer(proxy, call, state)
     return Outcome(
         writes={state_keys.proxy(operation.pid, operation.proxy): encode(replace(proxy, ended=call.height))},
         events=[encode(ProxyRevoked(operation.pid, operation.proxy))],

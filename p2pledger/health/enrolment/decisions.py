@@ -18,7 +18,15 @@ from msgspec.structs import replace
 
 from p2pledger.health import parameters
 from p2pledger.health.access import contracts as access_contracts
-from p2pledger.health.consent import blocks, evaluator, proxies, record_versions, restrictions
+from p2pledger.health.consent import (
+    blocks,
+    evaluator,
+    proxies,
+    proxy_consents,
+    proxy_limits,
+    record_versions,
+    restrictions,
+)
 from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.consent.contracts import AccessRequest, Consent, PolicyException
 from p2pledger.health.consent.evaluator import Decision, EvaluationContext, Reader
@@ -201,11 +209,28 @@ def _evaluate_with_restrictions(
     request: AccessRequest, author: AccountKey, time_ms: int, state: StateView, cosigners: Sequence[AccountKey]
 ) -> Decision:
     personal = access_contracts.for_patient_or_proxy(request, author, time_ms, state)
-    if personal is not None:
-        is_frozen = personal.basis == "proxy" and claims.is_frozen_owner(request.pid, author, time_ms, state)
-        return Decision(Code.E_FROZEN, "none") if is_frozen else personal
+    if personal is None:
+        return _by_consents(request, author, time_ms, state, cosigners)
+    if personal.basis != "proxy":
+        return personal
+    if claims.is_frozen_owner(request.pid, author, time_ms, state):
+        return Decision(Code.E_FROZEN, "none")
+    if request.labels and proxy_limits.is_limited_key(request.pid, author, time_ms, state):
+        # A proxy who is also a staff member keeps what the patient's own permissions allow them.
+        as_staff = _by_consents(request, author, time_ms, state, cosigners)
+        return Decision(Code.E_LABEL, "proxy") if as_staff.code else as_staff
+    return personal
+
+
+def _by_consents(
+    request: AccessRequest, author: AccountKey, time_ms: int, state: StateView, cosigners: Sequence[AccountKey]
+) -> Decision:
     reader = access_contracts.reader_of(request, author, time_ms, state, cosigners)
-    return Decision(reader, "none") if isinstance(reader, Code) else _for_staff(request, reader, time_ms, state)
+    if isinstance(reader, Code):
+        return Decision(reader, "none")
+    if request.labels:
+        state = proxy_consents.in_effect(request.pid, time_ms, state)
+    return _for_staff(request, reader, time_ms, state)
 
 
 def _for_staff(request: AccessRequest, reader: Reader, time_ms: int, state: StateView) -> Decision:

@@ -11,6 +11,7 @@ from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.health.deployed import calls, catalogue, keys
 from p2pledger.health.deployed.catalogue import Deployment
+from p2pledger.health.identity import directory
 from p2pledger.health.identity.personal_groups import personal_among
 from p2pledger.health.policies.conditions import Condition
 from p2pledger.primitives import limits
@@ -99,9 +100,21 @@ class Question(Value, frozen=True):
 
     def as_access(self, consent_id: bytes | None, state: StateView) -> contracts.Access:
         """Describe a staff member's request, which the consents allow, to a policy."""
-        request = self.request
-        reader = access_contracts.reader_of(request, self.author, self.time_ms, state)
+        reader = access_contracts.reader_of(self.request, self.author, self.time_ms, state)
         assert not isinstance(reader, Code), "the consents allow only known readers"
+        return self._described(reader, consent_id, state)
+
+    def as_proxy_access(self, state: StateView) -> contracts.Access:
+        """Describe a proxy's request to a policy. A proxy has no roles and no organisation, even if they are staff."""
+        reader = access_contracts.reader_of(self.request, self.author, self.time_ms, state)
+        if isinstance(reader, Code):
+            identity = directory.identity_by_key(self.author, state)
+            assert identity is not None, "only a registered identity is a proxy"
+            reader = Reader(identity.did, identity.organisation, (), (), may_break_glass=False)
+        return self._described(reader, None, state)._replace(organisation=contracts.Id(bytes(16)), roles=())
+
+    def _described(self, reader: Reader, consent_id: bytes | None, state: StateView) -> contracts.Access:
+        request = self.request
         return contracts.Access(
             contracts.Id(request.pid),
             contracts.Id(reader.did),

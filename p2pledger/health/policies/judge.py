@@ -8,7 +8,7 @@ Policies run only after the consents have said yes, so they cannot widen anythin
 around this. The results are right for every protocol version, because nothing is deployed before version 3.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
@@ -16,11 +16,13 @@ from p2pledger.health import state_keys
 from p2pledger.health.access.contracts import Access
 from p2pledger.health.access.policy_notes import PolicyVerdict
 from p2pledger.health.consent import contracts as consent_contracts
+from p2pledger.health.consent import proxy_limits, proxy_rules
 from p2pledger.health.consent.evaluator import Decision
 from p2pledger.health.consent.restrictions import only_denies
 from p2pledger.health.deployed import catalogue
 from p2pledger.health.deployed.catalogue import Outage
 from p2pledger.health.enrolment import decisions
+from p2pledger.health.identity import directory
 from p2pledger.health.policies import hooks
 from p2pledger.health.policies.conditions import conditions_of, used_up
 from p2pledger.health.policies.hooks import Policy, PolicyResult, Question
@@ -33,8 +35,11 @@ from p2pledger.state.view import StateView, Writes
 CONDITIONS_MAX = 4
 """After this many conditions have refused one request, only consents without a condition are tried."""
 JUDGED = ("consent", "paper", "policy")
-"""The bases on which policies are asked. Patients, their proxies and breaking the glass are exempt."""
+"""The bases on which all policies are asked. Patients and breaking the glass are exempt, and proxies are judged only by
+the policies that the consortium has made binding for them.
+"""
 _BOTH = ("admits", "holds")
+_AS_PROXY = Decision(Code.OK, "proxy")
 
 
 class Judgement(Value, frozen=True):
@@ -50,6 +55,8 @@ class Judgement(Value, frozen=True):
 def decide(question: Question, state: StateView) -> Judgement:
     """Decide a new request, without changing the state."""
     decision = _by_consents(question, state)
+    if decision == _AS_PROXY:
+        return _decide_for_proxy(question, state)
     if decision.code or decision.basis not in JUDGED:
         return Judgement(decision)
     conditions, policies = conditions_of(question.request.pid, state), hooks.in_force(None, state)
@@ -76,6 +83,25 @@ def decide(question: Question, state: StateView) -> Judgement:
         if holding := _holding(None, state):
             writes[state_keys.policy_result(question.request.access_id)] = holding
     return Judgement(decision, tuple(verdicts), writes)
+
+
+def _decide_for_proxy(question: Question, state: StateView) -> Judgement:
+    verdicts, writes = list[PolicyVerdict](), dict[bytes, bytes | None]()
+    policies = _binding_proxy(hooks.in_force(None, state), question, state)
+    for policy in policies:
+        verdicts.append(policy.run(_BOTH, question.as_proxy_access(state), state, writes))
+        if verdicts[-1].reason is not None:
+            return _denied(question, _AS_PROXY, verdicts[-1])
+    if holding := _result_for(policies, state):
+        writes[state_keys.policy_result(question.request.access_id)] = holding
+    return Judgement(_AS_PROXY, tuple(verdicts), writes)
+
+
+def _binding_proxy(policies: Iterable[Policy], question: Question, state: StateView) -> list[Policy]:
+    """Return those policies that judge a proxy. None judges a patient who reads a duplicate that she has claimed."""
+    names, proxy = proxy_rules.rules_of(state).binding, directory.identity_by_key(question.author, state)
+    is_herself = proxy is not None and proxy_limits.is_herself(question.request.pid, proxy.did, state)
+    return [] if is_herself else [one for one in policies if one.name in names]
 
 
 def _ask_conditions(
@@ -121,6 +147,10 @@ def recheck(decided: Access, time_ms: int, state: StateView) -> Code:
     """Return OK if an allowed access is still allowed. Only `holds` runs, because `admits` has counted it already."""
     question = Question(decided.request, decided.author, time_ms, decided.cosigners)
     decision = _by_consents(question, state)
+    if decision == _AS_PROXY:
+        held = _binding_proxy(_still_holding(decided, state), question, state)
+        verdicts = (one.run(("holds",), question.as_proxy_access(state), state, {}) for one in held)
+        return Code.OK if all(one.reason is None for one in verdicts) else Code.E_POLICY
     if decision.code or decision.basis not in JUDGED:
         return decision.code
     conditions = conditions_of(decided.request.pid, state)
@@ -135,7 +165,7 @@ def recheck(decided: Access, time_ms: int, state: StateView) -> Code:
             or template.run(("holds",), question.as_access(restriction, state), state, {}).reason is not None
         ):
             return Code.E_POLICY
-    if decided.basis not in JUDGED:  # The reader was a proxy then, so no policy has seen the access.
+    if decided.basis not in JUDGED:  # The reader was a proxy then, so not every policy has seen the access.
         return Code.E_POLICY if hooks.in_force(None, state) else Code.OK
     policies = _still_holding(decided, state)
     if decided.consent_id is not None and decided.consent_id in conditions:
@@ -181,7 +211,11 @@ def _denied(question: Question, decision: Decision, verdict: PolicyVerdict) -> J
 @remembered
 def _holding(_: None, state: StateView) -> bytes | None:
     """Return the `PolicyResult` of an access that is allowed now, or None if no policy has a `holds` hook."""
-    programs = ((one.name, one.deployment.program) for one in hooks.in_force(None, state))
+    return _result_for(hooks.in_force(None, state), state)
+
+
+def _result_for(policies: Iterable[Policy], state: StateView) -> bytes | None:
+    programs = ((one.name, one.deployment.program) for one in policies)
     holding = tuple(one for one in programs if "holds" in catalogue.program_of(one[1], state).hooks)
     return encode(PolicyResult(holding)) if holding else None
 

@@ -13,6 +13,7 @@ import trio
 from p2pledger.health import state_keys
 from p2pledger.health.access import leases
 from p2pledger.health.consent import contracts as consent_contracts
+from p2pledger.health.consent import proxy_limits
 from p2pledger.health.deployed import keys as deployed_keys
 from p2pledger.health.enrolment.status import status_of
 from p2pledger.health.identity import credentials, directory
@@ -31,6 +32,7 @@ ABOUT_SOMEBODY = frozenset(
     + state_keys.HAS_BLOCKS
     + state_keys.CONDITIONS
     + state_keys.PROXY
+    + state_keys.PROXY_LIMIT
     + state_keys.DECEASED
     + state_keys.GUARDIANSHIP
     + state_keys.KEY_OWNER
@@ -40,6 +42,7 @@ ABOUT_EVERYBODY = frozenset(
     state_keys.RULES
     + state_keys.CONSENT_RULE
     + state_keys.PAPER_POLICY
+    + state_keys.PROXY_RULES
     + deployed_keys.POLICIES
     + deployed_keys.DEPLOYMENT
 )
@@ -57,7 +60,7 @@ class _Dependencies:
     subjects: tuple[bytes, ...]
     read_at: Height
     ends_ms: float
-    """When the first of the reader's credentials runs out, which no block would announce."""
+    """When the first of the reader's credentials runs out or a proxy becomes limited, which no block would announce."""
 
 
 @dataclass(eq=False)
@@ -158,7 +161,8 @@ class LeaseWatch:
         merged = (one.pid for one in status_of(request.pid, state).merged)
         held = () if owner is None else credentials.credentials_of(owner.id, state)
         opened_ms = self.time_of(lease.height) or 0
-        ends_ms = min((one.valid_to_ms for one in held if one.valid_to_ms > opened_ms), default=inf)
+        changes_ms = (*(one.valid_to_ms for one in held), *proxy_limits.starts_ms(request.pid, state))
+        ends_ms = min((one for one in changes_ms if one > opened_ms), default=inf)
         return _Dependencies(lease.height, (request.pid, *merged, *reader), self.history.executed, ends_ms)
 
     def _status(self, account: AccountKey, access_id: bytes) -> LeaseStatus:

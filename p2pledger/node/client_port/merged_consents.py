@@ -1,15 +1,16 @@
-"""Answer GetConsentState and GetMergedConsents from the latest state."""
+"""Answer GetConsents, GetConsentState and GetMergedConsents from the latest state."""
 
 from collections.abc import Iterable
 
 from msgspec.structs import replace
 
 from p2pledger.health import queries, state_keys
-from p2pledger.health.consent import older_form, proxies, restrictions
+from p2pledger.health.consent import older_form, proxies, proxy_consents, restrictions
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.enrolment import decisions
 from p2pledger.health.enrolment.status import decode_status, status_of
 from p2pledger.health.policies import judge
+from p2pledger.network.api import ConsentsReply, GetConsents
 from p2pledger.network.patient_api import (
     ConsentStateReply,
     GetConsentState,
@@ -29,6 +30,7 @@ def consent_state(account: AccountKey, request: GetConsentState, time_ms: int, s
         raise Rejected(Code.E_ROLE, f"key {account.hex()} may not see information about pid {request.pid.hex()}")
     pids = _identities(request.pid, request.unconfirmed if queries.may_see_all(account, state) else (), state)
     visible = [pid for pid in pids if queries.may_see_consents(account, pid, time_ms, state)]
+    state = proxy_consents.as_seen_by(account, visible, time_ms, state)
     return ConsentStateReply(
         request.id,
         _reply(request.id, visible, state),
@@ -39,13 +41,23 @@ def consent_state(account: AccountKey, request: GetConsentState, time_ms: int, s
     )
 
 
-def merged_consents(account: AccountKey, request: GetMergedConsents, state: StateView) -> MergedConsentsReply:
+def bare_consents(account: AccountKey, request: GetConsents, time_ms: int, state: StateView) -> ConsentsReply:
+    """Return one identity's consents. The caller has checked that the account may see them."""
+    state = proxy_consents.as_seen_by(account, [request.pid], time_ms, state)
+    return ConsentsReply(request.id, queries.consents_of(request.pid, state))
+
+
+def merged_consents(
+    account: AccountKey, request: GetMergedConsents, time_ms: int, state: StateView
+) -> MergedConsentsReply:
     """Return the state of a patient's identities. Raises Rejected(E_ROLE) unless the account is a member's."""
     if not queries.may_see_all(account, state):
         raise Rejected(
             Code.E_ROLE, f"key {account.hex()} does not belong to a member; only members may get merged consents"
         )
-    reply = _reply(request.id, _identities(request.pid, request.unconfirmed, state), state)
+    pids = _identities(request.pid, request.unconfirmed, state)
+    state = proxy_consents.as_seen_by(account, pids, time_ms, state)
+    reply = _reply(request.id, pids, state)
     if not restrictions.is_in_effect(state):
         return reply
     older = [older_form.for_version_three(decisions.consents_of(one.pid, state)) for one in reply.identities]

@@ -26,6 +26,7 @@ from p2pledger.network.fork import Fork
 from p2pledger.network.patient_api import MergedConsentsReply
 from p2pledger.network.port import Session
 from p2pledger.node.client_port import second_release, third_release
+from p2pledger.node.client_port.merged_consents import bare_consents
 from p2pledger.node.client_port.policy_checks import require_no_objections
 from p2pledger.node.client_port.receipts import remember
 from p2pledger.primitives.codec import Record
@@ -98,7 +99,7 @@ class ReleasedClients:
         except Rejected as error:
             if error.code is not Code.E_POLICY or not second_release.may_be(session, self.engine.founding):
                 raise
-            bare = api.ConsentsReply(request.id, queries.consents_of(request.pid, state))
+            bare = bare_consents(session.account, request, self.engine.executor.last.time_ms, state)
             return _by_release(session, bare, api.Failure(request.id, error.code, error.detail))
 
     async def _bare_consents(self, session: Session, request: api.GetConsents) -> api.Reply:

@@ -26,7 +26,7 @@ from p2pledger.node.client_port.feed import Feed
 from p2pledger.node.client_port.lease_watch import LeaseWatch
 from p2pledger.node.client_port.ledger_server import LedgerServer
 from p2pledger.node.client_port.lines import answer_about_lines
-from p2pledger.node.client_port.merged_consents import consent_state, merged_consents
+from p2pledger.node.client_port.merged_consents import bare_consents, consent_state, merged_consents
 from p2pledger.node.client_port.policy_checks import check_policies, require_no_policies
 from p2pledger.node.client_port.released_clients import ReleasedClients
 from p2pledger.node.client_port.released_subscribers import ReleasedSubscribers
@@ -123,7 +123,8 @@ class Server(LedgerServer):
                 executor = self.engine.executor
                 return consent_state(session.account, request, executor.last.time_ms, executor.state)
             case patient_api.GetMergedConsents():
-                return merged_consents(session.account, request, self.engine.executor.state)
+                executor = self.engine.executor
+                return merged_consents(session.account, request, executor.last.time_ms, executor.state)
             case api.GetAlerts():
                 self._demand_right(session, request.pid)
                 return api.AlertsReply(request.id, integrity.alerts_of(request.pid, self.engine.executor.state))
@@ -185,7 +186,7 @@ class Server(LedgerServer):
         if not queries.may_see_consents(session.account, pid, executor.last.time_ms, executor.state):
             raise Rejected(Code.E_ROLE, f"key {session.account.hex()} may not see information about pid {pid.hex()}")
         require_no_policies(session.account, pid, executor.state)
-        return api.ConsentsReply(request.id, queries.consents_of(pid, executor.state))
+        return bare_consents(session.account, request, executor.last.time_ms, executor.state)
 
     async def _demand_reader(self, session: Session, access_id: bytes) -> None:
         if not self._is_member(session) and not await self.releasing.is_reader(session, access_id):

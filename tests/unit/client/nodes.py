@@ -23,7 +23,6 @@ from p2pledger.network.api import (
     AlertsReply,
     AwaitReceipt,
     BlockReply,
-    ConsentsReply,
     CurrentReply,
     ErasuresReply,
     Failure,
@@ -60,7 +59,7 @@ from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.network.patient_api import GetConsentState, GetMergedConsents
 from p2pledger.network.status_api import ValidatorStatus
 from p2pledger.node.client_port.feed import Feed
-from p2pledger.node.client_port.merged_consents import consent_state, merged_consents
+from p2pledger.node.client_port.merged_consents import bare_consents, consent_state, merged_consents
 from p2pledger.node.client_port.policy_checks import check_policies, require_no_policies
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
@@ -141,11 +140,11 @@ class HonestNode:
                 return await check_policies(session.account, request, lambda: chain.state, chain.now_ms)
             case GetConsents():
                 require_no_policies(session.account, request.pid, chain.state)
-                return ConsentsReply(request.id, queries.consents_of(request.pid, chain.state))
+                return bare_consents(session.account, request, chain.now_ms, chain.state)
             case GetConsentState():
                 return consent_state(session.account, request, chain.now_ms, chain.state)
             case GetMergedConsents():
-                return merged_consents(session.account, request, chain.state)
+                return merged_consents(session.account, request, chain.now_ms, chain.state)
             case GetErasures():
                 is_own = request.pid is not None and queries.may_see_patient(session.account, request.pid, chain.state)
                 if not is_own and not queries.may_see_all(session.account, chain.state):

@@ -40,7 +40,7 @@ class WorldLinks(ScriptedLinks):
             case GetConsents():
                 return ConsentsReply(1, queries.consents_of(request.pid, self.world.state))
             case GetMergedConsents() if not self.is_outdated:
-                return merged_consents(AccountKey(BERG.public), request, self.world.state)
+                return merged_consents(AccountKey(BERG.public), request, self.world.now_ms, self.world.state)
         raise Unavailable("the node ended the session")
 
 
@@ -83,5 +83,5 @@ def test_only_members_get_merged_consents() -> None:
     state = Enrolled().claimed().state
     for asker in (ANN_KEY, NURSE):
         with pytest.raises(Rejected) as refused:
-            merged_consents(AccountKey(asker.public), GetMergedConsents(1, ANN, (TWIN,)), state)
+            merged_consents(AccountKey(asker.public), GetMergedConsents(1, ANN, (TWIN,)), 0, state)
         assert refused.value.code is Code.E_ROLE

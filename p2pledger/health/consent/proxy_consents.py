@@ -1,0 +1,80 @@
+"""What a limited proxy's consents permit, and which consents such a proxy can see.
+
+Nobody can pass on what they may not read, so a consent opens no sensitive records while its signer is limited, whenever
+it was signed. The patient's own consents would reveal her care, so a limited proxy sees only those of limited proxies.
+
+Both rules are a view of the state. The chain decides by that view and nodes answer from it, so gateways and custodian
+services of every release apply the rules without knowing of them.
+"""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from p2pledger.health import state_keys
+from p2pledger.health.consent import contracts as consent_contracts
+from p2pledger.health.consent import proxies
+from p2pledger.health.consent.contracts import Consent
+from p2pledger.health.consent.proxies import Proxy
+from p2pledger.health.consent.proxy_limits import is_limited, is_limited_key
+from p2pledger.health.consent.restrictions import only_denies
+from p2pledger.health.enrolment.status import status_of
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.ids import AccountKey
+from p2pledger.state.overlay import Overlay
+from p2pledger.state.view import StateView, Writes
+
+
+def in_effect(pid: bytes, time_ms: int, state: StateView) -> StateView:
+    """Return the state in which a patient's consents from limited proxies permit no sensitive records."""
+    if not any(is_limited(one, time_ms, state) for one in proxies.proxies_of(pid, state)):
+        return state
+    narrowed = {
+        state_keys.consent(pid, one.terms.consent_id): encode(replace(one, terms=replace(one.terms, labels=())))
+        for one in consent_contracts.load_all(pid, state)
+        if not only_denies(one) and any(is_limited(by, time_ms, state) for by in _signers(one, time_ms, state))
+    }
+    return _with(narrowed, state)
+
+
+def as_seen_by(account: AccountKey, pids: Iterable[bytes], time_ms: int, state: StateView) -> StateView:
+    """Return the state from which a node answers this key's questions about these identities' consents."""
+    for pid in pids:
+        state = in_effect(pid, time_ms, state)
+        if is_limited_key(pid, account, time_ms, state):
+            held = consent_contracts.load_all(pid, state)
+            hidden = [one.terms.consent_id for one in held if is_confidential(one, time_ms, state)]
+            keys = (key(pid, one) for one in hidden for key in (state_keys.consent, state_keys.consent_detail))
+            state = _with(dict.fromkeys(keys), state)
+    return state
+
+
+def is_confidential(consent: Consent, time_ms: int, state: StateView) -> bool:
+    """Return whether a limited proxy may neither see nor undo a consent, because somebody else may have given it."""
+    signers = _signers(consent, time_ms, state)
+    is_paper = consent.terms.consent_id in status_of(consent.terms.pid, state).paper
+    return is_paper or not signers or not all(is_limited(one, time_ms, state) for one in signers)
+
+
+def _signers(consent: Consent, time_ms: int, state: StateView) -> list[Proxy]:
+    """Return the proxy who signed a consent. On paper and before protocol version 4, return all who may have."""
+    terms = consent.terms
+    if terms.capacity == "patient":
+        return []
+    known = state.get(state_keys.consent_signer(terms.pid, terms.consent_id))
+    candidates = proxies.proxies_of(terms.pid, state)
+    if known is not None:
+        return [one for one in candidates if one.terms.proxy == known]
+    return [
+        one
+        for one in candidates
+        if "consent" in one.terms.powers
+        and (one.terms.kind == "guardian") == (terms.capacity == "guardian")
+        and time_ms < one.terms.valid_to_ms  # No consent outlasts its signer's period.
+    ]
+
+
+def _with(writes: Writes, state: StateView) -> StateView:
+    view = Overlay(state)
+    view.apply(writes)
+    return view

@@ -1,0 +1,256 @@
+"""Confidential care for adolescents: what a limited proxy can read, pass on, see and undo."""
+
+from datetime import UTC, datetime
+
+import pytest
+from msgspec.structs import replace
+
+from p2pledger.client.patients import decode_consent_state, decode_consents
+from p2pledger.health import queries
+from p2pledger.health.consent.blocks import ReaderBlock
+from p2pledger.health.consent.contracts import ConsentRevoke, PolicyException, decode_consent
+from p2pledger.health.consent.proxies import ProxyGrant, ProxyRevoke
+from p2pledger.health.consent.proxy_limits import ProxyLimit
+from p2pledger.health.consent.proxy_rules import (
+    ConfidentialAge,
+    NoConfidentialAge,
+    PolicyBinding,
+    ProxyRuleVote,
+    rules_of,
+)
+from p2pledger.health.consent.restrictions import ChartPart, DefaultRestore, PermissionGrant, Restrict
+from p2pledger.health.deployed.changes import Retire
+from p2pledger.health.policies.conditions import Condition, ConsentGrantIf
+from p2pledger.health.records.erasure import EraseRequest
+from p2pledger.network.api import GetConsents
+from p2pledger.network.patient_api import GetConsentState, GetMergedConsents
+from p2pledger.node.client_port.merged_consents import bare_consents, consent_state, merged_consents
+from p2pledger.primitives import limits
+from p2pledger.primitives.errors import Code
+from tests.unit.execution.ledger import HOUR_MS, hash32, id16, key
+from tests.unit.health.enrolled import ANN, ANN_KEY, TWIN
+from tests.unit.health.policy_world import ALWAYS, NEVER, ONCE, Governed, requiring
+from tests.unit.health.test_restrictions import upgraded
+from tests.unit.health.world import BERG, DAY_MS, FOREVER_MS, NURSE, SEE, TAL, WALD, account
+
+OK, MOTHER, FATHER, PSY = Code.OK, key("mother"), key("father"), (id16("psy"),)
+FOURTEEN = ConfidentialAge(14, 18)
+
+
+class Family(Governed):
+    """Ann turns 14 in an hour. Her parents were registered under protocol version 3."""
+
+    def __init__(self):
+        super().__init__()
+        self.birthday_ms = self.now_ms + HOUR_MS
+        self.majority_ms = self.birthday_ms + 1_461 * DAY_MS
+        for name in ("mother", "father"):
+            self.register(name, "patient", BERG, "Berg")
+            assert self.appoint(name) == OK
+
+    def appoint(self, name, kind="parent", pid=ANN):
+        powers = ("consent", "read", "erase")
+        grant = ProxyGrant(pid, id16(name), kind, powers, 0, self.majority_ms, hash32("certificate"))
+        return self.submit(BERG, grant, cosigners=[TAL])
+
+    def limit(self, name="mother", sensitive="withheld", pid=ANN):
+        assert self.submit(BERG, ProxyLimit(pid, id16(name), sensitive), cosigners=[TAL]) == OK
+        return self
+
+    def vote(self, rule):
+        assert [self.submit(member, ProxyRuleVote(rule)) for member in (BERG, TAL, SEE)] == [OK] * 3
+        return self
+
+    def reads(self, reader=MOTHER, **changes):
+        return self.code(reader, purpose="FAMRQT", **changes)
+
+    def for_her(self, name, **changes):
+        return self.terms(name, capacity="proxy", valid_to_ms=self.majority_ms, **changes)
+
+    def seen_by(self, name):
+        """Return the ids of the consents and details that a node shows to somebody."""
+        held = decode_consent_state(consent_state(account(name), GetConsentState(1, ANN), self.now_ms, self.state))
+        bare = bare_consents(account(name), GetConsents(1, ANN), self.now_ms, self.state).consents
+        assert list(map(decode_consent, bare)) == list(held.consents)
+        return {one.terms.consent_id for one in held.consents} | set(held.details)
+
+
+@pytest.fixture
+def family():
+    return upgraded(Family())
+
+
+def test_a_limited_proxy_reads_only_normal_records(family):
+    earlier = family.read(MOTHER, purpose="FAMRQT", labels=PSY)
+    assert family.release(earlier) == OK
+    family.limit()
+    denied = family.read(MOTHER, purpose="PWATRNY", labels=PSY)
+    assert (denied.decision, denied.basis, family.release(earlier)) == (Code.E_LABEL, "proxy", Code.E_LABEL)
+    assert (
+        family.reads() == family.reads(FATHER, labels=PSY) == family.code(ANN_KEY, purpose="PATRQT", labels=PSY) == OK
+    )
+    assert not queries.may_see_patient(account("mother"), ANN, family.state), "the access log shows labels"
+
+
+def test_only_whoever_appointed_a_proxy_decides_about_sensitive_records(family):
+    include = ProxyLimit(ANN, id16("mother"), "included")
+    codes = [family.submit(sender, include) for sender in (MOTHER, ANN_KEY, BERG)]
+    assert codes == [Code.E_ROLE, Code.E_ROLE, Code.E_COSIGNERS]
+    withhold = ProxyLimit(ANN, id16("nurse"), "withheld")
+    assert family.submit(ANN_KEY, withhold) == Code.E_NOT_FOUND
+    attorney = ProxyGrant(ANN, id16("nurse"), "attorney", ("read",), 0, FOREVER_MS, hash32("deed"))
+    assert family.submit(ANN_KEY, attorney, withhold) == OK
+    assert family.submit(BERG, replace(withhold, sensitive="default"), cosigners=[TAL]) == Code.E_NOT_OWNER
+    assert family.reads(NURSE, labels=PSY) == Code.E_LABEL
+
+
+def test_a_new_appointment_starts_from_the_default(family):
+    family.vote(FOURTEEN).limit(sensitive="included").now_ms = family.birthday_ms
+    assert family.reads(labels=PSY) == OK
+    assert family.submit(MOTHER, ProxyRevoke(ANN, id16("mother"))) == family.appoint("mother") == OK
+    assert family.reads(labels=PSY) == Code.E_LABEL
+
+
+def test_the_age_limits_existing_parents_from_the_birthday_on(family):
+    assert family.appoint("nurse", "guardian") == OK
+    family.vote(FOURTEEN).now_ms = family.birthday_ms - 1_000
+    last = family.read(MOTHER, purpose="FAMRQT", labels=PSY)
+    assert last.is_allowed
+    family.now_ms = family.birthday_ms
+    assert family.release(last) == family.reads(labels=PSY) == Code.E_LABEL
+    assert family.reads() == family.reads(NURSE, labels=PSY) == OK
+    assert family.vote(NoConfidentialAge()).reads(labels=PSY) == OK
+
+
+def test_counting_back_is_never_late_and_at_most_a_day_early():
+    for year in range(2024, 2028):
+        for age in range(18):
+            days = (datetime(year + 18, 6, 1, tzinfo=UTC) - datetime(year + age, 6, 1, tzinfo=UTC)).days
+            assert ConfidentialAge(age, 18).before_majority_ms - days * DAY_MS in (0, DAY_MS)
+
+
+def test_a_rule_needs_a_majority_for_the_same_value_within_two_weeks(family):
+    def vote(member, rule=FOURTEEN):
+        return family.submit(member, ProxyRuleVote(rule))
+
+    assert (vote(MOTHER), vote(BERG, ConfidentialAge(18, 18))) == (Code.E_ROLE, Code.E_FORMAT)
+    assert (vote(BERG, NoConfidentialAge()), vote(BERG, PolicyBinding("no", True))) == (Code.E_DUP, Code.E_NOT_FOUND)
+    assert vote(BERG) == vote(BERG) == vote(TAL) == vote(SEE, ConfidentialAge(12, 18)) == OK
+    assert vote(TAL, NoConfidentialAge()) == vote(WALD) == OK
+    family.now_ms += limits.PROPOSAL_VOTE_MS + HOUR_MS
+    assert vote(SEE) == vote(TAL) == OK and rules_of(family.state).age is None
+    assert vote(BERG) == OK and (rules_of(family.state).age, rules_of(family.state).votes) == (FOURTEEN, ())
+
+
+@pytest.mark.parametrize(
+    "wrap", [lambda terms: terms, PermissionGrant, lambda terms: ConsentGrantIf(terms, Condition("always", ()))]
+)
+def test_a_limited_proxy_cannot_pass_on_sensitive_records(family, wrap):
+    family.template("always", ALWAYS)
+    assert family.submit(MOTHER, wrap(family.for_her("before", purposes=("HRESCH",)))) == OK
+    earlier = family.read(purpose="HRESCH", labels=PSY)
+    assert family.release(earlier) == OK
+    family.limit()
+    assert family.release(earlier) == family.code(purpose="HRESCH", labels=PSY) == Code.E_LABEL
+    listing = {"base": "deny", "exceptions": (PolicyException(labels=PSY),)}
+    for named in (family.for_her("named", labels=PSY), family.for_her("named", **listing)):
+        assert family.submit(MOTHER, wrap(named)) == Code.E_CAPACITY
+    assert family.submit(MOTHER, wrap(family.for_her("after")), ProxyRevoke(ANN, id16("mother"))) == OK
+    assert (family.code(basis=id16("after")), family.code(labels=PSY)) == (OK, Code.E_PURPOSE)
+    assert family.code(basis=id16("after"), labels=PSY) == Code.E_LABEL
+    assert family.submit(FATHER, wrap(family.for_her("his"))) == family.code(labels=PSY) == OK
+
+
+def test_a_consent_from_before_version_4_is_narrowed_if_a_limited_proxy_may_have_signed_it():
+    family = Family()
+    assert family.submit(FATHER, family.for_her("old")) == OK
+    assert upgraded(family).code(labels=PSY) == OK
+    assert (family.limit().code(labels=PSY), family.seen_by("mother")) == (Code.E_LABEL, set())
+    assert family.limit("father").seen_by("mother") == {id16("old")}
+
+
+def test_gateways_are_given_the_narrowed_consents(family):
+    assert family.submit(MOTHER, family.for_her("hers")) == family.submit(ANN_KEY, family.terms("own")) == OK
+    asked = (family.limit().now_ms, family.state)
+    for held in (
+        decode_consent_state(consent_state(account("Berg"), GetConsentState(1, ANN), *asked)),
+        decode_consents(merged_consents(account("Berg"), GetMergedConsents(1, ANN), *asked)),
+    ):
+        assert {one.terms.consent_id: one.terms.labels for one in held.consents} == {
+            id16("hers"): (),
+            id16("own"): None,
+        }
+
+
+def test_a_limited_proxy_neither_sees_nor_undoes_what_she_has_signed():
+    family = Family()
+    assert family.submit(ANN_KEY, family.terms("old"), ConsentRevoke(id16("old"), "withdrawn")) == OK
+    closed = Restrict(id16("closed"), ANN, "patient", 0, FOREVER_MS, parts=(ChartPart(labels=PSY),))
+    assert upgraded(family).submit(ANN_KEY, closed, family.terms("therapy", labels=PSY)) == OK
+    hers = {id16("old"), id16("closed"), id16("therapy")}
+    assert family.seen_by("mother") == hers
+    assert (family.limit().seen_by("mother"), family.seen_by("father"), family.seen_by("Ann")) == (set(), hers, hers)
+    undoing = [
+        *(ConsentRevoke(one, "withdrawn") for one in hers),
+        PermissionGrant(family.for_her("around"), (id16("closed"),)),
+        DefaultRestore(id16("old"), "proxy"),
+    ]
+    assert {family.submit(MOTHER, one) for one in undoing} == {Code.E_CAPACITY}
+
+
+def test_a_limited_proxy_sees_and_revokes_their_own_entries(family):
+    entries = (
+        family.for_her("permission"),
+        Restrict(id16("restriction"), ANN, "proxy", 0, family.majority_ms),
+        ReaderBlock(id16("block"), ANN, "proxy", "person", id16("doctor"), family.majority_ms),
+    )
+    assert family.limit().submit(MOTHER, *entries) == family.submit(FATHER, family.for_her("his")) == OK
+    assert family.seen_by("mother") == {one.consent_id for one in entries}
+    assert family.submit(MOTHER, *(ConsentRevoke(one.consent_id, "withdrawn") for one in entries)) == OK
+
+
+def test_a_limited_proxy_cannot_ask_for_an_erasure(family):
+    request = EraseRequest(id16("erasure"), ANN, "proxy", hash32("records"), 1)
+    assert (family.limit().submit(MOTHER, request), family.submit(FATHER, request)) == (Code.E_CAPACITY, OK)
+
+
+def test_a_parent_on_the_staff_keeps_what_she_permits_and_cannot_permit_more(family):
+    assert family.appoint("nurse") == OK
+    assert family.limit("nurse").submit(NURSE, family.for_her("self", purposes=("FAMRQT",))) == OK
+    assert family.reads(NURSE, labels=PSY) == Code.E_LABEL
+    assert family.submit(ANN_KEY, family.terms("own", purposes=("FAMRQT",))) == OK
+    assert family.read(NURSE, purpose="FAMRQT", labels=PSY).consent_id == id16("own")
+
+
+def test_withholding_holds_for_merged_identities(family):
+    assert family.merged().appoint("mother", pid=TWIN) == family.reads(pid=TWIN, labels=PSY) == OK
+    assert family.limit().reads(pid=TWIN, labels=PSY) == Code.E_LABEL
+
+
+def test_a_policy_binds_proxies_only_after_a_vote(family):
+    family.policy("never", NEVER)
+    assert family.reads() == OK
+    assert family.vote(PolicyBinding("never", True)).reads() == Code.E_POLICY
+    assert family.said() == [("never", "no")]
+    assert family.code(ANN_KEY, purpose="PATRQT") == family.break_glass() == OK
+    assert family.vote(PolicyBinding("never", False)).reads() == OK
+
+
+def test_a_binding_policy_counts_and_holds_at_key_release(family):
+    family.policy("once", ONCE)
+    family.policy("window", requiring(f"len(access.roles) == 0 and access.time_ms < {family.birthday_ms}"))
+    family.policy("never", NEVER)
+    first = family.vote(PolicyBinding("once", True)).vote(PolicyBinding("window", True)).read(MOTHER, purpose="FAMRQT")
+    assert (family.said(), family.release(first)) == ([("once", None), ("window", None)], OK)
+    assert (family.reads(), family.said()) == (Code.E_POLICY, [("once", "only once")])
+    family.now_ms = family.birthday_ms
+    assert family.release(first) == Code.E_POLICY
+    family.adopt("window", Retire())
+    assert family.release(first) == OK
+
+
+def test_nothing_binds_a_patient_who_has_claimed_her_duplicate(family):
+    family.merged().claimed(TWIN).policy("never", NEVER)
+    family.vote(PolicyBinding("never", True)).vote(FOURTEEN)
+    assert family.submit(BERG, ProxyLimit(TWIN, ANN, "withheld"), cosigners=[TAL]) == Code.E_STATE
+    assert family.reads(ANN_KEY, pid=TWIN, labels=PSY) == OK
