@@ -45,7 +45,7 @@ def test_a_parent_is_limited_by_a_decision_or_by_the_age(tmp_path, monkeypatch):
 
 @pytest.mark.slow
 def test_the_index_for_a_limited_proxy_has_no_sensitive_records(tmp_path, monkeypatch):
-    ward = Ward(tmp_path, sample=False)
+    ward = Ward(tmp_path, sample=False, person="Eboni_Brekke")
     monkeypatch.setattr(record_read, "vault_of", lambda *_: SimpleNamespace(chart=lambda _: [ward.prepared.manifest]))
     with town_in(tmp_path, monkeypatch, four.RULES) as town:
         pid, son = town.enrol("patient", "patient"), town.enrol("son", "patient")

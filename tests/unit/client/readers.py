@@ -96,6 +96,8 @@ class Ward:
     chain: Chain = field(default_factory=Chain)
     sample: bool = True
     """Whether the records are in the vault and on the chain."""
+    person: str = "Fidel_Bins"
+    """Whose sample bundle to use. Fidel has no sensitive records."""
 
     def __post_init__(self) -> None:
         self.keepers = keepers_of(self.chain)
@@ -109,7 +111,7 @@ class Ward:
                 keeper.shares[1, 0] = late
         self.capsules = Capsules.to_key(active.key, self.chain.chain)
         origin = IngestContext(CUSTODIAN, capsules=self.capsules)
-        self.source = bundle("Fidel_Bins")
+        self.source = bundle(self.person)
         self.prepared: PreparedBatch = prepare_bundle(self.source, origin, Patient(PID, PATIENT_BOX.public))
         self.vault = Vault(self.folder / "vault", CUSTODIAN.box)
         if self.sample:

@@ -1,4 +1,4 @@
-"""The custodian service lists no sensitive record for a limited proxy, or for somebody whom that proxy has permitted."""
+"""The custodian service lists no sensitive record for a limited proxy, or for a reader whom they have permitted."""
 
 import pytest
 
@@ -15,7 +15,7 @@ from tests.unit.health.world import DOCTOR, FOREVER_MS, PATIENT, PID
 
 @pytest.mark.slow
 async def test_a_limit_takes_sensitive_records_out_of_lists_that_a_gateway_has_cached(tmp_path):
-    ward = Ward(tmp_path, Chain(4))
+    ward = Ward(tmp_path, Chain(4), person="Eboni_Brekke")
     chain, stamps = ward.chain, {"PWATRNY": b"none", "TREAT": b"none"}
     attorney = ProxyGrant(PID, PHYSICIAN.did, "attorney", ("consent", "read"), 0, FOREVER_MS, hash32("deed"))
     assert chain.submit(PATIENT, attorney) == Code.OK
