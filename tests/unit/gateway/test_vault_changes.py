@@ -2,7 +2,7 @@
 
 import pytest
 
-from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.client import ChartListing, CustodianClient
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.primitives.errors import Code
 from tests.unit.execution.ledger import id16
@@ -18,7 +18,7 @@ SEARCH = "Observation?patient=ann"
 @pytest.fixture(params=["with stamps", "old vault service"])
 async def place(tmp_path, request, monkeypatch):
     async def without_stamps(client, reader, pid, purpose, stamp):
-        return await client.allowed(reader, pid, purpose), b""
+        return ChartListing(await client.allowed(reader, pid, purpose))
 
     if request.param == "old vault service":
         monkeypatch.setattr(CustodianClient, "changed", without_stamps)
