@@ -1,4 +1,4 @@
-"""Measure what a read through the gateway costs, beside release 0.2.0 and in turn with it.
+"""Measure what a read through the gateway costs, beside a release and in turn with it.
 
 Each release runs its own four validators, vault service and gateway, in front of the same demo FHIR server. Two
 physicians open each chart, and the chain rests in between, as in a region with a few openings a second. Both releases
@@ -34,7 +34,7 @@ from p2pledger.demo.r4_server import BASE
 from p2pledger.fhir.spans import extract_bundle
 from p2pledger.primitives.errors import Unavailable
 
-RELEASE, COMMIT = "0.2.0", "16bba46"
+RELEASES = {"0.2.0": "16bba46", "0.3.0": "7b31eeec"}
 _PARTS = ("gateway", "vault service", "four nodes")
 _REST_S = {"overlay": 0.5, "vault": 2.5}
 """How long the stores must be unchanged. Validators report their key releases after two seconds."""
@@ -157,9 +157,9 @@ def _sensitive(bundle: bytes) -> set[str]:
     return {f"{item.resource_type}/{item.resource['id']}" for item, labels in labelled if labels != ("N",)}
 
 
-def table_of(old: Contender, new: Contender) -> str:
+def table_of(release: str, old: Contender, new: Contender) -> str:
     """Format both releases' figures."""
-    lines = [f"{'':58}{RELEASE:>9}{'this tree':>11}"]
+    lines = [f"{'':58}{release:>9}{'this tree':>11}"]
 
     def row(name: str, before: float, after: float, remark: str = "") -> None:
         lines.append(f"{name:58}{before:9.2f}{after:11.2f}  {remark}".rstrip())
@@ -186,13 +186,13 @@ async def run(given: argparse.Namespace, folder: Path) -> None:
     show, charts = ProgressDisplay(), dict(copies(given.charts + 1))
     (warm, *patients), records = charts, 0
     (source := folder / "release").mkdir()
-    await unpack(source, RELEASE, COMMIT)
+    await unpack(source, given.release, RELEASES[given.release])
     upstream = await small_server(folder, charts.values())
     files = {name: str(folder / "charts" / f"{number}.json") for number, name in enumerate(charts)}
     order = {"mode": given.mode, "port": upstream.port, "charts": files}
     try:
         await upstream.start()
-        show.step(f"starting release {RELEASE} and this tree")
+        show.step(f"starting release {given.release} and this tree")
         async with contender(source, folder / "old", order) as old, contender(CHECKOUT, folder / "new", order) as new:
             for one in old, new:
                 await one.warm_up(warm)
@@ -215,7 +215,7 @@ async def run(given: argparse.Namespace, folder: Path) -> None:
     finally:
         upstream.kill()
     print(f"{given.mode} mode: {len(new.openings)} openings of {SEARCHES} searches each, with {records} records in all")
-    print(table_of(old, new))
+    print(table_of(given.release, old, new))
 
 
 def main() -> None:
@@ -223,6 +223,7 @@ def main() -> None:
     parser.add_argument("--charts", type=int, default=12, help="number of charts; each is opened twice")
     parser.add_argument("--pairs", type=int, default=240, help="number of single searches to time")
     parser.add_argument("--mode", choices=list(_REST_S), default="overlay")
+    parser.add_argument("--release", choices=list(RELEASES), default="0.2.0", help="the release to compare with")
     given = parser.parse_args()
     if min(given.charts, given.pairs) < 1:
         parser.error("--charts and --pairs must be at least 1")

@@ -132,9 +132,9 @@ class RequestableRecords:
         card = None if part.card is None else ConsentCard.load(part.card)
         return RequestableRecords(index, card, part.declared, part.by_name, part.records)
 
-    def only(self, is_wanted: Callable[[str, int], bool]) -> "RequestableRecords | None":
-        """Return only the records for which `is_wanted(resource_type, month)` is true, or None if there are none."""
-        kept = [place for place, one in enumerate(self.records) if is_wanted(one.resource_type, one.month)]
+    def only(self, is_wanted: Callable[[AllowedRecord], bool]) -> "RequestableRecords | None":
+        """Return only the wanted records, or None if there are none."""
+        kept = [place for place, one in enumerate(self.records) if is_wanted(one)]
         index = replace(self.index, entries=tuple(self.index.entries[place] for place in kept))
         return replace(self, index=index, records=tuple(self.records[place] for place in kept)) if kept else None
 
@@ -146,6 +146,7 @@ class ChartListing:
     parts: Sequence[RequestableRecords] | None
     stamp: bytes = b""
     refusing_card: ConsentCard | None = None
+    only_adds: bool = False
 
 
 _NO_CONSENTS = PatientConsents(bytes(16), ())
@@ -230,7 +231,8 @@ class CustodianClient:
             return ChartListing(None, reply.stamp)
         parts = (RequestableRecords.of(pid, self.organisation, part) for part in reply.allowed.parts)
         card = None if reply.refusing_card is None else ConsentCard.load(reply.refusing_card)
-        return ChartListing([replace(one, limits_classes=reply.limits_classes) for one in parts], reply.stamp, card)
+        listed = [replace(one, limits_classes=reply.limits_classes) for one in parts]
+        return ChartListing(listed, reply.stamp, card, reply.only_adds)
 
     async def versions(
         self, reader: Persona, pid: bytes, purpose: Purpose, record: RecordRef

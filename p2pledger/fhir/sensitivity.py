@@ -149,18 +149,29 @@ def coding_of(label: Label) -> Mapping[str, str]:
 
 
 def marks(value: Any) -> set[Label]:
-    """Return the sensitive labels that the source has put on the resource, at any depth. Empty for a normal
-    resource.
-    """
-    return {label for found in _marks(value) for label in found}
+    """Return the sensitive labels that the source has put on a resource, at any depth. Empty for a normal one."""
+    return {label for found in _marks(value, with_codes=True) for label in found}
 
 
-def _marks(value: Any) -> Iterator[tuple[Label, ...]]:
+def has_security_label(value: Any) -> bool:
+    """Return whether `marks` finds a label in a security element, rather than a sensitivity code used as content."""
+    return any(label != "N" for found in _marks(value, with_codes=False) for label in found)
+
+
+def has_only_unknown_labels(resource: Mapping[str, Any]) -> bool:
+    """Return whether a resource counts as restricted only because its security labels are not understood."""
+    meta = resource.get("meta")
+    codings = [*_each(meta.get("security"))] if isinstance(meta, dict) else []
+    stated = (one for one in codings if isinstance(one, dict) and _system(one) in (_CONFIDENTIALITY, _ACT_CODE))
+    return marks(resource) == {"R"} and any(map(_mark, codings)) and not any(map(_mark, stated))
+
+
+def _marks(value: Any, *, with_codes: bool) -> Iterator[tuple[Label, ...]]:
     if isinstance(value, list):
         for item in value:
-            yield from _marks(item)
+            yield from _marks(item, with_codes=with_codes)
     elif isinstance(value, dict):
-        if isinstance(value.get("code"), str):
+        if with_codes and isinstance(value.get("code"), str):
             yield _coded(value)
         meta = value.get("meta")
         if isinstance(meta, dict) and "security" in meta:
@@ -171,7 +182,7 @@ def _marks(value: Any) -> Iterator[tuple[Label, ...]]:
             yield _mark({"system": _CONFIDENTIALITY, "code": value["confidentiality"]})
         for name, member in value.items():
             if not isinstance(member, str):
-                yield from _marks(_reasons(member) if name in _MARKED else member)
+                yield from _marks(_reasons(member) if name in _MARKED else member, with_codes=with_codes)
 
 
 def _reasons(marks: Any) -> Any:

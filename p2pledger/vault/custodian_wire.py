@@ -526,11 +526,14 @@ class ChangedReply(Record, frozen=True, tag=201):
     allowed: AllowedReply | None
     """None if the earlier list still holds."""
     stamp: Annotated[bytes, Meta(max_length=32)]
-    """Empty if the list is empty, or if a policy has limited it, since a policy's verdict can change at any time."""
+    """Two hashes: of what the list depends on apart from the chart's batches, and of those. The second is left out if
+    the list is empty, or if a policy has limited it, since a policy's verdict can change at any time."""
     limits_classes: bool = False
-    """Whether any of the patient's consents permits or excludes records by their class."""
+    """Whether any of her consents for this purpose permits or excludes records by their class."""
     refusing_card: str | None = None
     """If the list is empty: a consent card with which the chain denies a request, and so logs the true reason."""
+    only_adds: bool = False
+    """Whether the earlier records may be missing merely because their access has used up a consent or a quota."""
 
 
 class VersionsReply(Record, frozen=True, tag=38):

@@ -17,8 +17,9 @@ from p2pledger.custodian.service.known_restrictions import KnownRestrictions
 from p2pledger.health import state_keys
 from p2pledger.health.consent import proxies
 from p2pledger.health.consent.contracts import Consent
-from p2pledger.health.consent.evaluator import presented_actor
+from p2pledger.health.consent.evaluator import presented_actor, serves
 from p2pledger.health.consent.older_form import with_exclusions
+from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.records.commitments import record_handle
 from p2pledger.health.records.erasure import NOTHING, ErasedOf
 from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
@@ -51,6 +52,8 @@ LISTS_MAX = 4
 COMMITTED_MAX = 100_000
 """The size of the cache of ids of record batches that are known to be on the chain."""
 _CONCURRENT_LOOKUPS = 64
+_HALF = 16
+"""The length of each of the two hashes in a stamp."""
 
 
 class ChartLists:
@@ -73,13 +76,16 @@ class ChartLists:
         stamp = await self._stamp(reader, request.question.pid)  # First, so that a later change is noticed next time.
         if stamp == request.stamp:
             return ChangedReply(None, stamp)
-        codes = set[int]()
+        codes, terms = set[int](), stamp[:_HALF]
         allowed = await self._allowed(reader, request.question, codes)
-        if not allowed.parts:
-            return ChangedReply(allowed, b"", refusing_card=await self._refusing_card(reader, request.question))
         consents = with_exclusions(await patient_consents(self._ledger(), request.question.pid))
-        is_unsteady = Code.E_POLICY in codes or request.question.purpose in proxies.READING
-        return ChangedReply(allowed, b"" if is_unsteady else stamp, _limits_classes(consents))
+        is_limited = Code.E_POLICY in codes
+        only_adds = request.stamp[:_HALF] == terms and (is_limited or any(map(_is_used_up, consents)))
+        card = None if allowed.parts else await self._refusing_card(reader, request.question)
+        purpose = request.question.purpose
+        is_lasting = bool(allowed.parts) and not is_limited and purpose not in proxies.READING
+        by_class = _limits_classes(consents, purpose)
+        return ChangedReply(allowed, stamp if is_lasting else terms, by_class, card, only_adds)
 
     async def _refusing_card(self, reader: AccountKey, request: ListAllowed) -> str | None:
         """Return the card of a consent that shuts this reader out, if the chain would not know that without it."""
@@ -123,7 +129,6 @@ class ChartLists:
         except Rejected:  # This is a patient, or a reader who is allowed nothing.
             described = b""
         facts = (
-            sorted(batches),
             sorted(withheld),
             await ledger.erasures(pid),
             consents,
@@ -134,7 +139,7 @@ class ChartLists:
             ledger.epochs.charters.newest.parameters.default_policy,
             described,
         )
-        return sha256(encode(facts))
+        return sha256(encode(facts))[:_HALF] + sha256(encode(sorted(batches)))[:_HALF]
 
     async def _preview(
         self, reader: AccountKey, request: ListAllowed | ListPage | ListVersions, manifests: Sequence[Manifest]
@@ -256,8 +261,12 @@ def _is_for_organisation(card: ConsentCard) -> bool:
     return card.actor is not None and card.actor.kind == "organisation"
 
 
-def _limits_classes(consents: Sequence[Consent]) -> bool:
-    unrevoked = [one.terms for one in consents if one.revoked is None]
+def _is_used_up(consent: Consent) -> bool:
+    return consent.revoked is None and 0 < consent.terms.max_uses <= consent.uses
+
+
+def _limits_classes(consents: Sequence[Consent], purpose: Purpose) -> bool:
+    unrevoked = [one.terms for one in consents if one.revoked is None and serves(one.terms.purposes, purpose)]
     return any(one.classes is not None or any(part.classes is not None for part in one.exceptions) for one in unrevoked)
 
 

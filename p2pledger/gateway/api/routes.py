@@ -196,8 +196,10 @@ class FhirApi:
                 self.role_limits.for_reader(caller.subject, () if reader is None else reader.roles, now_ms)
             )
             _require_scope(caller, kind, permission)
-        if kind is not None and permission in ("r", "s"):
-            caller = replace(caller, scopes=replace(caller.scopes, asked=(kind, permission)))
+        if permission in ("r", "s"):
+            asked = None if kind is None else (kind, permission)
+            is_listing = permission == "s" or "$" in request.scope["path"]  # An operation lists a patient's records.
+            caller = replace(caller, scopes=replace(caller.scopes, asked=asked, is_listing=is_listing))
         purpose, reason = request.headers.get("purpose-of-use"), _header_text(request, "break-glass-reason")
         trail = self._trail(request, caller, reader)
         return RecordQuery(caller, purpose, now_ms, reason, trail=trail, may_lease=permission in ("r", "s"))

@@ -23,7 +23,7 @@ import trio
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.fhir.code_tables import Labels, codings
 from p2pledger.fhir.inheritance import REFERRERS, Link, RecordLinks, identifiers_of, inherited, links
-from p2pledger.fhir.sensitivity import Label, marks, restricted
+from p2pledger.fhir.sensitivity import Label, has_security_label, restricted
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.search.definitions import patient_filter, values_at
@@ -102,7 +102,7 @@ class Labeller:
 
 
 def _is_marked(item: ExtractedResource) -> bool:
-    return bool(marks(item.resource) - {"N"})
+    return has_security_label(item.resource)
 
 
 @dataclass(slots=True)

@@ -23,6 +23,7 @@ from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED
 from p2pledger.http.errors import RequestError
 
 _PRESCRIPTIONS = ("MedicationRequest", "MedicationStatement", "MedicationDispense", "MedicationAdministration")
+UNKNOWN_LABELS = "Some results are withheld, because they have security labels that the gateway does not know."
 _PUBLIC = Grant(Basis.PUBLIC)
 
 
@@ -92,7 +93,14 @@ class DirectoryRecords:
             for target in one.item.derived(referred_to, self.upstream.base)
         }
         found = ((by_target.get(name_of(item)), item) for item in labelled)
-        return [one.attach(item) for one, item in found if one and self.upstream.owners(item) <= {one.patient}]
+        return [one.attach(item) for one, item in found if one and self._is_covered_by(one, item)]
+
+    def _is_covered_by(self, referrer: GrantedRecord, item: ExtractedResource) -> bool:
+        """Return whether the decision about a referrer covers the patients' records that a directory record contains.
+
+        Only a Medication passes its labels on to the records that refer to it.
+        """
+        return self.upstream.owners(item) <= ({referrer.patient} if item.resource_type == "Medication" else set())
 
     async def prescriptions(self, item: ExtractedResource) -> list[ExtractedResource]:
         """Return some records that refer to a Medication, if the server can search for them without a patient."""

@@ -12,6 +12,7 @@ import trio
 
 from p2pledger.custodian.service.patient_index import identifiers_in
 from p2pledger.fhir.inheritance import RecordLinks
+from p2pledger.fhir.sensitivity import has_only_unknown_labels
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.authoriser import Authoriser, Verdict
@@ -24,7 +25,7 @@ from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import DIRECTORY, supports_search
 from p2pledger.gateway.search.paging import PAGE, WHOLE, Parameters, Slice
 from p2pledger.gateway.search.references import name_of, referred_to
-from p2pledger.gateway.sources.directory import DirectoryRecords, DirectoryResults
+from p2pledger.gateway.sources.directory import UNKNOWN_LABELS, DirectoryRecords, DirectoryResults
 from p2pledger.gateway.sources.locator import Location, Locator
 from p2pledger.gateway.upstream.charts import ChartRecord, in_charts, in_search_order, patient_records, read_if_exists
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, Upstream, UpstreamResult
@@ -332,7 +333,10 @@ class OverlayReader:
             if [name for name, _ in parameters] == ["_id"]
             else found.public
         )
-        return gate.select_granted(query, records, part).with_warnings(found.warnings)
+        shown = {one.key for one in records}
+        is_cut = any(name_of(one) not in shown and has_only_unknown_labels(one.resource) for one in found.labelled)
+        warnings = (*found.warnings, *([UNKNOWN_LABELS] if is_cut else []))
+        return gate.select_granted(query, records, part).with_warnings(warnings)
 
     async def referenced(
         self, query: RecordQuery, referrers: Sequence[GrantedRecord], resource_type: str, ids: Collection[str]
@@ -364,7 +368,7 @@ class OverlayReader:
         found += await self.directory.prescriptions(item)
         found = [one for one in found if target in referred_to(one, self.upstream.base)]
         charts = _by_patient(await in_charts(self.upstream, found))
-        patient = query.caller.patient or (location.patient if location is not None else None)
+        patient = query.caller.patient or (location.patient if location and location.patient in charts else None)
         if patient is None and len(charts) == 1:
             (patient,) = charts
         if patient is None or patient not in charts:

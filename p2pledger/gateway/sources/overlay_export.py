@@ -230,11 +230,15 @@ class OverlayExport:
         if not await self._shows_membership(query, patient, sensitive_groups):
             return [False] * len(lines)
         names = [line.version or name_of(item) for line, item in zip(lines, items, strict=True)]
-        if lines[0].kind in DIRECTORY:  # Each is as visible as the record that refers to it.
+        is_directory, exported = lines[0].kind in DIRECTORY, items
+        if is_directory:  # Each is as visible as the record that refers to it.
             items = [item for name in dict.fromkeys(names) for item in await read_if_exists(self._upstream, name)]
         shown = await self._records.preview(query, patient, items)
         if shown.warnings:  # A lookup has failed, so the reader should try again instead of getting less.
             raise RequestError(NO_UPSTREAM)
+        if is_directory:
+            targets = {"/".join(one) for item in shown.items for one in referred_to(item, self._upstream.base)}
+            return [name_of(item) in targets for item in exported]
         allowed = set(map(name_of, shown.items))
         return [name in allowed for name in names]
 

@@ -138,7 +138,9 @@ class VaultReader:
         if query.caller.patient is not None or resource_type == "Patient":
             return [query.caller.patient or name]
         location = self.locator.find(query, f"{resource_type}/{name}")
-        return self.sessions.patients_with(requester, resource_type, name) if location is None else [location.patient]
+        if location is not None:
+            return [location.patient]
+        return self.sessions.patients_with(requester, resource_type, name, query.now_ms)
 
     async def referenced(
         self, query: RecordQuery, referrers: Sequence[GrantedRecord], resource_type: str, ids: Collection[str]

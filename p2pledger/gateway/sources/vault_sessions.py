@@ -138,8 +138,10 @@ class VaultSessions:
         parts = [*filter(None, (served_part(requester, one) for one in listed))]
         now = {(one.ref, _may_limit_classes(requester, part)) for part in parts for one in part.records}
         is_same = now == {(one.record.ref, one.may_limit_classes) for one in session.records}
-        # Without a stamp, an empty list may only mean that this access has used up a consent or a policy's quota.
-        if not is_valid or not (is_same or not (listed or session.stamp)):
+        # A service of release 0.3.0 gives no stamp, and does not say why a list is empty.
+        if is_valid and (listing.only_adds or not (listed or listing.stamp)):
+            session.records = await self._with_new_records(requester, session, pid, parts)
+        elif not (is_valid and is_same):
             is_logged = not listed and now_ms < session.denied_until_ms
             session.records, session.until_ms = (), 0
             if not is_logged:
@@ -147,6 +149,17 @@ class VaultSessions:
                 session.denied_until_ms = 0 if listed else now_ms + self._denial_every_ms
             session.until_ms = requester.not_after_ms if session.records else 0
         session.stamp = listing.stamp
+
+    async def _with_new_records(
+        self, requester: Requester, session: _Session, pid: bytes, parts: Sequence[RequestableRecords]
+    ) -> tuple[Readable, ...]:
+        """Return the session's records and, under a further access, those of these that it lacks."""
+        held = {one.record.ref for one in session.records}
+        lacking = [*filter(None, (part.only(lambda one: one.ref not in held) for part in parts))]
+        new = await self._request_access(requester, pid, session.custodian, lacking) if lacking else ()
+        replaced = {(one.record.resource_type, one.record.resource_id) for one in new if one.record.resource_id}
+        kept = (one for one in session.records if (one.record.resource_type, one.record.resource_id) not in replaced)
+        return (*kept, *new)
 
     async def _still_allowed(self, requester: Requester, records: Sequence[Readable]) -> bool:
         """Return False if the node now denies an access to these records. If it cannot tell, the validators will."""
@@ -167,10 +180,11 @@ class VaultSessions:
         found = {found.record.ref: found for found in await self._request_access(requester, pid, one.custodian, served)}
         return tuple(found[ref] for ref in newest_first if ref in found)
 
-    def patients_with(self, requester: Requester, resource_type: str, identifier: str) -> list[str]:
+    def patients_with(self, requester: Requester, resource_type: str, identifier: str, now_ms: int) -> list[str]:
         """Return the patients in whose charts a reader may find a record. This only says where to look.
 
-        These are the charts that listed the record. If none did, it may be new, so the most recent charts are returned.
+        These are the charts that listed the record. If none did, it may be new, so the charts that the reader has
+        open are returned. A guess must not ask the chain to open another.
         """
         mine = [
             (session.until_ms, session)
@@ -184,7 +198,7 @@ class VaultSessions:
             for session in sessions
             if any((one.record.resource_type, one.record.resource_id) == name for one in session.records)
         ]
-        found = listing or [session for session in sessions if session.records][:_RECENT_CHARTS]
+        found = listing or [session for session in sessions if now_ms < session.until_ms][:_RECENT_CHARTS]
         return [*dict.fromkeys(session.patient for session in found)]
 
     def _items(self) -> list[tuple[_Key, _Session]]:
@@ -280,4 +294,5 @@ def served_part(requester: Requester, part: RequestableRecords) -> RequestableRe
     have related classes are withheld under any limit on classes.
     """
     withheld = RELATED_CLASSES if _may_limit_classes(requester, part) and _declares_classes(part) else {}
-    return part.only(lambda kind, month: kind not in withheld and requester.role_limits.allows(kind, month))
+    allows = requester.role_limits.allows
+    return part.only(lambda one: one.resource_type not in withheld and allows(one.resource_type, one.month))

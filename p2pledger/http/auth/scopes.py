@@ -56,6 +56,8 @@ class Scopes:
     role_limits: RoleLimits = NO_LIMITS
     asked: tuple[str, Permission] | None = None
     """The type that a request reads or searches, and which of the two. Its results need a scope for exactly that."""
+    is_listing: bool = False
+    """Whether the request lists records, so that the filters of search scopes apply to every type in its answer."""
 
     @staticmethod
     def parse(text: str) -> "Scopes":
@@ -86,6 +88,8 @@ class Scopes:
         has_all = any(one.type == "*" and not one.conditions and one.reads for one in self.granted)
         if has_all and self.asked is not None:
             has_all = any(one.covers(*self.asked) and not one.conditions for one in self.granted)
+        if has_all and self.is_listing and self.has_conditions:
+            has_all = any(one.covers("*", "s") and not one.conditions for one in self.granted)
         return has_all and not self.role_limits.types and not self.role_limits.first_month
 
     def show_type(self, resource_type: str) -> bool:
@@ -101,13 +105,19 @@ class Scopes:
     def show(self, resource: Mapping[str, Any]) -> bool:
         """Return whether the scopes and the role's limits let this resource be read or searched."""
         kind = str(resource.get("resourceType"))
-        permissions: tuple[Permission, ...] = (self.asked[1],) if self.asked and self.asked[0] == kind else ("r", "s")
+        permissions = self._needed_for(kind)
         for one in self.granted:
             if any(one.covers(kind, permission) for permission in permissions) and (
                 not one.conditions or one.matches(resource)
             ):
                 return self.role_limits.allows_resource(resource)
         return False
+
+    def _needed_for(self, resource_type: str) -> tuple[Permission, ...]:
+        """Return the permissions of which one must cover a record of this type in the answer."""
+        if self.asked is not None and self.asked[0] == resource_type:
+            return (self.asked[1],)
+        return ("s",) if self.is_listing and self.cover(resource_type, "s") else ("r", "s")
 
     def permit(self, permission: Permission, resource: Mapping[str, Any]) -> bool:
         """Return whether a scope gives this permission on the resource, and the role's limits allow its type."""

@@ -155,3 +155,17 @@ def test_scopes_of_both_versions_are_understood(text: str, reads: bool, searches
     """SMART on FHIR 1 and 2."""
     scopes = Scopes.parse(text)
     assert (scopes.cover("Observation", "r"), scopes.cover("Observation", "s")) == (reads, searches)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("reading", ["user/Observation.r", "user/*.r"])
+async def test_a_read_scope_does_not_lift_a_search_filter_in_any_list(place, reading):
+    visit, kinds = {"reference": "Encounter/visit"}, ("laboratory", "social-history")
+    results = [observation(kind, category=[{"coding": [{"code": kind}]}], encounter=visit) for kind in kinds]
+    place.patient("ann", {"resourceType": "Encounter", "id": "visit", "status": "finished"}, *results)
+    place.consent("ann")
+    headers = place.token(scope=f"user/Patient.r user/Encounter.s {reading} user/Observation.s?category=laboratory")
+    with_results = "Encounter?patient=ann&_revinclude=Observation:encounter"
+    for path in ("Observation?patient=ann", "Patient/ann/$everything", with_results):
+        assert {*ids(await place.get(path, **headers))} - {"ann", "visit"} == {"laboratory"}, path
+    assert (await place.get("Observation/social-history", **headers)).status_code == 200

@@ -2,6 +2,7 @@
 
 import pytest
 
+from p2pledger.gateway.sources.directory import UNKNOWN_LABELS
 from p2pledger.wallet.consents import EVERYTHING
 from tests.unit.gateway.place import ids
 from tests.unit.gateway.test_access_details import details
@@ -80,3 +81,34 @@ async def test_another_members_medication_ends_with_the_consent(place):
         assert (await lake.get("Medication/at-city.made")).status_code == 200
         place.revoke("17", card)
         assert (await lake.get("Medication/at-city.made")).status_code == 404
+
+
+async def test_a_code_is_no_label_and_an_unknown_label_is_not_applied_in_silence(place):
+    psychiatry = {"coding": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "PSY"}]}
+    place.behind.put({"resourceType": "Organization", "id": "clinic", "type": [psychiatry]})
+    place.behind.put({"resourceType": "Organization", "id": "secret", **HIV})
+    place.behind.put(
+        {"resourceType": "Location", "id": "ward", "meta": {"security": [{"system": "urn:x", "code": "a"}]}}
+    )
+    clinics, wards = await place.get("Organization"), await place.get("Location")
+    assert (ids(clinics), UNKNOWN_LABELS in clinics.text) == (["clinic"], False)
+    assert (wards.json()["total"], UNKNOWN_LABELS in wards.text) == (0, True)
+
+
+async def test_a_person_who_contains_a_patients_record_is_not_served(place):
+    visit = {"resourceType": "Encounter", "id": "visit", "status": "finished"}
+    place.patient("ann", {**visit, "participant": [{"individual": {"reference": "Practitioner/doctor"}}]})
+    inside = {**PRESCRIPTION, "subject": {"reference": "Patient/ann"}, **HIV}
+    place.behind.put({"resourceType": "Practitioner", "id": "doctor", "contained": [inside]})
+    place.consent("ann")
+    assert sorted(ids(await place.get("Patient/ann/$everything"))) == ["ann", "visit"]
+
+
+async def test_an_outdated_location_does_not_hide_a_record(place):
+    place.behind.put(MADE)
+    for name in ("ann", "ben"):
+        place.patient(name, {**PRESCRIPTION, "id": f"for-{name}"})
+        place.consent(name, scope=EVERYTHING)
+        await place.get(f"MedicationRequest?patient={name}")
+    del place.behind.records["MedicationRequest", "for-ben"]
+    assert (await place.get("Medication/made")).status_code == 200

@@ -67,3 +67,21 @@ async def test_a_consent_for_one_use_lasts_for_its_access(place):
     revoke(place, "consent")
     grant(place, "once", labels=(), max_uses=1)
     assert [ids(await place.ask("GET", SEARCH)) for _ in range(3)] == [["first"]] * 3
+
+
+async def test_a_hidden_record_does_not_end_an_access_that_has_used_up_its_consent(place):
+    revoke(place, "consent")
+    grant(place, "once", labels=(), max_uses=1)
+    assert ids(await place.ask("GET", SEARCH)) == ["first"]
+    for name in ("virus-2", "virus-3"):
+        await place.take(finding(name, **HIV))
+        assert ids(await place.ask("GET", SEARCH)) == ["first"]
+
+
+async def test_an_unknown_id_opens_no_chart_whose_access_has_ended(place):
+    chain = place.hospital.ward.chain
+    await place.ask("GET", SEARCH)
+    accesses = len(chain.log())
+    chain.now_ms += 20 * 60_000
+    chain.tick()
+    assert ((await place.ask("GET", "Observation/unknown")).status_code, len(chain.log())) == (404, accesses)
