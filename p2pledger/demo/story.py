@@ -22,6 +22,7 @@ from p2pledger.demo.policy import vote_and_deny
 from p2pledger.demo.proof import compare_stores, read_log, verify_offline
 from p2pledger.demo.record_access import Read, read_after_the_end, read_allergies
 from p2pledger.demo.records import ingest
+from p2pledger.demo.restriction import exclude_a_visit
 from p2pledger.demo.service import vault_service
 from p2pledger.demo.wallet_recovery import recover
 from p2pledger.health.consent.purposes import Purpose
@@ -49,7 +50,7 @@ async def tell(console: Console, folder: Path | None, keep: bool) -> None:
     narrator = Narrator(console)
     root = Path(tempfile.mkdtemp(prefix="p2pledger-demo-")) if folder is None else folder
     try:
-        with Cluster.create(root / "consortium", MEMBERS, params=RULES, keys_apart=True, rules=3) as cluster:
+        with Cluster.create(root / "consortium", MEMBERS, params=RULES, keys_apart=True) as cluster:
             stage = DemoStage(narrator, cluster, root, {name: cluster.wallet(name) for name, _ in MEMBERS})
             try:
                 await _play(stage)
@@ -72,6 +73,7 @@ async def _play(stage: DemoStage) -> None:
             await _register(stage)
             manifest = await ingest(stage)
             await _consent(stage, manifest)
+            await exclude_a_visit(stage)
             await vote_and_deny(stage)
             read = await read_allergies(stage, manifest, served)
             await recover(stage, manifest)

@@ -11,6 +11,7 @@ from p2pledger.health.consent.contracts import ActorOpening, Consent, actor_comm
 from p2pledger.health.consent.evaluator import CLINICAL_ROLES, Reader
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.restrictions import RESTRICTION_MARK, NamedReader, only_denies
+from p2pledger.health.identity.personal_groups import personal_among
 from p2pledger.health.vocabulary import Role
 from p2pledger.primitives.ids import Bytes32
 
@@ -70,6 +71,8 @@ class Audiences:
     cards: Sequence[ActorOpening]
     unknown: Mapping[Bytes32, bytes]
     """The commitments that no card opens, each with its consent's id. A made-up group takes the place of each."""
+    organisations: Sequence[bytes]
+    """The members, among which a personal group's handle tells the employer."""
 
     @staticmethod
     def of(
@@ -95,7 +98,7 @@ class Audiences:
             names += known
             if not (known and is_block(consent)):  # A block's other commitments are the same person's groups.
                 unknown |= {one: consent.terms.consent_id for one in commits if one not in opened}
-        return Audiences(list(dict.fromkeys(names)), {one.did: one for one in staff}, cards, unknown)
+        return Audiences(list(dict.fromkeys(names)), {one.did: one for one in staff}, cards, unknown, organisations)
 
     @property
     def openings(self) -> list[ActorOpening]:
@@ -128,11 +131,13 @@ class Audiences:
         for organisation in places:
             yield from self._by_role(Audience(organisation=organisation), _NOBODY, ())
         for name in (one for one in self.names if one.kind in ("person", "group")):
-            if name.kind == "person" and name.handle in self.staff:
-                yield Audience.of(self.staff[name.handle]), self.staff[name.handle], None
+            person = self._person(name)
+            if person is not None:
+                if name.kind == "person" or NamedReader("person", person.did) not in self.names:
+                    yield replace(Audience.of(person), reader=name), person, None
                 continue
             did, groups = (name.handle, ()) if name.kind == "person" else (_NOBODY, (name.handle,))
-            for organisation in places:
+            for organisation in [one for one in self.organisations if personal_among(groups, one)] or places:
                 yield from self._by_role(Audience(name, organisation), did, groups)
         for commit, consent_id in self.unknown.items():
             yield from self._by_role(Audience(named_in=consent_id), _NOBODY, (_stand_in(commit).handle,))
@@ -146,6 +151,13 @@ class Audiences:
     def shown(self, audience: Audience, roles: Sequence[Role]) -> Audience:
         """Return an audience with these roles, which go without saying if there are no others."""
         return audience if set(roles) == set(ROLES) else replace(audience, roles=tuple(dict.fromkeys(roles)))
+
+    def _person(self, name: NamedReader) -> Reader | None:
+        """Return the staff member whom a did or a personal group stands for, if they are known."""
+        if name.kind == "person":
+            return self.staff.get(name.handle)
+        owners = (one for one in self.staff.values() if name.handle in personal_among(one.groups, one.organisation))
+        return next(owners, None)
 
     def _by_role(
         self, audience: Audience, did: bytes, groups: tuple[bytes, ...]

@@ -14,6 +14,7 @@ from tests.node.processes import processes_of
 pytestmark = pytest.mark.process
 
 KEPT = (
+    "he tries the paper consent, which is still in force: DENIED(E_OBJECTION)",
     "7 records are decrypted; they match the hash on the ledger",
     "an eighth record: the hospital's vault refuses (E_SCOPE)",
     "the nodes refuse their key shares too (E_EXPIRED)",

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from p2pledger.cli.access_log.exposures import exposures
 from p2pledger.cli.access_log.gaps import LOST, gap_time_ms, require_whole
 from p2pledger.cli.access_log.gateway_details import details, fetch_details, vault_option
 from p2pledger.cli.access_log.watch import watch
@@ -33,7 +34,7 @@ _VERDICT = ["organisation", "proven up to", "caught", "kind", "epoch", "view", "
 _COLUMNS = ["line", "when", "organisation", "person", "purpose", "decision", "basis", "records", "released", "proven"]
 
 
-@click.group(cls=CommandGroup, commands=[details, watch])
+@click.group(cls=CommandGroup, commands=[details, exposures, watch])
 def audit() -> None:
     """Show, watch and export who accessed what, when and why."""
 

@@ -65,11 +65,15 @@ def with_condition(
     status: str, consent: "Consent", conditions: "Mapping[bytes, ChosenTemplate]", language: Language
 ) -> str:
     """Add a consent's condition to its status. If the template is retired, a notice replaces the status."""
+    from p2pledger.health.consent.restrictions import only_denies
+
     chosen = conditions.get(consent.terms.consent_id)
     if chosen is None:
         return status
     note = language.say("policies.condition", sentence=chosen.sentence(language.code))
     is_void = chosen.template.status == "retired" and consent.revoked is None
+    if is_void and only_denies(consent):
+        return f"{note} {language.say('wallet.effects.retired')}"
     return f"{note} {language.say('policies.retired')}" if is_void else f"{status} ({note})"
 
 

@@ -8,9 +8,11 @@ from itertools import count
 import pytest
 
 from p2pledger.cli.consents import signing
+from p2pledger.health.consent import granting
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.rules import four, three
+from p2pledger.wallet import consent_client
 from tests.consents import ANN, DOCTOR, actors, also, consent, data, deny, permit, purposes
 from tests.unit.cli.town import NAMES, run, said, town_in
 from tests.unit.health.policy_world import EXAMPLES
@@ -37,10 +39,10 @@ class Patient:
     def gets(self, *words):
         return json.loads(self.types(*words, "--output", "json").stdout)
 
-    def imports(self, provision, **changes):
+    def imports(self, provision, options=(), **changes):
         file = self.town.file("consent.json", json.dumps(consent(provision, **changes)))
-        options = ("--patient", ANN, "--names", self.names, "--to", self.town.folder / "cards", "--output", "json")
-        done = self.types("consent", "import", file, *options)
+        usual = ("--patient", ANN, "--names", self.names, "--to", self.town.folder / "cards", "--output", "json")
+        done = self.types("consent", "import", file, *usual, *options)
         return {**json.loads(done.stdout), "told": done.stderr}
 
     def grants(self, actor, *options, **more):
@@ -182,6 +184,26 @@ class TestVersionFour:
         assert "also holds against the default policy" in told
         assert ann.is_read_by("physician") and not ann.is_read_by("nurse")
 
+    def test_after_an_upgrade_she_signs_again_and_can_restore_the_default(self, ann, monkeypatch):
+        async def unsplit(_, document):
+            return (document.terms,)
+
+        with monkeypatch.context() as before:  # This leaves the state that protocol version 3 would have left.
+            before.setattr(consent_client, "grant_operations", unsplit)
+            before.setattr(granting, "_checked", lambda stored, _: stored)
+            card, _ = ann.grants("role:physician", "--except-label", PSY)
+            ann.types("consent", "revoke", ann.imports(permit(**purposes("HRESCH")))["consent"])
+        wider, _ = ann.grants(f"organisation:{NAMES[0]}")
+        told = ann.types("wallet", "consents").stderr
+        assert "sign again what you excluded in consent 1" in told and "replaced for good by consent 2" in told
+        assert ann.is_read_by("physician", "--card", wider, "--label", PSY) and not ann.is_read_by("nurse")
+        assert "card of an excluded reader is missing" in said(ann.types("consent", "sign-again", expect=2))
+        ann.types("consent", "sign-again", card)
+        ann.types("consent", "restore-default")
+        assert not ann.is_read_by("physician", "--card", wider, "--label", PSY)
+        assert ann.is_read_by("physician", "--card", card) and ann.is_read_by("nurse")
+        assert "p2pledger consent" not in ann.types("wallet", "consents").stderr
+
     def test_a_restriction_that_would_say_something_else_is_refused(self, ann):
         for wrong, advice in (
             ((), "either --everything"),
@@ -213,3 +235,14 @@ class TestVersionThree:
         ann.types("consent", "restrict", "--everything", "--actor", f"person:{ann.staff['nurse']}")
         assert not ann.is_read_by("nurse", "--encounter", OTHER_VISIT)
         assert ann.is_read_by("physician", "--encounter", OTHER_VISIT)
+
+    def test_the_officer_finds_the_access_that_went_around_an_exclusion(self, ann):
+        older, _ = ann.grants("role:physician")
+        assert ann.is_read_by("physician", "--card", older)
+        made = ann.imports(BUT_THE_VISIT, options=["--keep"])
+        assert ann.is_read_by("nurse", "--encounter", OTHER_VISIT) and ann.is_read_by("physician", "--card", older)
+        hospital, index = ann.town.as_organisation(), f"system,value,pid\nurn:mrn,1,{ann.pid}\n"
+        run("identity", "import-identifiers", ann.town.file("ids.csv", index), "--home", ann.town.home())
+        (row,) = json.loads(run("audit", "exposures", *hospital, "--output=json").stdout)
+        assert (row["pid"], row["line"], row["forbidden by"]) == (ann.pid, 3, [made["consent"]])
+        assert json.loads(run("audit", "exposures", *hospital, "--until=2001-01-01", "--output=json").stdout) == []
