@@ -69,10 +69,9 @@ async def _record_paper_consent(stage: DemoStage, pid: bytes) -> ConsentCard:
 async def _claim(stage: DemoStage, code: ClaimCode) -> Persona:
     path = stage.folder / "wallets" / "second patient.key"
     Wallet.create(path, None)
-    file = open_wallet(path, None)
-    cluster = stage.cluster
+    cluster, file = stage.cluster, open_wallet(path)
     claimed = await claim_record(lambda key: open_ledger(cluster.founding, cluster.addresses(), key), file, code)
-    return file.wallet.at(claimed.custodian)
+    return Wallet.load(path).at(claimed.custodian)
 
 
 async def _ask(stage: DemoStage, pid: bytes, card: ConsentCard, visit: str, expected: Code, what: str) -> None:
