@@ -79,6 +79,13 @@ def basis(kind: BasisKind, consent_id: bytes | None) -> str:
     return document_terms.basis(ENGLISH, kind, consent_id)
 
 
+def cause(code: int, kind: BasisKind, consent_id: bytes | None) -> str:
+    """Describe the basis of a decision for people. Unlike `basis`, which programs read, it names a restriction."""
+    if code == Code.E_OBJECTION and kind == "consent" and consent_id is not None:
+        return f"restriction {consent_id.hex()}"
+    return basis(kind, consent_id)
+
+
 def event(told: AnyEvent) -> str:
     """Describe an event from the feed in one line."""
     match told:

@@ -10,13 +10,14 @@ unless another row has them.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from typing import Literal, TypeAlias, TypeVar, get_args
 
 from p2pledger.health.consent.blocks import is_block
 from p2pledger.health.consent.contracts import ActorOpening, ConsentRevoke
 from p2pledger.health.consent.denials import denials_of, replaces_default_for_good
-from p2pledger.health.consent.evaluator import EvaluationContext, Reader
+from p2pledger.health.consent.evaluator import EvaluationContext, Reader, presented_actor
 from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.purposes import PARENTS, STOPS, Purpose, covers
 from p2pledger.health.consent.reach import Reach, ReachQuery
@@ -243,6 +244,7 @@ class _View:
     rule: ConsentRule
     failing: ConsentRule
     setting: EvaluationContext
+    _narrowed: dict[Reader, tuple[ConsentRule, ConsentRule]] = field(default_factory=dict)
 
     @staticmethod
     def of(held: PatientConsents, openings: Sequence[ActorOpening], setting: EvaluationContext) -> "_View":
@@ -263,8 +265,20 @@ class _View:
         return _View(reduced(self.rule), reduced(self.failing), setting)
 
     def sight(self, reader: Reader, purpose: Purpose) -> _Sight:
-        query, failing = (ReachQuery(rule, reader, purpose, self.setting) for rule in (self.rule, self.failing))
+        if reader not in self._narrowed:
+            self._narrowed[reader] = _about(reader, self.rule), _about(reader, self.failing)
+        query, failing = (ReachQuery(rule, reader, purpose, self.setting) for rule in self._narrowed[reader])
         return _visibility(query.normal(), failing.normal), _visibility(query.sensitive(), failing.sensitive)
+
+
+def _about(reader: Reader, rule: ConsentRule) -> ConsentRule:
+    """Leave out other readers' cards and permissions, which would otherwise be tested again for every purpose."""
+    own = {commit: one for one in rule.openings if (commit := presented_actor(one, reader))}
+    commits = own.keys()
+    kept = [
+        one for one in rule.held.consents if not (named := one.terms.actor_commits) or not commits.isdisjoint(named)
+    ]
+    return ConsentRule(replace(rule.held, consents=kept), rule.denials, [*own.values()])
 
 
 def _visibility(reach: Reach, if_failing: Callable[[], Reach]) -> Visibility:
@@ -334,7 +348,8 @@ def _purposes(*states: PatientConsents) -> list[Purpose]:
     return sorted((one for one in chosen if one != "BTG"), key=lambda one: (one != "TREAT", one != "ETREAT", one))
 
 
-def _parent(purpose: Purpose, among: Sequence[Purpose]) -> Purpose | None:
+@lru_cache(1024)
+def _parent(purpose: Purpose, among: tuple[Purpose, ...]) -> Purpose | None:
     """Return the nearest other purpose that covers this one."""
     above = [one for one in among if one != purpose and covers(one, purpose)]
     return next((one for one in above if all(covers(other, one) for other in above)), None)
@@ -344,7 +359,7 @@ def _by_value(values: dict[Purpose, T], purposes: Sequence[Purpose]) -> list[tup
     """Group purposes that have the same value, leaving out those that go without saying."""
     grouped: dict[T, list[Purpose]] = {}
     for purpose, value in values.items():
-        parent = _parent(purpose, purposes)
+        parent = _parent(purpose, tuple(purposes))
         if parent is None or values.get(parent) != value:
             grouped.setdefault(value, []).append(purpose)
     is_uniform = len(grouped) == 1 and len(values) == len(purposes)
@@ -365,8 +380,9 @@ def _rows(
         if reader not in computed:
             computed[reader] = {purpose: value_of(reader, purpose) for purpose in purposes}
         values, needed = computed[reader], set[Purpose]()
+        chains = audiences.generalisations(audience)
         for purpose, value in values.items():
-            general = [_first(listed, chain, purpose) for chain in audiences.generalisations(audience)]
+            general = [_first(listed, chain, purpose) for chain in chains]
             implied = [one for one in general if one is not None]
             if (not general or any(one != value for one in general)) and any(map(is_notable, [value, *implied])):
                 needed.add(purpose)

@@ -308,7 +308,7 @@ def _verdict(organisation: str, height: int, held: "RecordedEvidence | None") ->
 def _row(connection: Connection, line: "LogLine", released: str, *, proven: bool) -> dict[str, Any]:
     from p2pledger.audit import words
 
-    cards = connection.members()
+    cards, basis = connection.members(), (line.basis, line.consent_id)
     return {
         "line": line.sequence,
         "when": moment(line.time_ms),
@@ -316,7 +316,7 @@ def _row(connection: Connection, line: "LogLine", released: str, *, proven: bool
         "person": line.actor,
         "purpose": words.purpose(line.purpose),
         "decision": words.answer(line),
-        "basis": words.basis(line.basis, line.consent_id),
+        "basis": words.cause(line.decision, *basis) if connection.session.form == "table" else words.basis(*basis),
         "records": line.n_records,
         "released": released,
         "proven": proven,

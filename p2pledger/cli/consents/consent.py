@@ -47,7 +47,7 @@ from p2pledger.cli.consents.templates import read_condition, templates, with_con
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.i18n import ENGLISH
-from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.errors import InvalidInput, Unavailable
 
 if TYPE_CHECKING:
     from p2pledger.health.consent.contracts import Consent
@@ -254,7 +254,11 @@ def revoke(connection: Connection, consent_id: bytes, reason: Any, pid: bytes | 
     from p2pledger.wallet.consents import revoke_consent
 
     owner, operation = connection.persona(), revoke_consent(consent_id, reason)
-    situation = fetch_situation(connection, owner.signing, pid or owner.did, signing)
+    try:
+        situation = fetch_situation(connection, owner.signing, pid or owner.did, signing)
+    except Unavailable as error:  # Nothing may keep her from trying to revoke.
+        say(f"the effect cannot be shown now: {error}")
+        situation = None
     if situation is not None:
         if any(one.terms.consent_id == consent_id for held in situation.held.identities for one in held.consents):
             show_preview(connection, signing, situation, [operation])

@@ -117,6 +117,7 @@ def show_preview(
     """Say what these operations will change, and what stays open."""
     from p2pledger.wallet.consent_effects import preview
 
+    _require_room_for_conditions(situation, operations)
     writer, found = writer_for(connection, signing.language, signing.cards), preview(situation, operations)
     for line in (*writer.preview(found, situation.setting.time_ms), *_notes(writer, situation, found, operations)):
         say(line)
@@ -145,6 +146,24 @@ def preview_and_submit(
         show_preview(connection, signing, situation, operations)
     confirm(signing)
     return connection.ask(key, lambda ledger: ledger.submit(*operations))
+
+
+def _require_room_for_conditions(situation: "Situation", operations: "Sequence[ConsentChange]") -> None:
+    """Refuse, with advice, what the chain would refuse with a bare E_QUOTA."""
+    from p2pledger.health.consent.restrictions import Restrict
+    from p2pledger.health.consent.rule import CONDITIONS_MAX
+    from p2pledger.wallet.consent_audiences import lasting
+
+    held, now_ms = situation.held, situation.setting.time_ms
+    others = [
+        one for one in held.consents if lasting(one, now_ms) and (terms := held.restriction(one)) and terms.condition
+    ]
+    if len(others) >= CONDITIONS_MAX and any(isinstance(one, Restrict) and one.condition for one in operations):
+        raise Rejected(
+            Code.E_QUOTA,
+            f"at most {CONDITIONS_MAX} restrictions can have a condition. Revoke one of "
+            f"{', '.join(one.terms.consent_id.hex() for one in others)}, or grant with --only-this-permission",
+        )
 
 
 def _notes(

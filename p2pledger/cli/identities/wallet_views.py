@@ -219,6 +219,8 @@ def _decisions(
         shown = [(line, found.released.told(line), found.is_proven(line)) for line in found.lines]
         for line, released, proven in shown + [(line, NOT_YET, False) for line in found.newer]:
             says = {**words.log_line(line, members, {**roles, **names}), "released": released, "proven": proven}
+            if line.decision == Code.E_OBJECTION and connection.session.form == "table":
+                says["because"] = words.cause(line.decision, line.basis, line.consent_id)
             yield {"time": line.time_ms, "when": moment(line.time_ms), "at": at, **says}
         for gap in found.gaps:
             unknown, time_ms = dict.fromkeys(("who", "why", "records", "released"), "-"), gap_time_ms(gap)

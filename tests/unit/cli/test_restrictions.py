@@ -102,6 +102,8 @@ class TestVersionFour:
         ended = ann.imports(BUT_THE_VISIT, status="inactive")
         assert ended["ended"] == [made["consent"]] and f"consent revoke {made['restrictions'][0]}" in ended["told"]
         assert not ann.is_read_by("nurse", "--encounter", VISIT)
+        for log in ("wallet", "audit"):
+            assert f"restriction {made['restrictions'][0]}" in ann.types(log, "log").stdout
         assert "Einschränkungen stand dem entgegen" in ann.types("wallet", "log", "--language=de").stdout
 
     def test_a_reader_declares_more_when_a_restriction_could_apply(self, ann):
@@ -183,6 +185,10 @@ class TestVersionFour:
         _, told = ann.grants(f"organisation:{NAMES[0]}", "--condition=only")
         assert "also holds against the default policy" in told
         assert ann.is_read_by("physician") and not ann.is_read_by("nurse")
+        fifth = ("consent", "restrict", "--everything", "--condition=only")
+        for _ in range(3):
+            ann.types(*fifth)
+        assert "Revoke one of" in said(ann.types(*fifth, expect=4))
 
     def test_after_an_upgrade_she_signs_again_and_can_restore_the_default(self, ann, monkeypatch):
         async def unsplit(_, document):

@@ -1,5 +1,6 @@
 """What a patient is told about her consents is what the chain then does."""
 
+import dataclasses
 from random import Random
 
 import pytest
@@ -12,13 +13,14 @@ from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.consent.purposes import covers
 from p2pledger.health.consent.restrictions import ChartPart, NamedReader, PermissionGrant
 from p2pledger.health.enrolment.decisions import consents_of
+from p2pledger.health.identity.personal_groups import personal_handle
 from p2pledger.health.policies.conditions import Condition
 from p2pledger.wallet.consent_changes import applied
 from p2pledger.wallet.consent_effects import Audience, Situation, effect_for, overview, preview, to_sign_again
 from p2pledger.wallet.consent_entries import ConsentDocument, conversion_of, entries_of, older_entries_of
 from tests.unit.execution.ledger import id16
 from tests.unit.health.test_restrictions import HIM, HOSPITAL, OTHER_VISIT, PSY, VISIT, Ward, restriction
-from tests.unit.health.world import ALLERGY, DOCTOR, FOREVER_MS, NURSE, PID
+from tests.unit.health.world import ALLERGY, DOCTOR, FOREVER_MS, NURSE, PID, opening
 
 PHYSICIAN = Reader(id16("doctor"), id16("Tal"), ("physician",), (), may_break_glass=False)
 CLINICIANS = ("physician", "nurse", "pharmacist", "paramedic", "therapist")
@@ -55,6 +57,13 @@ def test_an_excluded_doctor_has_a_row_of_his_own(terms):
     assert (hospital.audience.organisation, extents(hospital)) == (id16("Tal"), ("all", "all"))
     assert (him.audience, extents(him)) == (Audience.of(PHYSICIAN), ("none", "none"))
     assert him.limited_by == (excluded.consent_id,)
+
+
+def test_a_personal_group_is_listed_only_at_its_employer(terms):
+    group = opening("group", personal_handle(id16("Tal"), b"weber".ljust(16)))
+    now = situation(PermissionGrant(lasting(terms, "p", group)), cards=(group,))
+    rows = overview(dataclasses.replace(now, organisations=[id16("Berg"), id16("Tal")])).effects
+    assert {one.audience.organisation for one in rows if one.audience.reader} == {id16("Tal")}
 
 
 def test_a_permission_without_its_card_is_shown_and_not_dropped(terms):
