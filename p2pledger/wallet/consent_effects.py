@@ -68,7 +68,7 @@ class Visibility:
 
     extent: Extent = "none"
     through: tuple[bytes | None, ...] = ()
-    """The permissions that open something. None stands for the default policy."""
+    """The permissions that open something. None stands for the default policy, and comes last."""
     limited_by: tuple[bytes, ...] = ()
     """The restrictions that close some or all of what a permission or the default policy would open."""
     conditions: tuple[bytes, ...] = ()
@@ -284,7 +284,8 @@ def _about(reader: Reader, rule: ConsentRule) -> ConsentRule:
 def _visibility(reach: Reach, if_failing: Callable[[], Reach]) -> Visibility:
     otherwise = if_failing().extent if reach.conditions else reach.extent
     conditions = () if otherwise == "all" else reach.conditions
-    return Visibility(reach.extent, reach.through, reach.limited_by, conditions, otherwise)
+    through = tuple(sorted(reach.through, key=lambda one: one is None))
+    return Visibility(reach.extent, through, reach.limited_by, conditions, otherwise)
 
 
 def _differs(before: _Sight, after: _Sight) -> bool:
