@@ -21,7 +21,7 @@ _FILE = click.argument("file", type=FILE)
 _NUMBER = click.argument("number", type=click.IntRange(1, 2**63 - 1))
 _MIB = click.IntRange(0, 2**20)
 _OUTAGE = click.Choice(["deny", "journal"])
-_OUTAGE_HELP = "What a gateway does with an access when it cannot evaluate this policy or template."
+_OUTAGE_HELP = "Without a quorum, whether a gateway refuses, or lets a node judge by its last state and journals."
 _NO_VALIDATOR = "only members that run a validator can propose and vote"
 _PROPOSE_ADVICE = {
     Code.E_ROLE: _NO_VALIDATOR,

@@ -290,7 +290,7 @@ def chart_from_reply(found: DescribedChart, ledger: LedgerClient, custodian: Cus
     held, policies = found.held, None
     setting = EvaluationContext(policy, ledger.time.now_ms(), held.is_deceased)
     if held.has_policies:
-        may_journal = held.outage_rule != "deny" and not held.has_conditional_restrictions
-        policies = ChartPolicies(custodian.check_policies, held.conditional, may_journal)
+        binds_every_basis = held.outage_rule is not None or held.has_conditional_restrictions
+        policies = ChartPolicies(custodian.check_policies, held.conditional, binds_every_basis)
     chart = Chart.of(ledger.founding.chain, held, found.cards, setting)
     return replace(chart, is_waiting=found.is_waiting, policies=policies)

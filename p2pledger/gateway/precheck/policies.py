@@ -1,6 +1,7 @@
-"""Ask the organisation's node what policies and conditions say, before the gateway acts on a patient's consents.
+"""Ask a node what policies and conditions say, before the gateway acts on a patient's consents.
 
-The gateway runs no policy itself. The node runs the chain's own evaluator on its last state, with or without a quorum.
+The gateway runs no policy itself. The custodian service asks the organisation's node or, while that is down, f + 1
+others. They run the chain's own evaluator on their last state, with or without a quorum.
 Patients to whom no policy applies have no `ChartPolicies`, and cost no request.
 """
 
@@ -23,8 +24,8 @@ class ChartPolicies:
     ask: Callable[[AccountKey, Sequence[AccessRequest]], Awaitable[Sequence[PolicyCheck]]]
     conditional: frozenset[bytes]
     """The ids of the consents that have a condition."""
-    may_journal: bool
-    """Whether every consortium-wide policy lets accesses go on during an outage."""
+    binds_every_basis: bool
+    """Whether there is a consortium-wide policy or a restriction with a condition, which no consent avoids."""
     refused: frozenset[Case] = frozenset()
     leased: frozenset[Case] = frozenset()
     """The cases of the reader's confirmed leases, which the policies allowed when the leases were opened."""
@@ -32,15 +33,15 @@ class ChartPolicies:
     async def check(
         self, reader: AccountKey | None, requests: Sequence[tuple[AccessRequest, Case]]
     ) -> Sequence[PolicyCheck]:
-        """Have the node evaluate requests that the consents allow. `reader` is None until the reader is registered.
+        """Have a node evaluate requests that the consents allow. `reader` is None until the reader is registered.
 
-        If the node cannot be asked, raise NO_LEDGER, unless the policies let such requests proceed during an outage.
+        Raise NO_LEDGER if no node can, unless no policy or condition applies to any of the requests.
         """
         if reader is not None:
             try:
                 return await self.ask(reader, [request for request, _ in requests])
             except (Unavailable, PeerFault):
                 pass
-        if not self.may_journal or any(consent in self.conditional for _, (consent, _) in requests):
+        if self.binds_every_basis or any(consent in self.conditional for _, (consent, _) in requests):
             raise RequestError(NO_LEDGER)
         return [PolicyCheck(Code.OK, needs_quorum=False)] * len(requests)

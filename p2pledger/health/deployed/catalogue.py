@@ -34,7 +34,7 @@ Arguments: TypeAlias = Annotated[bytes, Meta(max_length=ARGUMENTS_BYTES_MAX)]
 Use = Literal["contract", "policy", "template"]
 """A contract only has actions. A policy judges accesses everywhere, and a template where a patient has chosen it."""
 Outage = Literal["deny", "journal"]
-"""Whether a gateway that cannot evaluate a policy denies the access, or allows it and records it in its journal."""
+"""Whether a gateway without a quorum denies an access, or journals it if the policy agrees by a node's last state."""
 Status = Literal["active", "closed", "retired"]
 """A closed template still applies to the consents that have it, but new consents cannot choose it."""
 Sentences: TypeAlias = tuple[tuple[str, str], ...]

@@ -81,20 +81,55 @@ async def test_a_policy_can_close_charts_during_an_outage_but_not_in_an_emergenc
     assert "pulse" in ids(await place.get(SEARCH, **token, **{"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "coma"}))
 
 
-@pytest.mark.parametrize(("outage", "status"), [("journal", 200), ("deny", 503), (None, 503)])
-async def test_without_its_node_a_gateway_honours_no_conditional_consent(
-    place: Place, monkeypatch: pytest.MonkeyPatch, outage: Any, status: int
-) -> None:
-    async def silent(*_: object) -> None:
-        raise Unavailable("no node")
+async def silent(*_: object) -> None:
+    raise Unavailable("no node")
 
+
+@pytest.mark.parametrize("outage", ["journal", "deny", None])
+async def test_a_policy_that_no_node_can_evaluate_does_not_agree(
+    place: Place, monkeypatch: pytest.MonkeyPatch, outage: Any
+) -> None:
     if outage is None:
         await consent_if(place, ALWAYS)
     else:
         await adopt(place, "rule", deployment(ALWAYS, outage=outage))
         place.consent("ann")
     monkeypatch.setattr(CustodianClient, "check_policies", silent)
-    assert await statuses(place) == [status, status]
+    assert await statuses(place) == [503, 503] and place.running.journal.shown == 0
+
+
+async def test_a_refusal_outlasts_the_quorum_and_the_nodes_but_the_glass_can_be_broken(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (place.folder / "staff.csv").write_text("subject,role,until,emergency\ngateway,clerk,,\ndr-weber,physician,,er\n")
+    await adopt(place, "rule", deployment(NEVER))
+    place.consent("ann")
+    assert await statuses(place) == [403, 404]
+    place.node.is_stuck = True
+    assert await statuses(place) == [403, 404]
+    monkeypatch.setattr(CustodianClient, "check_policies", silent)
+    assert await statuses(place) == [503, 503] and place.running.journal.shown == 0
+    token = place.token(amr=["pwd", "otp"], auth_time=place.chain.now_ms // 1000)
+    assert "pulse" in ids(await place.get(SEARCH, **token, **{"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "coma"}))
+
+
+async def test_a_reader_who_first_signs_in_during_an_outage_does_not_escape_a_policy(place: Place) -> None:
+    place.staff("dr-weber,physician,", "novice,nurse,")
+    await adopt(place, "rule", deployment(requiring('"physician" in access.roles')))
+    place.consent("ann")
+    assert await statuses(place) == [200, 200]
+    place.node.is_stuck = True
+    assert (await place.get(SEARCH, "novice")).status_code == 503 and place.running.journal.shown == 0
+    assert ids(await place.get(SEARCH)) == ["pulse"]
+
+
+async def test_a_consent_without_a_condition_needs_no_node_to_judge_it(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await consent_if(place, NEVER, months=(200101, 200112))
+    place.consent("ann")
+    monkeypatch.setattr(CustodianClient, "check_policies", silent)
+    assert (await place.get("Observation/pulse")).status_code == 200
 
 
 @pytest.mark.parametrize("is_retired", [False, True])
