@@ -80,6 +80,11 @@ def translate(text: str, file: str = "contract") -> bytes:
     return data
 
 
+def error_at(text: str, file: str, position: int, reason: str) -> InvalidInput:
+    """Return an error that shows the line of a node in the program that `text` translates to."""
+    return _error(text, file, _parse(text, file)[position].node, reason)
+
+
 def _parse(text: str, file: str) -> list[_Part]:
     """Return the nodes in the order of the flat tree, stopping at the first one beyond the limit."""
     if len(text) > SOURCE_LENGTH_MAX:

@@ -1,5 +1,6 @@
 """The `p2pledger contract` commands that take a program from its author's file through the vote to retirement."""
 
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -47,7 +48,8 @@ _AGREE_ADVICE = {
 def check(session: CommandContext, file: Path) -> None:
     """Check FILE as the nodes will, and show each function's cost.
 
-    The cost is the most steps that a call can take. This command needs no chain, and does not run the file.
+    It also refuses purposes, roles and kinds that cannot occur. The cost is the most steps that a call can take. This
+    command needs no chain, and does not run the file.
     """
     from p2pledger.contracts import checker
     from p2pledger.contracts.limits import STEPS_MAX
@@ -157,7 +159,8 @@ def retire(connection: Connection, name: str) -> None:
 def review(connection: Connection, number: int, as_diff: bool) -> None:
     """Print proposal NUMBER, with the source that would run.
 
-    The source is printed from the proven program on the chain. It has the author's docstrings, but no comments.
+    The source is printed from the proven program on the chain. It has the author's docstrings, but no comments. A
+    program that 'contract check' would refuse is printed without the hash that a vote needs.
     """
     from difflib import unified_diff
 
@@ -180,6 +183,7 @@ def review(connection: Connection, number: int, as_diff: bool) -> None:
             warn_of_deployment(ledger.founding, operation.change.use)
             facts |= terms(operation.change)
             source = to_source(operation.change.program)
+            _require_right_words(connection.session, facts, operation.change.program, source)
             if as_diff and before is not None:
                 old = to_source(await fetch_encoded_program(ledger, before.program))
                 source = "".join(unified_diff(old.splitlines(True), source.splitlines(True), "deployed", "proposed"))
@@ -209,7 +213,21 @@ def agree(connection: Connection, number: int, digest: bytes) -> None:
         say("your vote is counted; 'proposal list' shows what the proposal is waiting for")
 
 
+def _require_right_words(session: CommandContext, facts: Mapping[str, object], program: bytes, source: str) -> None:
+    """Print a proposed program and raise InvalidInput if it has a wrong word. Line numbers match the output."""
+    from p2pledger.cli.contracts.display import show_source
+    from p2pledger.cli.contracts.words import check_words
+
+    comments = "#\n" * len(facts) if session.form == "table" else ""
+    try:
+        check_words(program, comments + source, f"proposal {facts['proposal']}")
+    except InvalidInput as error:
+        show_source(session, facts, source)
+        raise InvalidInput(f"{error}\nvote against it with 'proposal reject {facts['proposal']}'") from None
+
+
 def _translate(file: Path) -> bytes:
+    from p2pledger.cli.contracts.words import check_words
     from p2pledger.contracts.parser import SOURCE_LENGTH_MAX, translate
     from p2pledger.primitives.text import text_of
 
@@ -220,7 +238,10 @@ def _translate(file: Path) -> bytes:
         raise InvalidInput(f"cannot read {file}: {error.strerror}") from error
     if len(data) > SOURCE_LENGTH_MAX:
         raise InvalidInput(f"{file} is larger than the limit of {SOURCE_LENGTH_MAX:,} bytes")
-    return translate(text_of(data, str(file), SOURCE_LENGTH_MAX), str(file))
+    text = text_of(data, str(file), SOURCE_LENGTH_MAX)
+    program = translate(text, str(file))
+    check_words(program, text, str(file))
+    return program
 
 
 def _sentence(option: str) -> tuple[str, str]:
