@@ -61,6 +61,12 @@ class Run:
             self.added_bytes += len(key) + len(value)
         self.writes[key] = value
 
+    def add_missing(self, other: "Run") -> None:
+        """Add the writes of another run on the same state and prefix, except to rows that this one has written."""
+        for key, value in other.writes.items():
+            if key not in self.writes:
+                self.write(key.removeprefix(self.prefix), value)
+
 
 # Expressions. None of them writes.
 

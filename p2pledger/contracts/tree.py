@@ -4,13 +4,14 @@ Nodes never parse Python, because what Python's parser accepts changes between i
 """
 
 import re
+from collections.abc import Iterator
 from functools import lru_cache
 from typing import Annotated, Literal, NamedTuple
 
 from msgspec import Meta
 
 from p2pledger.contracts.limits import DEPTH_MAX, DOCSTRING_MAX, INT_MAX, INT_MIN, NODES_MAX, PROGRAM_BYTES_MAX
-from p2pledger.primitives.codec import Record, decode
+from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import InvalidInput
 
 _NAME = re.compile(r"[A-Za-z][A-Za-z0-9_]{0,31}")
@@ -88,6 +89,12 @@ class Tree(NamedTuple):
             raise self.error("text must be printable ASCII, so that it cannot hide anything from the voters")
         return text
 
+    def walk(self) -> "Iterator[Tree]":
+        """Yield this node and all below it, in the order of the flat tree."""
+        yield self
+        for child in self.children:
+            yield from child.walk()
+
     def code(self) -> "list[Tree]":
         """Return the children that are not docstrings, after checking those that are."""
         for child in self.children:
@@ -104,6 +111,11 @@ def count_nodes(data: bytes) -> int:
         return len(decode(FlatTree, data, PROGRAM_BYTES_MAX).nodes)
     except InvalidInput:
         return 0
+
+
+def encode_tree(root: Tree) -> bytes:
+    """Encode a program, without checking it."""
+    return encode(FlatTree(1, tuple(Node(one.kind, one.value, len(one.children)) for one in root.walk())))
 
 
 def decode_tree(data: bytes) -> Tree:

@@ -8,6 +8,7 @@ from p2pledger.execution.contract import Contracts
 from p2pledger.execution.governance import Governance, Periods, Ready
 from p2pledger.health.consent import granting, proxy_contracts
 from p2pledger.health.deployed.proposals import ContractVoting
+from p2pledger.health.policies import named_purposes
 from p2pledger.health.threshold_key import holder_rules
 from p2pledger.rules import three, two
 from p2pledger.state.view import StateView, Writes
@@ -22,7 +23,7 @@ class FourthApplication(three.ThirdApplication):
 
     def opening_writes(self, state: StateView) -> Writes:
         """Return the writes for an upgrade from protocol version 3. Those of the upgrade to 3 are not repeated."""
-        return granting.OPENING_WRITES
+        return {**granting.OPENING_WRITES, **named_purposes.opening_writes(state)}
 
 
 def rules_with(periods: Periods) -> FourthApplication:

@@ -98,11 +98,11 @@ def propose(
     """
     from p2pledger.health.deployed.changes import Deploy
 
-    change = Deploy(use, _translate(file), mib << 20, outage, tuple(sorted(map(_sentence, sentences))))
+    program, texts = _translate(file), tuple(sorted(map(_sentence, sentences)))
     if _deployed(connection, name) is not None:
         raise InvalidInput(f"the name {name} is taken; choose another, or propose a version with 'contract upgrade'")
     warn_of_deployment(connection.founding(), use)
-    _propose(connection, name, change)
+    _propose(connection, name, Deploy(use, _for_chain(connection, program), mib << 20, outage, texts))
 
 
 @click.command()
@@ -121,7 +121,7 @@ def upgrade(connection: Connection, name: str, file: Path, mib: int | None, outa
     program, before = _translate(file), _deployed(connection, name)
     if before is None:
         raise InvalidInput(f"nothing is deployed under the name {name}; deploy it with 'contract propose'")
-    bytes_max = before.bytes_max if mib is None else mib << 20
+    program, bytes_max = _for_chain(connection, program), before.bytes_max if mib is None else mib << 20
     _propose(connection, name, Deploy(before.use, program, bytes_max, outage or before.outage, before.sentences))
 
 
@@ -160,7 +160,7 @@ def review(connection: Connection, number: int, as_diff: bool) -> None:
     """Print proposal NUMBER, with the source that would run.
 
     The source is printed from the proven program on the chain. It has the author's docstrings, but no comments. A
-    program that 'contract check' would refuse is printed without the hash that a vote needs.
+    program with a wrong purpose, role or kind is printed without the hash that a vote needs.
     """
     from difflib import unified_diff
 
@@ -183,7 +183,7 @@ def review(connection: Connection, number: int, as_diff: bool) -> None:
             warn_of_deployment(ledger.founding, operation.change.use)
             facts |= terms(operation.change)
             source = to_source(operation.change.program)
-            _require_right_words(connection.session, facts, operation.change.program, source)
+            await _require_right_words(ledger, connection.session, facts, operation.change.program)
             if as_diff and before is not None:
                 old = to_source(await fetch_encoded_program(ledger, before.program))
                 source = "".join(unified_diff(old.splitlines(True), source.splitlines(True), "deployed", "proposed"))
@@ -213,17 +213,40 @@ def agree(connection: Connection, number: int, digest: bytes) -> None:
         say("your vote is counted; 'proposal list' shows what the proposal is waiting for")
 
 
-def _require_right_words(session: CommandContext, facts: Mapping[str, object], program: bytes, source: str) -> None:
+async def _require_right_words(
+    ledger: "LedgerClient", session: CommandContext, facts: Mapping[str, object], program: bytes
+) -> None:
     """Print a proposed program and raise InvalidInput if it has a wrong word. Line numbers match the output."""
     from p2pledger.cli.contracts.display import show_source
-    from p2pledger.cli.contracts.words import check_words
+    from p2pledger.cli.contracts.words import check_words, require_fit_for_version_three
+    from p2pledger.contracts.printer import to_source
 
-    comments = "#\n" * len(facts) if session.form == "table" else ""
+    source, comments = to_source(program), "#\n" * len(facts) if session.form == "table" else ""
     try:
         check_words(program, comments + source, f"proposal {facts['proposal']}")
+        if await _takes_literally(ledger, program):
+            require_fit_for_version_three(program)
     except InvalidInput as error:
         show_source(session, facts, source)
         raise InvalidInput(f"{error}\nvote against it with 'proposal reject {facts['proposal']}'") from None
+
+
+def _for_chain(connection: Connection, program: bytes) -> bytes:
+    """Return a program in the form in which its purposes cover those below them on this chain."""
+    from p2pledger.cli.contracts.words import for_version_three
+
+    is_needed = connection.ask(connection.organisation().account, lambda ledger: _takes_literally(ledger, program))
+    return for_version_three(program) if is_needed else program
+
+
+async def _takes_literally(ledger: "LedgerClient", program: bytes) -> bool:
+    """Return whether a program names a purpose that has others below it, and the chain would not cover those."""
+    from p2pledger.client.fresh import has_operation
+    from p2pledger.contracts.tree import decode_tree
+    from p2pledger.health.consent.restrictions import Restrict
+    from p2pledger.health.policies.expansion import implied_purposes
+
+    return bool(implied_purposes(decode_tree(program))) and not await has_operation(ledger, Restrict)
 
 
 def _translate(file: Path) -> bytes:

@@ -9,6 +9,7 @@
 | 0xC4   | number (8, BE)           | ContractProposal                          | members                          |
 | 0xC5   | –                        | the names of the policies in force        | anybody                          |
 | 0xC8   | all, live or templates   | a sorted list of deployments' names       | anybody                          |
+| 0xC8   | `literal/`, name         | its program's hash when version 4 began   | members                          |
 | 0xC9   | –                        | the numbers of the open proposals         | members                          |
 """
 
@@ -23,6 +24,7 @@ POLICIES = b"\xc5"
 NAMES = b"\xc8all"
 LIVE = b"\xc8live"
 TEMPLATES = b"\xc8templates"
+LITERAL = b"\xc8literal/"
 PROPOSALS = b"\xc9"
 PUBLIC = (DEPLOYMENT, PROGRAM, POLICIES, NAMES, LIVE, TEMPLATES)
 
@@ -45,6 +47,10 @@ def rows(name: str) -> bytes:
 
 def size(name: str) -> bytes:
     return SIZE + name.encode()
+
+
+def literal(name: str) -> bytes:
+    return LITERAL + name.encode()
 
 
 def proposal(number: int) -> bytes:

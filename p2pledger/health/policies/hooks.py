@@ -1,18 +1,20 @@
 """Run a policy's hooks on an access, and record which policies must be asked again. `judge` decides which ones run."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Sequence
 
 from p2pledger import contracts
 from p2pledger.contracts.interpreter import Aborted, Run
 from p2pledger.health import state_keys
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.access.policy_notes import PolicyVerdict
+from p2pledger.health.consent import restrictions
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.health.deployed import calls, catalogue, keys
 from p2pledger.health.deployed.catalogue import Deployment
 from p2pledger.health.identity import directory
 from p2pledger.health.identity.personal_groups import personal_among
+from p2pledger.health.policies import named_purposes
 from p2pledger.health.policies.conditions import Condition
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Value, decode_cached
@@ -54,22 +56,35 @@ class Policy(Value, frozen=True):
     settings: tuple[int, ...] = ()
 
     def run(
-        self, hooks: Iterable[str], access: contracts.Access, state: Values, writes: dict[bytes, bytes | None]
+        self, hooks: Sequence[str], access: contracts.Access, state: Values, writes: dict[bytes, bytes | None]
     ) -> PolicyVerdict:
         """Run these hooks, and add their writes to `writes` if all agree. A fault is a refusal like any other."""
         name, deployment = self.name, self.deployment
         if deployment.status == "retired":
             return PolicyVerdict(name, deployment.version, RETIRED)
-        program, run = catalogue.program_of(deployment.program, state), Run(state, keys.rows(name))
+        program = catalogue.program_of(deployment.program, state)
+        readings = self._readings(access, program.words, state)
+        run, *others = runs = [Run(state, keys.rows(name)) for _ in readings]
         try:
-            for hook in hooks:
-                if hook in program.hooks:
-                    program.hooks[hook](run, access, *self.settings)
+            for reading, own in zip(readings, runs, strict=True):
+                for hook in hooks:
+                    if hook in program.hooks:
+                        program.hooks[hook](own, reading, *self.settings)
         except Aborted as aborted:
             return PolicyVerdict(name, deployment.version, program.reasons[aborted.reason])
+        for other in others:
+            run.add_missing(other)
         if run.writes:
             writes.update(calls.writes_of(name, run, state))
         return PolicyVerdict(name, deployment.version)
+
+    def _readings(self, access: contracts.Access, words: Container[str], state: Values) -> list[contracts.Access]:
+        """Return the forms of an access to which the hooks must agree. They differ only in their purpose."""
+        purpose = named_purposes.as_named(access.purpose, words)
+        if purpose == access.purpose or not restrictions.is_in_effect(state):
+            return [access]
+        named = access._replace(purpose=purpose)
+        return [access, named] if named_purposes.is_literal(self.name, self.deployment.program, state) else [named]
 
 
 def load(condition: Condition, state: Values) -> Policy:

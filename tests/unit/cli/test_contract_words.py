@@ -1,19 +1,21 @@
 """The `contract` commands refuse a purpose, role or kind that cannot occur."""
 
+import json
 import re
 from pathlib import Path
 from textwrap import indent
 
 import pytest
 
-from p2pledger.cli.contracts.words import WORDS, check_words
+from p2pledger.cli.contracts.words import WORDS, check_words, for_version_three
 from p2pledger.contracts import comparisons
 from p2pledger.contracts.parser import translate
+from p2pledger.health.deployed import catalogue
 from p2pledger.health.deployed.proposals import ContractPropose
 from p2pledger.primitives.errors import Code, InvalidInput
-from p2pledger.rules import three
+from p2pledger.rules import four, three
 from p2pledger.wallet.keyring import OrganisationWallet
-from tests.unit.cli.town import run, said, town_in
+from tests.unit.cli.town import NAMES, run, said, town_in
 from tests.unit.health.policy_world import EXAMPLES, Governed, deployment, requiring
 
 HEAD = """
@@ -92,6 +94,15 @@ def test_the_examples_pass_and_the_reference_lists_every_word():
     assert set(re.findall(r"`(\w+)`", "".join(re.findall(r"(?m)^\|.*", section)))) == set().union(*WORDS.values())
 
 
+def test_a_test_must_not_miss_a_purpose_that_the_program_names_elsewhere(capsys):
+    with pytest.raises(InvalidInput, match=r'misses BIORCH.*all of \("HRESCH", "BIORCH"\)'):
+        check(program('x = access.purpose == "HRESCH"\ny = access.purpose == "BIORCH"'))
+    check(program('x = access.purpose in ("HRESCH", "BIORCH")\ny = access.purpose == "BIORCH"'))
+    check(program('x = access.purpose != "HRESCH" and not access.purpose in ("DSRCH",) and access.purpose != "BIORCH"'))
+    check(program('x = access.purpose == "TREAT"\ny = access.purpose == "ETREAT"'))
+    assert "TREAT also covers COC, POPHLTH" in capsys.readouterr().err
+
+
 def test_a_rule_about_breaking_the_glass_gets_a_warning(capsys):
     check(requiring('access.purpose != "BTG"'))
     assert "never sees the purpose BTG" in capsys.readouterr().err
@@ -131,3 +142,23 @@ def test_check_propose_and_review_refuse(tmp_path: Path, monkeypatch):
     line = int(re.search(r"proposal 1:(\d+):", said(review))[1])
     assert "'research'" in review.stdout.splitlines()[line - 1] and "# hash" not in review.stdout
     assert "HRESCH" in said(review)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rules", [three.RULES, four.RULES], ids=["3", "4"])
+def test_the_commands_expand_purposes_only_where_the_chain_does_not(tmp_path: Path, monkeypatch, rules):
+    source, file, is_old = requiring('access.purpose != "HRESCH"'), tmp_path / "p.py", rules is three.RULES
+    file.write_text(source)
+    assert "BIORCH" in run("contract", "check", file).stderr
+    with town_in(tmp_path, monkeypatch, rules) as town:
+        hospital = town.as_organisation()
+        propose_unchecked(town, source)
+        assert ("would miss BIORCH" in said(run("contract", "review", 1, *hospital, expect=2 * is_old))) == is_old
+        made = run("contract", "propose", "other", file, "--as=policy", *hospital, "--output", "json")
+        town.chain.tick()
+        town.chain.tick()
+        assert ("BIORCH" in run("contract", "review", 2, *hospital).stdout) == is_old
+        for name in NAMES[1:]:
+            run("contract", "agree", 2, json.loads(made.stdout)["hash"], *town.as_organisation(name))
+        expected = for_version_three(translate(source)) if is_old else translate(source)
+        assert catalogue.deployment_of("other", town.chain.state).program == catalogue.program_hash(expected)
