@@ -19,7 +19,7 @@ from p2pledger.engine.round_time import ADAPTIVE_FROM_VERSION, RoundTime
 from p2pledger.engine.timers import Timers
 from p2pledger.execution import keys, validator_set
 from p2pledger.execution.execute import BlockEffects
-from p2pledger.execution.steps import steps_of
+from p2pledger.execution.steps import count_fitting, steps_of
 from p2pledger.execution.windows import UsedNumbers
 from p2pledger.gossip import BatchPool, PooledBatch, Router, Transmission
 from p2pledger.mempool import Mempool
@@ -169,7 +169,10 @@ class Dissemination:
                 return
             if len(self._own_unordered) >= limits.ORIGIN_WINDOW // 2:
                 return
-            yield from self._seal(mempool.take(limits.BATCH_TRANSACTIONS_MAX))
+            taken = mempool.take(limits.BATCH_TRANSACTIONS_MAX)
+            fitting = count_fitting(self._executor.application, taken, self._executor.state)
+            mempool.put_back(taken[fitting:])
+            yield from self._seal(taken[:fitting])
             mempool.oldest_ms = self._sealed_ms = self._timers.monotonic_ms
         self._timers.cancel("seal")
 

@@ -10,11 +10,12 @@ from p2pledger.chain.epoch_config import EpochConfig, NextEpochConfig
 from p2pledger.chain.transaction import Transaction
 from p2pledger.engine.executor import Executor
 from p2pledger.execution.contract import Application
-from p2pledger.execution.steps import steps_of
+from p2pledger.execution.steps import steps_by_state, steps_of
 from p2pledger.execution.windows import EMPTY, UsedNumbers
 from p2pledger.gossip import BatchPool, PooledBatch
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Height, Millis, NodeId
+from p2pledger.state.view import StateView
 
 
 class Verdict(Enum):
@@ -185,6 +186,7 @@ def select(
     windows: OriginWindows,
     target: int = limits.BLOCK_TRANSACTIONS_MAX,
     application: Application | None = None,
+    state: StateView | None = None,
 ) -> Selection:
     """Choose waiting batches in order of arrival, up to `target` transactions and within the block limits."""
     chosen = Selection()
@@ -198,6 +200,8 @@ def select(
             break
         # Weighed again, because the protocol version may have changed since the batch entered the pool.
         steps = 0 if application is None else steps_of(application, pooled.transactions)
+        if application is not None and state is not None:
+            steps += steps_by_state(application, pooled.transactions, state)
         if chosen.batches and chosen.steps + steps > limits.BLOCK_STEPS_MAX:
             break
         windows.use(pooled.batch)

@@ -258,7 +258,8 @@ class Proposer:
                 return None
             is_last = ended_by(Height(parent.height + 1), self._executor) is not None
             target, application = self._pace.transactions, self._executor.application
-            chosen = Selection() if is_last else select(self._batches.pool, windows, target, application)
+            pool, state = self._batches.pool, self._executor.state
+            chosen = Selection() if is_last else select(pool, windows, target, application, state)
             self._selected = made_from, chosen
         return self._selected[1]
 

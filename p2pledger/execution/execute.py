@@ -18,7 +18,7 @@ from p2pledger.execution import evidence, keys, validator_set
 from p2pledger.execution.contract import Application, Call, Duty, Outcome
 from p2pledger.execution.evidence import ValidatorEvidence
 from p2pledger.execution.logs import log_format_of
-from p2pledger.execution.steps import Metered
+from p2pledger.execution.steps import Metered, steps_by_state
 from p2pledger.execution.windows import EMPTY, UsedNumbers
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
@@ -121,6 +121,11 @@ class _Run:
                 self._receipt(transaction.id, _E_NONCE, (), NOT_INDEXED)
             return
         self.windows[number] = used  # A failed transaction uses its nonce too.
+        steps = steps_by_state(self.application, (transaction,), self.state)
+        if steps > self.steps_left:  # The sender is not at fault, so this counts against no quota.
+            self._receipt(transaction.id, int(Code.E_BUSY), (), (number, nonce))
+            return
+        self.steps_left -= steps
         code, events = self._outcome(transaction, sender.is_validator)
         if code:
             writes = self.application.refused(self._call(transaction), self.state)
@@ -225,7 +230,7 @@ class _Run:
         return outcome
 
     def _spend(self, steps: int) -> None:
-        """Take steps from the block's budget. It runs out only if a faulty node has overfilled a single batch."""
+        """Take steps from the block's budget. Correct nodes fill batches and blocks so that it lasts."""
         if steps > self.steps_left:
             raise Refused(Code.E_BUSY)
         self.steps_left -= steps

@@ -3,13 +3,21 @@
 This version is still open: its operations may change until a release closes it.
 """
 
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+
 from p2pledger.chain.genesis import VerifiedGenesis
+from p2pledger.chain.transaction import Transaction
 from p2pledger.execution.contract import Contracts
 from p2pledger.execution.governance import Governance, Periods, Ready
 from p2pledger.health.consent import granting, proxy_contracts
+from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.deployed.proposals import ContractVoting
 from p2pledger.health.policies import named_purposes
+from p2pledger.health.policies.steps import steps_of_requests
 from p2pledger.health.threshold_key import holder_rules
+from p2pledger.primitives.errors import Rejected
+from p2pledger.primitives.ids import AccountKey
 from p2pledger.rules import three, two
 from p2pledger.state.view import StateView, Writes
 
@@ -24,6 +32,17 @@ class FourthApplication(three.ThirdApplication):
     def opening_writes(self, state: StateView) -> Writes:
         """Return the writes for an upgrade from protocol version 3. Those of the upgrade to 3 are not repeated."""
         return {**granting.OPENING_WRITES, **named_purposes.opening_writes(state)}
+
+    def steps_by_state(self, transactions: Iterable[Transaction], state: StateView) -> int:
+        """Return the most steps of the policies and conditions that judge the access requests among these."""
+        return steps_of_requests(self._requests_in(transactions), state)
+
+    def _requests_in(self, transactions: Iterable[Transaction]) -> Iterator[tuple[AccessRequest, AccountKey]]:
+        for transaction in transactions:
+            with suppress(Rejected):  # A malformed operation never runs.
+                first = transaction.operations_by(self.decode)[0]  # An access request is always the only operation.
+                if isinstance(first, AccessRequest):
+                    yield first, transaction.body.sender
 
 
 def rules_with(periods: Periods) -> FourthApplication:

@@ -15,6 +15,7 @@ from p2pledger.execution.governance import CastVote
 from p2pledger.health.deployed.calls import ContractCall
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
+from p2pledger.rules.four import FourthApplication
 from p2pledger.sim import Failure, Plan, World, run_plan
 from p2pledger.sim.contracts import ContractWorkload
 from p2pledger.sim.plan import draw
@@ -75,3 +76,24 @@ def test_a_flood_of_expensive_calls_neither_overfills_a_block_nor_shuts_out_othe
         assert [node.engine.replica.view for node in world.nodes] == views
 
     run_plan(Plan(1, heights=2, rounds=10), workload, demands=flood)
+
+
+def test_steps_that_depend_on_the_state_delay_transactions_but_fail_none(monkeypatch):
+    """Votes stand in for accesses whose policies take a tenth of the budget each."""
+
+    def price(application, transactions, state):
+        votes = sum(isinstance(one.operations_by(application.decode)[0], CastVote) for one in transactions)
+        return votes * limits.BLOCK_STEPS_MAX // 10
+
+    def flood(world):
+        carry_on(world)
+        monkeypatch.setattr(FourthApplication, "steps_by_state", price)
+        for index in list(world.seated)[:2]:
+            for _ in range(25):
+                world.submit_operations(index, [CastVote(99, True)])
+        world.run_until(world.now + 2_000)
+        votes = [one for one in world.history.executed() if one.operations[0] == CastVote(99, True)]
+        assert len(votes) == 50 and Code.E_BUSY not in {one.code for one in votes}
+        assert max(Counter(one.height for one in votes).values()) == 10
+
+    run_plan(Plan(1, heights=2, rounds=10), Idle(EXPENSIVE), demands=flood)

@@ -258,6 +258,8 @@ def _decision(outcome: Outcome) -> AccessDecided | None:
     """Return the chain's decision, or None if the transaction has failed."""
     if isinstance(outcome, Rejected | Unavailable):
         raise outcome
+    if outcome.code == Code.E_BUSY:  # Nothing was decided, so this must not look like a refusal.
+        raise Rejected(Code.E_BUSY, "the block had no steps left for this access's policies")
     return decision_of(outcome.executed) if outcome.code == Code.OK else None
 
 

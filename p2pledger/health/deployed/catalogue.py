@@ -20,7 +20,7 @@ from p2pledger.state.view import Values
 POLICIES_MAX = 8
 """The most consortium-wide policies in force. Each of them runs on every access."""
 POLICY_STEPS_MAX = 3_000
-"""The most steps of the hooks of all those policies together. They are outside the block's budget of steps."""
+"""The most steps of the hooks of all those policies together. `policies.steps` counts them for a block."""
 LIVE_MAX = 128
 """The most deployments that are not retired. All of them fit in the cache, so callers cannot force repeated checks."""
 NAMES_MAX = 1_024

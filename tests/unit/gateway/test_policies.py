@@ -9,11 +9,14 @@ import pytest
 from p2pledger.custodian.client import CustodianClient
 from p2pledger.execution.governance import CastVote
 from p2pledger.gateway.disclosure.journal.sender import send_once
+from p2pledger.gateway.errors import BUSY
 from p2pledger.health.access.leases import is_opening
 from p2pledger.health.deployed.changes import Change, Retire
 from p2pledger.health.deployed.proposals import ContractPropose, open_numbers
 from p2pledger.health.policies.conditions import Condition, ConsentGrantIf
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
+from p2pledger.primitives.limits import BLOCK_STEPS_MAX
+from p2pledger.rules import four
 from p2pledger.vault.custodian_wire import ChartReply, DescribeChart
 from p2pledger.wallet.consents import Scope, grant_consent
 from p2pledger.wallet.keyring import OrganisationWallet
@@ -192,3 +195,16 @@ async def test_an_older_gateway_gets_no_consents_and_a_current_one_tries_the_nex
     assert refused.value.code is Code.E_POLICY and await statuses(place) == [403, 404]
     place.consent("ann")
     assert await statuses(place) == [200, 200]
+
+
+async def test_an_access_that_a_full_block_turns_away_is_not_reported_as_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with place_in(tmp_path, rules=4) as place:
+        admit_ann(place)
+        await adopt(place, "rule", deployment(ALWAYS))
+        place.consent("ann")
+        with monkeypatch.context() as patch:
+            patch.setattr(four, "steps_of_requests", lambda requests, _: len([*requests]) * (BLOCK_STEPS_MAX + 1))
+            assert (await place.get(SEARCH)).status_code == BUSY.status
+        assert ids(await place.get(SEARCH)) == ["pulse"]
