@@ -445,12 +445,14 @@ class CustodianClient:
         reply = await self.links.ask(self.address, AskNode(encode(question)), NodeReply)
         return decode(_REPLY, reply.reply, limits.CLIENT_REPLY_BYTES_MAX)
 
-    async def check_policies(self, reader: AccountKey, requests: Sequence[AccessRequest]) -> list[PolicyCheck]:
+    async def check_policies(
+        self, reader: AccountKey, requests: Sequence[AccessRequest], cosigners: tuple[AccountKey, ...] = ()
+    ) -> list[PolicyCheck]:
         """Have the organisation's node judge a reader's requests about one patient by its last state."""
         checks = list[PolicyCheck]()
         for start in range(0, len(requests), FORESEE_MAX):
             part = tuple(requests[start : start + FORESEE_MAX])
-            reply = await self.ask_node(CheckPolicies(0, part[0].pid, reader, part))
+            reply = await self.ask_node(CheckPolicies(0, part[0].pid, reader, part, cosigners))
             if not isinstance(reply, PoliciesReply) or len(reply.checks) != len(part):
                 raise Unavailable("this organisation's node did not judge the requests")
             checks += reply.checks

@@ -22,9 +22,11 @@ from p2pledger.gateway.api.responses.metadata import (
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.api.responses.resources import binary_reply, document_reply, resource_reply
 from p2pledger.gateway.api.write import WriteRoutes
+from p2pledger.gateway.disclosure.break_glass import NO_SECOND_SIGNATURE
 from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.disclosure.grants import truncate
 from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.second_signature import BAD_COSIGNER, limited_by
 from p2pledger.gateway.disclosure.trail import Origin, Trail
 from p2pledger.gateway.errors import NO_SCOPE, NOT_ENROLLED
 from p2pledger.gateway.operations.consents import ConsentHandler
@@ -202,7 +204,25 @@ class FhirApi:
             caller = replace(caller, scopes=replace(caller.scopes, asked=asked, is_listing=is_listing))
         purpose, reason = request.headers.get("purpose-of-use"), _header_text(request, "break-glass-reason")
         trail = self._trail(request, caller, reader)
-        return RecordQuery(caller, purpose, now_ms, reason, trail=trail, may_lease=permission in ("r", "s"))
+        cosigner, only_reads = await self._cosigner(request, kind, permission), permission in ("r", "s")
+        if cosigner is not None:
+            caller = limited_by(cosigner, caller)
+        return RecordQuery(caller, purpose, now_ms, reason, trail=trail, may_lease=only_reads, cosigner=cosigner)
+
+    async def _cosigner(self, request: Request, kind: str | None, permission: Permission) -> Bearer | None:
+        """Authenticate the colleague who cosigns the request, if there is one. Raises RequestError."""
+        authorization = request.headers.get("cosigner-authorization")
+        if authorization is None:
+            return None
+        if kind is None or permission not in ("r", "s"):  # An export or a write.
+            raise RequestError(NO_SECOND_SIGNATURE)
+        try:
+            colleague = await self.provider.caller(authorization)
+        except RequestError as failure:  # With a 401, the application would renew the reader's token instead.
+            raise RequestError(BAD_COSIGNER if failure.fault.status < 500 else failure.fault) from failure
+        if not colleague.scopes.cover(kind, permission):
+            raise RequestError(BAD_COSIGNER)
+        return colleague
 
     def _trail(self, request: Request, caller: Bearer, reader: Reader | None) -> Trail:
         if self.details is None:

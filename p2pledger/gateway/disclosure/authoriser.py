@@ -5,7 +5,7 @@ the custodian service and waits as long, except where a decision needs further r
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NoReturn
 
 import trio
@@ -19,6 +19,7 @@ from p2pledger.gateway.disclosure.leases.lookups import LeaseLookups
 from p2pledger.gateway.disclosure.leases.open_leases import Visit
 from p2pledger.gateway.disclosure.prediction import PatientChart, Prediction, decidable, deciding_consents
 from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.second_signature import with_colleague
 from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.labels.handles import is_plain
@@ -63,7 +64,11 @@ class Authoriser:
         """
         if query.caller.is_patient:
             return None
-        return requester_for(query, await self.directory.member(query.caller), self.directory, ACCESS_MS)
+        member = await self.directory.member(query.caller)
+        if query.cosigner is None:
+            return requester_for(query, member, self.directory, ACCESS_MS)
+        alone = requester_for(replace(query, cosigner=None), member, self.directory, ACCESS_MS)
+        return await with_colleague(alone, query.cosigner, query, self.directory)
 
     async def refuse_chart(self, query: RecordQuery) -> NoReturn:
         """Refuse a search, with the same answer for an unknown patient as for one who has not consented."""
@@ -225,7 +230,7 @@ class Authoriser:
         return Visit(requester, patient) if requester is not None and self._may_lease(query) else None
 
     def _may_lease(self, query: RecordQuery) -> bool:
-        """Return False for writes, exports and emergencies, and wherever leases are switched off."""
-        is_eligible = query.may_lease and query.may_wait and query.named_purpose != "BTG"
+        """Return False for writes, exports, emergencies and cosigned reads, and wherever leases are switched off."""
+        is_eligible = query.may_lease and query.may_wait and query.named_purpose != "BTG" and query.cosigner is None
         is_recorded = query.trail.origin is not None
         return is_eligible and is_recorded and self.leased is not None and self.leased.leases.length_ms > 0

@@ -11,7 +11,7 @@ from p2pledger.gateway.errors import DENIED
 from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.people.member_directory import Practitioner
 from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S
+from p2pledger.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S, Bearer
 from p2pledger.http.errors import Fault, RequestError
 
 _REASON_MAX = 1_000
@@ -28,6 +28,12 @@ _NO_FACTOR = Fault(
     "Sign in again with a second factor, and repeat the request.",
     challenge=f'Bearer error="insufficient_user_authentication", max_age="{SECOND_FACTOR_MAX_AGE_S}"',
 )
+NO_SECOND_SIGNATURE = Fault(
+    400,
+    "not-supported",
+    "Cosigner-Authorization works only for reads and searches of this organisation's own FHIR server, and not when "
+    "breaking the glass.",
+)
 
 
 def refusal(query: RecordQuery, member: Practitioner | None) -> RequestError:
@@ -41,17 +47,23 @@ def is_refusal(fault: Fault) -> bool:
     return fault in (DENIED, _BREAKABLE)
 
 
+def has_fresh_factor(person: Bearer, now_ms: int) -> bool:
+    """Return whether somebody has signed in with a second factor in the last few minutes."""
+    return person.second_factor_s is not None and now_ms / 1000 - person.second_factor_s <= SECOND_FACTOR_MAX_AGE_S
+
+
 def requester_for(query: RecordQuery, member: Practitioner, directory: PeopleDirectory, for_ms: int) -> Requester:
     """Return the identity under which the chain is asked, with a cosigner if the caller is breaking the glass.
 
     Raise RequestError for an unusable purpose, or if emergency access lacks a reason or a recent second factor.
     """
+    if query.cosigner is not None:  # Callers that can use a colleague's signature have taken it out of the query.
+        raise RequestError(NO_SECOND_SIGNATURE)
     if query.named_purpose != "BTG" or not member.reader.may_break_glass:
         return query.as_requester(member, for_ms)
     if not query.reason or len(query.reason) > _REASON_MAX:
         raise RequestError(_NO_REASON)
-    second_factor_s = query.caller.second_factor_s
-    if second_factor_s is None or query.now_ms / 1000 - second_factor_s > SECOND_FACTOR_MAX_AGE_S:
+    if not has_fresh_factor(query.caller, query.now_ms):
         raise RequestError(_NO_FACTOR)
     return Requester(
         member.keys,

@@ -17,11 +17,11 @@ from p2pledger.records.chart_index import ChartIndex, IndexEntry
 
 SHARE_S = 0.03
 """How long an access waits for the same caller's other requests that are still being prepared."""
-_Key = tuple[bytes, str, bytes | None, bytes]
+_Key = tuple[bytes, str, bytes | None, bytes, tuple[bytes, ...]]
 
 
 def _key(requester: Requester, pid: bytes) -> _Key:
-    return requester.keys.account, requester.purpose, requester.reason, pid
+    return requester.keys.account, requester.purpose, requester.reason, pid, requester.colleagues
 
 
 @dataclass(frozen=True, slots=True)

@@ -243,7 +243,7 @@ async def _sign(ledger: LedgerClient, requester: Requester, request: Request) ->
 
 
 async def _sign_with(nonce: Nonce, ledger: LedgerClient, requester: Requester, request: Request) -> bytes:
-    """Sign a request with this nonce, and add the cosignature that breaking the glass needs."""
+    """Sign a request with this nonce, and add the signature of the requester's cosigner."""
     cosigners = [] if requester.cosigner is None else [await requester.cosigner.account()]
     draft = Draft.new(ledger.founding.chain, ledger.account, nonce, ledger.expiry(), [request.operation], cosigners)
     draft = draft.signed(requester.keys.signing)

@@ -31,6 +31,8 @@ class RecordQuery:
     """Logs the records that the request shows or writes."""
     may_lease: bool = False
     """Whether the request only reads. A write always gets a decision and a log entry of its own."""
+    cosigner: Bearer | None = None
+    """The colleague whose token came in the `Cosigner-Authorization` header."""
 
     @property
     def named_purpose(self) -> str | None:

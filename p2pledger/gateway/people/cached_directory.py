@@ -77,10 +77,12 @@ class CachingCustodianClient(CustodianClient):
     async def chart_of(self, system: str, value: str) -> DescribedChart:
         return await self.cache.ask(("chart", system, value), partial(CustodianClient.chart_of, self, system, value))
 
-    async def check_policies(self, reader: AccountKey, requests: Sequence[AccessRequest]) -> list[PolicyCheck]:
+    async def check_policies(
+        self, reader: AccountKey, requests: Sequence[AccessRequest], cosigners: tuple[AccountKey, ...] = ()
+    ) -> list[PolicyCheck]:
         if self.cache.is_down:  # A policy's result depends on the time and on counters, so it is never cached.
             raise Unavailable("the vault service does not answer")
-        return await CustodianClient.check_policies(self, reader, requests)
+        return await CustodianClient.check_policies(self, reader, requests, cosigners)
 
     async def person(self, system: str, value: str) -> tuple[bytes, bytes] | None:
         return await self.cache.ask(("person", system, value), partial(CustodianClient.person, self, system, value))

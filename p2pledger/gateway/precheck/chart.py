@@ -154,7 +154,8 @@ class Chart:
         if self.policies is None or requester.purpose == "BTG" or not requests:
             return [PolicyCheck(Code.OK, needs_quorum=False)] * len(requests)
         reader = None if requester.is_waiting or self.is_waiting else requester.guest_key or requester.keys.account
-        return await self.policies.check(reader, [(one, self.case_of(requester, one)) for one in requests])
+        cases = [(one, self.case_of(requester, one)) for one in requests]
+        return await self.policies.check(reader, cases, requester.colleagues)
 
     def case_of(self, requester: Requester, request: AccessRequest) -> Case:
         """Return the properties of a request that policies can tell apart: its consent, and whether it has labels."""

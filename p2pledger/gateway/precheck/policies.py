@@ -21,7 +21,7 @@ from p2pledger.primitives.ids import AccountKey
 class ChartPolicies:
     """The policies and conditions that apply to a patient, and their results so far in one request."""
 
-    ask: Callable[[AccountKey, Sequence[AccessRequest]], Awaitable[Sequence[PolicyCheck]]]
+    ask: Callable[[AccountKey, Sequence[AccessRequest], tuple[AccountKey, ...]], Awaitable[Sequence[PolicyCheck]]]
     conditional: frozenset[bytes]
     """The ids of the consents that have a condition."""
     binds_every_basis: bool
@@ -31,7 +31,10 @@ class ChartPolicies:
     """The cases of the reader's confirmed leases, which the policies allowed when the leases were opened."""
 
     async def check(
-        self, reader: AccountKey | None, requests: Sequence[tuple[AccessRequest, Case]]
+        self,
+        reader: AccountKey | None,
+        requests: Sequence[tuple[AccessRequest, Case]],
+        cosigners: tuple[AccountKey, ...],
     ) -> Sequence[PolicyCheck]:
         """Have a node evaluate requests that the consents allow. `reader` is None until the reader is registered.
 
@@ -39,7 +42,7 @@ class ChartPolicies:
         """
         if reader is not None:
             try:
-                return await self.ask(reader, [request for request, _ in requests])
+                return await self.ask(reader, [request for request, _ in requests], cosigners)
             except (Unavailable, PeerFault):
                 pass
         if self.binds_every_basis or any(consent in self.conditional for _, (consent, _) in requests):

@@ -15,7 +15,7 @@ from p2pledger.wallet.keyring import Persona
 
 @dataclass(frozen=True, slots=True)
 class Cosigner:
-    """The second signer that a request needs in order to break the glass."""
+    """A request's second signer: the organisation when the glass is broken, or else a colleague."""
 
     account: Callable[[], Awaitable[AccountKey]]
     sign: Callable[[Draft, AccessStatement | None], Awaitable[Draft]]
@@ -42,3 +42,5 @@ class Requester:
     """The token's bearer. The journal records it, so that an access can be signed again after a long outage."""
     guest_key: AccountKey | None = None
     """The real account key of another member's reader, for whom `keys` holds only placeholders."""
+    colleagues: tuple[AccountKey, ...] = ()
+    """The key of `cosigner`, if that is a colleague, whose roles policies can ask for."""

@@ -1,0 +1,59 @@
+"""Add a colleague's signature to a reader's access requests, for policies that demand two people.
+
+The colleague agrees by signing in with a second factor, and the request carries that token beside the reader's. The
+gateway then signs with the colleague's key, as it does with the reader's. The chain checks both people's credentials.
+"""
+
+from dataclasses import replace
+
+from p2pledger.audit.disclosures import AccessStatement
+from p2pledger.client.drafts import Draft
+from p2pledger.gateway.disclosure.break_glass import NO_SECOND_SIGNATURE, has_fresh_factor
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.errors import NO_LEDGER, NOT_ENROLLED
+from p2pledger.gateway.people.directory import PeopleDirectory
+from p2pledger.gateway.precheck.requester import Cosigner, Requester
+from p2pledger.http.auth.tokens import Bearer
+from p2pledger.http.errors import Fault, RequestError
+from p2pledger.primitives.ids import AccountKey
+
+BAD_COSIGNER = Fault(
+    403,
+    "forbidden",
+    "Cosigner-Authorization needs the valid token of another person on the staff list, who has signed in with a second "
+    "factor in the last five minutes and whose scopes cover this request.",
+)
+
+
+def limited_by(colleague: Bearer, caller: Bearer) -> Bearer:
+    """Limit a caller to the patient whom the colleague's token names, if any. Raise BAD_COSIGNER if theirs differ."""
+    if colleague.patient is None:
+        return caller
+    if caller.patient not in (None, colleague.patient):
+        raise RequestError(BAD_COSIGNER)
+    return replace(caller, patient=colleague.patient)
+
+
+async def with_colleague(
+    requester: Requester, colleague: Bearer, query: RecordQuery, directory: PeopleDirectory
+) -> Requester:
+    """Return a requester whose requests this colleague signs too. Raise RequestError if they may not."""
+    if requester.cosigner is not None:  # The glass is being broken, which no policy judges.
+        raise RequestError(NO_SECOND_SIGNATURE)
+    is_other_person = not (colleague.is_patient or colleague.is_service) and colleague.subject != query.caller.subject
+    if not is_other_person or not has_fresh_factor(colleague, query.now_ms):
+        raise RequestError(BAD_COSIGNER)
+    try:
+        member = await directory.member(colleague)
+    except RequestError as failure:
+        raise RequestError(BAD_COSIGNER if failure.fault is NOT_ENROLLED else failure.fault) from failure
+    if member.is_waiting:
+        raise RequestError(NO_LEDGER)
+
+    async def account() -> AccountKey:
+        return member.keys.account
+
+    async def sign(draft: Draft, _: AccessStatement | None) -> Draft:
+        return draft.signed(member.keys.signing)
+
+    return replace(requester, cosigner=Cosigner(account, sign), colleagues=(member.keys.account,))
