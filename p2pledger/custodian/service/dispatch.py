@@ -291,7 +291,7 @@ class CustodianDispatcher:
             case ListWaitingPatients():
                 return WaitingReply(tuple(await self.patients.waiting(request.pids)))
             case DescribePatient() | DescribePatientOf():
-                return (await self._describe(request, older_form.for_version_three)).patient
+                return (await self._describe(request, older_form.for_third_gateway)).patient
             case DescribeConsents():
                 return await self._describe(request.question, lambda held: held)
         assert_never(request)

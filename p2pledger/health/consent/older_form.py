@@ -39,18 +39,26 @@ def for_version_three(held: PatientConsents) -> PatientConsents:
     A restriction for all readers becomes a paper objection, which that release enforces against every basis. For any
     other, it is told that a policy applies. It then has the node judge each request, and shows nothing without it.
     """
-    # That release knows only a reader's personal group. A block with a single name may be about any other group.
-    unrevoked = (one for identity in held.identities for one in identity.consents if one.revoked is None)
-    may_block_group = any(blocks.is_block(one) and len(one.terms.actor_commits) == 1 for one in unrevoked)
     if not is_beyond_version_three(held):
-        return replace(held, outage_rule="deny") if may_block_group else held
-    needs_node = may_block_group or any(
+        return held
+    needs_node = any(
         _has_wider_denials(identity)
         or any(terms and not _is_for_all(terms) for terms in (_restriction(one, identity) for one in identity.consents))
         for identity in held.identities
     )
     merged = [(height, _as_objections(other)) for height, other in held.merged]
     return replace(_as_objections(held), merged=merged, outage_rule="deny" if needs_node else held.outage_rule)
+
+
+def for_third_gateway(held: PatientConsents) -> PatientConsents:
+    """Return what `for_version_three` does, but also send the gateway to the node if a block may name a group.
+
+    That gateway knows only a reader's personal group. A block with a single name may be about any other.
+    """
+    unrevoked = (one for identity in held.identities for one in identity.consents if one.revoked is None)
+    may_block_group = any(blocks.is_block(one) and len(one.terms.actor_commits) == 1 for one in unrevoked)
+    older = for_version_three(held)
+    return replace(older, outage_rule="deny") if may_block_group else older
 
 
 def _restriction(consent: Consent, held: PatientConsents) -> Restrict | None:

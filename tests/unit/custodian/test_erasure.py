@@ -356,8 +356,8 @@ from tests.unit.custodian import test_erasure as here
 
 root, stop = Path(sys.argv[1]), int(sys.argv[2])
 asked = decode_erasure(sys.stdin.buffer.read())
-house = here.Case(root, None, None).house
-for number, step in enumerate(here.carry_out(asked, house, here.WHO, here.NOW_MS), start=1):
+hospital = here.Case(root, None, None).hospital
+for number, step in enumerate(here.carry_out(asked, hospital, here.WHO, here.NOW_MS), start=1):
     if number == stop:
         print(step, flush=True)
         import signal
