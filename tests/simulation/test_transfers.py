@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.pruned import prunable
 from p2pledger.engine.ports import PutPruned
-from p2pledger.engine.statesync import pruned_blocks, serve
+from p2pledger.engine.statesync import install, pruned_blocks, serve
 from p2pledger.messages import (
     PairsReply,
     PastBlock,
@@ -173,3 +173,24 @@ def test_epochs_that_ended_meanwhile_come_along() -> None:
     before = max(world.heights())
     world.crash(0)  # now nothing is decided without the one that was away
     lives(world, before + 5)
+
+
+@pytest.mark.usefixtures("small_answers")
+def test_a_restart_does_not_forget_the_epochs_of_downloaded_blocks() -> None:
+    """P21: no peer proves those epochs again, so the node would take every honest one for a liar."""
+    world = World(1, parameters=PARAMETERS)
+    away = world.nodes[AWAY]
+    lives(world, 3)
+    world.crash(AWAY)
+    adopt(world, (0, 1, 2, AWAY), by=0)
+    lives(world, max(world.heights()) + 40)
+    prune(world)
+    world.restart(AWAY)
+    deadline = world.now + 60_000
+    while not any(away.staging.get(install.BLOCK + height) for height, _ in away.staging.scan(install.CHARTER)):
+        world.run_until(world.now + 5)
+        assert world.now < deadline
+    assert not world.observer.reached["state taken"]
+    world.crash(AWAY)
+    comes_back(world, crash=0.0)
+    assert (world.observer.reached["state taken"], world.observer.reached["state_refused"]) == (1, 0)

@@ -22,7 +22,7 @@ from p2pledger.engine.events import EngineEffect, Note, Reopen, WriteStagingRows
 from p2pledger.engine.executor import Executor
 from p2pledger.engine.ports import LedgerStore, StagingStore
 from p2pledger.engine.rate_limit import ANSWER_BYTES_PER_MS
-from p2pledger.engine.statesync.install import BARE, BLOCK, ROOT, TARGET, at, staging_rows
+from p2pledger.engine.statesync.install import BARE, BLOCK, ROOT, TARGET, add_staged_epochs, at, staging_rows
 from p2pledger.engine.statesync.missing import MissingState
 from p2pledger.engine.statesync.pruned_blocks import check_past
 from p2pledger.engine.statesync.received import ReceivedState
@@ -164,6 +164,7 @@ class StateFetcher:
     def _resume(self) -> EpochConfigs:
         """Resume from the staging store, unless this node has got further by itself."""
         charters = load_epoch_configs(self._founding, self._ledger)
+        add_staged_epochs(self._shelf, charters)
         done = self._executor.durable
         if done > self._founding.header.height:
             record = self._ledger.block(done)

@@ -16,7 +16,7 @@ However large the state is, only a small part of it is in memory at a time.
 from collections.abc import Iterable, Iterator
 from itertools import chain
 
-from p2pledger.chain.epoch_config import NextEpochConfig
+from p2pledger.chain.epoch_config import EpochConfigs, NextEpochConfig
 from p2pledger.chain.pruned import AnyBatch
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.messages import Certificate
@@ -69,6 +69,15 @@ def staging_rows(reply: PastReply) -> dict[bytes, bytes | None]:
     if not reply.blocks[-1].is_whole:
         rows[BARE] = reply.blocks[-1].header.height.to_bytes(8, "big")
     return {**rows, at(CERTIFICATE, reply.certificate.height): encode(reply.certificate)}
+
+
+def add_staged_epochs(staging: StagingStore, charters: EpochConfigs) -> None:
+    """Add the epochs that the staged blocks have begun. Peers prove each only once, with the block before it."""
+    for height, data in staging.scan(CHARTER):
+        following = decode(NextEpochConfig, data, limits.FRAME_BYTES_MAX)
+        last = staging.get(BLOCK + height)
+        if last is not None and following.epoch == charters.newest.epoch + 1:
+            charters.add(following.after(decode(PastBlock, last, limits.FRAME_BYTES_MAX).header))
 
 
 def install_staged_state(staging: StagingStore, ledger: LedgerStore, state: StateStore) -> Height | None:
