@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.health import state_keys
 from p2pledger.health.access.break_glass import BtgReview
+from p2pledger.health.access.contracts import access_of
 from p2pledger.health.access.leases import LEASE, NO_SCOPE, LeaseClose
 from p2pledger.health.consent import contracts as consents
 from p2pledger.health.consent.contracts import AccessRequest, ConsentGrant, ConsentRevoke, sign_pop
@@ -25,6 +26,7 @@ from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.vocabulary import IdentityKind
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16, Millis
 from p2pledger.rules import KNOWN
 from p2pledger.sim.clinic import COMPARTMENTS, HOUR_MS, Person, hospital_of
@@ -93,8 +95,8 @@ class Hospital(Workload):
             self._read_own_records(world, at)
         if self._busy_rounds > _VOTES_AFTER:
             self._voters.step(world, executor, round_)
-        steps: list[Callable[[World, int, StateView], None]] = [self._open_lease, self._close_lease] * 3
-        steps += [self._ask, self._ask, self._break_glass, self._review, self._report_release, self._withdraw]
+        steps: list[Callable[[World, int, StateView], None]] = [self._open_lease, self._close_lease, self._ask] * 2
+        steps += [self._break_glass, self._review, self._report_release, self._withdraw]
         for step in chance.sample(steps, 2):
             step(world, chance.choice(running)[0], executor.state)
 
@@ -163,24 +165,34 @@ class Hospital(Workload):
     # What people do
 
     def _open_lease(self, world: "World", at: int, state: "StateView") -> None:
-        request = replace(self._request(world), access_id=LEASE + self._fresh()[len(LEASE) :], scope_commit=NO_SCOPE)
-        self._send(world, at, world.random.choice(self._readers), request)
+        """Have each reader ask for a lease, because one of them is often suspended."""
+        for reader in self._readers:
+            request = replace(self._request(world), access_id=LEASE + self._fresh()[len(LEASE) :])
+            self._send(world, at, reader, replace(request, scope_commit=NO_SCOPE))
 
     def _close_lease(self, world: "World", at: int, state: "StateView") -> None:
-        """Close an access, which may be denied, closed, expired or no lease at all, and sometimes as somebody else."""
+        """Close a lease that is open, and then any access, which may be denied, closed, expired or no lease at all."""
         chance = world.random
-        leases = [one for one in self._asked if one.request.access_id.startswith(LEASE)]
-        if not leases:
-            return
-        decided = [one for one in leases if state.get(state_keys.access(one.request.access_id))][-3:] or leases
-        request, gateway = chance.choice(chance.choice([decided, decided, decided, leases, self._asked[-4:]]))
-        others = [world.consortium.accounts[0], *(one.key for one in (*self._gateways, *self._readers))]
-        sender = gateway if chance.random() < 0.7 else chance.choice(others)
-        close = LeaseClose(request.access_id, chance.choice([0, 1, 3, 50]), chance.randint(0, 9), self._fresh() * 2)
-        if self._closes and chance.random() < 0.2:
-            sender, close = chance.choice(self._closes[-3:])
-        self._closes.append((sender, close))
-        world.submit_signed(at, sender, [close])
+        allowed = [one for one in self._asked if _is_allowed(one.request, state)]
+        leases = [one for one in allowed if one.request.access_id.startswith(LEASE)]
+        closed = {close.access_id for _, close in self._closes}
+        if still_open := [one for one in leases if one.request.access_id not in closed]:
+            self._send_close(world, at, chance.choice(still_open))
+        if others := chance.choice([leases, [one for one in allowed if one not in leases], self._asked]):
+            self._send_close(world, at, chance.choice(others))
+        if self._closes and chance.random() < 0.4:
+            sender, close = chance.choice(self._closes[-6:])
+            world.submit_signed(at, sender, [close])
+
+    def _send_close(self, world: "World", at: int, asked: _Asked) -> None:
+        """Send a close as the access's gateway. Half of the time, somebody else tries first."""
+        chance = world.random
+        keys = [world.consortium.accounts[0], *(one.key for one in (*self._gateways, *self._readers))]
+        for sender in [chance.choice(keys), asked.gateway] if chance.random() < 0.5 else [asked.gateway]:
+            answers, shown = chance.choice([0, 1, 3, 50, 50]), chance.randint(0, 9)
+            close = LeaseClose(asked.request.access_id, answers, shown, self._fresh() * 2)
+            self._closes.append((sender, close))
+            world.submit_signed(at, sender, [close])
 
     def _ask(self, world: "World", at: int, state: "StateView") -> None:
         """Ask for an access of any length, sometimes with the id of an earlier one."""
@@ -260,6 +272,11 @@ class UpgradingHospital(Hospital):
     def __init__(self) -> None:
         super().__init__()
         self._voters = Voters(upgrades=True)
+
+
+def _is_allowed(request: AccessRequest, state: "StateView") -> bool:
+    access = access_of(request.access_id, state)
+    return access is not None and access.decision == Code.OK
 
 
 def with_pop(world: "World", reader: Person, request: AccessRequest) -> AccessRequest:

@@ -19,7 +19,7 @@ from p2pledger.storage.state_store import LmdbStateStore
 _SYNC_RANGE_BLOCKS = limits.WINDOW_MAX + 1
 _LOG_BYTES = 24 * log_file.PAGE
 _SMALL = (
-    (limits, "PRUNE_DISTANCE_HEIGHTS", 2 * limits.WINDOW_MAX),
+    (limits, "PRUNE_DISTANCE_HEIGHTS", 2 * limits.WINDOW_MAX + 1),  # State sync needs more than two windows.
     (limits, "SYNC_RANGE_BLOCKS_MAX", _SYNC_RANGE_BLOCKS),
     (certificates, "REACH", _SYNC_RANGE_BLOCKS),
     (retention, "STEP_HEIGHTS", 11),
