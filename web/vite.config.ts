@@ -35,13 +35,13 @@ const worker: Plugin = {
     const names = Object.keys(bundle).filter((name) => /\.(js|css)$|latin-wght/.test(name)).sort()
     const files = ['./', 'icon.svg', ...names.filter((name) => !/^(assets\/(words|libraries)|pdf)\//.test(name))]
     const partsIn = (language: string) => ({
-      file: names.find((name) => name.startsWith(`assets/words/${language}-`)),
+      files: names.filter((name) => name.startsWith(`assets/words/${language}-`) || name.startsWith(`assets/words/consents/consents-${language}-`)),
       words: (sentencesIn(language).notices as Sentences | undefined)?.worker ?? {},
     })
     const source = [
       `const LANGUAGES = ${JSON.stringify(Object.fromEntries(LANGUAGES.map((language) => [language, partsIn(language)])))}`,
       `const OWN = LANGUAGES[new URL(location).searchParams.get('language')] ?? LANGUAGES.en`,
-      `const FILES = [...${JSON.stringify(files)}, OWN.file]`,
+      `const FILES = [...${JSON.stringify(files)}, ...OWN.files]`,
       'const WORDS = OWN.words',
       readFileSync('src/worker.js', 'utf8'),
     ]
@@ -73,7 +73,7 @@ export default defineConfig({
       output: {
         // A patient loads all of these modules anyway, and they compress better as two files than as a dozen.
         codeSplitting: { groups: [{ name: 'first', tags: ['$initial'], priority: 1 }, { name: 'patient', test: /src\/screens\.ts$/ }] },
-        chunkFileNames: ({ name }) => `assets/${LANGUAGES.includes(name) ? 'words/' : name.startsWith('staff-') ? 'words/staff/' : LIBRARIES.includes(name) ? 'libraries/' : ''}[name]-[hash].js`,
+        chunkFileNames: ({ name }) => `assets/${LANGUAGES.includes(name) ? 'words/' : name.startsWith('staff-') ? 'words/staff/' : name.startsWith('consents-') ? 'words/consents/' : LIBRARIES.includes(name) ? 'libraries/' : ''}[name]-[hash].js`,
       },
     },
   },

@@ -52,9 +52,11 @@ def of_patient(pid: bytes, state: StateView) -> Iterator[bytes]:
 
 
 def may_read(account: AccountKey, key: bytes, state: StateView) -> bool:
-    """Extend `queries.may_read_state`: patients may also read the reviews of emergency accesses to their records."""
+    """Extend `queries.may_read_state`: patients may also read their consents' details, and emergency reviews."""
     if queries.may_read_state(account, key, state):
         return True
+    if key[:1] == state_keys.CONSENT_DETAIL:
+        return queries.may_see_patient(account, key[1:17], state)
     used = break_glass.emergency_access_of(key[1:], state) if key[:1] == state_keys.BROKEN_GLASS else None
     return used is not None and queries.pid_owner(used.pid, state) == account
 

@@ -20,6 +20,7 @@ from p2pledger.health.vocabulary import Handle, Month, Role
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis, Signature
 from p2pledger.vault.details_wire import DetailsReply, KeepDetails, ListDetails
+from p2pledger.vault.effects_wire import EffectsAnswer, EffectsRequest
 from p2pledger.vault.enrolment_wire import EnrolmentReply, EnrolmentRequest
 from p2pledger.vault.portal_wire import PortalReply, PortalRequest
 from p2pledger.vault.privacy_wire import ExplainedReply, PrivacyRequest, ScopeReply
@@ -370,6 +371,7 @@ CustodianRequest: TypeAlias = (
     | KeepDetails
     | ListDetails
     | PortalRequest
+    | EffectsRequest
     | EnrolmentRequest
     | PrivacyRequest
 )
@@ -622,6 +624,7 @@ CustodianReply: TypeAlias = (
     | IdentifiersReply
     | DetailsReply
     | PortalReply
+    | EffectsAnswer
     | EnrolmentReply
     | ExplainedReply
     | ScopeReply

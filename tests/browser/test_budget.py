@@ -18,6 +18,8 @@ from tests.browser.world import World
 pytestmark = pytest.mark.pages
 
 VISITS, RUNS = 300, 5
+WORD_FOLDERS = ("words", "staff", "consents")
+"""Each has a script for every language, of which a visitor loads one."""
 SLOW_NETWORK = {"offline": False, "latency": 150, "downloadThroughput": 200_000, "uploadThroughput": 93_750}
 FIRST_PAINT = """new Promise((done) => new PerformanceObserver((seen) => seen.getEntriesByName('first-contentful-paint')
     .forEach((paint) => done(paint.startTime))).observe({type: 'paint', buffered: true}))"""
@@ -52,15 +54,14 @@ def test_a_patient_waits_for_100_kb_of_scripts_and_30_kb_of_font(patient: Visito
     assert next(ASSETS.rglob("*-latin-wght-*")).stat().st_size <= 30_000
 
 
-def test_all_screens_have_175_kb_of_scripts_and_the_viewers_750_kb() -> None:
+def test_all_screens_have_190_kb_of_scripts_and_the_viewers_750_kb() -> None:
     """Bound every compressed script. The viewers are the libraries that draw curves and show HTML and PDF letters."""
     sizes = {script: script.with_suffix(".js.br").stat().st_size for script in ASSETS.rglob("*.js")}
-    languages = [size for script, size in sizes.items() if script.parent.name == "words"]
     viewers = sum(size for script, size in sizes.items() if script.parent.name in ("libraries", "pdf"))
-    for_staff = [size for script, size in sizes.items() if script.parent.name == "staff"]
-    screens = sum(sizes.values()) - viewers - sum(languages + for_staff) + max(languages) + max(for_staff)
+    words = [[size for script, size in sizes.items() if script.parent.name == folder] for folder in WORD_FOLDERS]
+    screens = sum(sizes.values()) - viewers - sum(map(sum, words)) + sum(map(max, words))
     print(f"all screens with the largest language: {screens} bytes; viewers: {viewers} bytes")
-    assert 0 < screens <= 175_000
+    assert 0 < screens <= 190_000
     assert 0 < viewers <= 750_000
 
 

@@ -66,12 +66,12 @@ def test_a_patient_claims_her_record_with_a_code(visit: Visit, tmp_path: Path) -
             patient.page.get_by_label("If I lose my phone").check()
             patient.unlocks("Claim my record")
             patient.can_use("What was recorded for you")
-            for text in ("decided by a paper form", "There is an objection.", "In the merged record", "Claimed this"):
+            for text in ("decided by a paper form", "stood in the way", "In the merged record", "Claimed this"):
                 patient.sees(text)
             patient.sees(hash32("consent").hex())
             patient.go("Who may look")
             patient.can_use("The hospital recorded this from a paper form.")
-            patient.press("Stop access")
+            patient.ends("Stop access")
             patient.sees("You have stopped this.")
             patient.go("Who looked")
             patient.choose(f"Record {TWIN[:4].hex()} is not mine.")

@@ -38,5 +38,5 @@ def test_a_patient_registers_allows_and_stops(visit: Visit, tmp_path: Path, rule
             patient.unlocks("I allow this")
             patient.sees("Saved. You can stop")
             patient.go("Who may look")
-            patient.press("Stop access")
+            patient.ends("Stop access")
             patient.sees("You have stopped this.")

@@ -248,14 +248,14 @@ def test_a_doctors_code_opens_the_chart_in_all_his_browsers_until_he_is_blocked(
     third.type("Patient's number", number)
     third.page.keyboard.press("Enter")
     patient.go("Who looked")
-    patient.renews_until("There is an objection")
+    patient.renews_until("stood in the way")
     third.misses("Latex allergy")
     third.go("With the patient")
     patient.scans(third)
     patient.press("I allow this")
     patient.sees("Lift the block first")
     patient.go("Who may look")
-    patient.press("Lift the block")
+    patient.ends("Lift the block", unlocks=True)
     patient.sees("This block has ended")
 
     patient.go("Allow somebody")
@@ -354,7 +354,8 @@ def test_guardians_are_invited_and_recover_two_hospitals_by_links(hospital: Hosp
     old.sees("Saved. You can stop")
     old.go("Who may look")
     old.can_use(f"Staff of {INSURER}")
-    old.press("Stop access")
+    old.ends("Stop access")
+    old.sees("You have stopped this.")
     old.misses("Stop access")
 
     guardians, old.steps = {"Ada": phone(), "Ben": phone()}, 0

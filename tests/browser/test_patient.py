@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from p2pledger.demo.participants import DAY_MS, A, B, now_ms
 from p2pledger.demo.portal import DOCTOR
 from p2pledger.demo.records import bundle_of
+from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.consent.proxies import ProxyGrant
 from p2pledger.portal.record_copies import CopiedBatch
 from p2pledger.primitives.codec import decode, encode
@@ -66,6 +67,8 @@ def test_an_invited_patient_allows_looks_and_stops_by_keyboard(world: World, vis
     reach(patient, "Who may look")
     patient.can_use("Stop access")
     reach(patient, "Stop access")
+    patient.can_use("cannot say now what this changes")
+    reach(patient, "Yes, end it")
     patient.sees("You have stopped this.")
     assert world.doctor_asks(pid, card=card) == Code.E_REVOKED
 
@@ -75,8 +78,9 @@ def test_what_was_set_up_elsewhere_is_shown_as_what_it_is(world: World, visit: V
     wallet = world.new_patient()
     own, doctor = world.persona(wallet), world.stage.doctor
     grant, _ = grant_consent(own, doctor.did, (), ("HRESCH",), 0, 2**62, btg="never")
+    ban = replace(grant, base="deny", exceptions=(PolicyException(purposes=("BIORCH",)),))
     proxy = ProxyGrant(own.did, doctor.did, "attorney", ("read",), 0, now_ms() + DAY_MS, b"\1" * 32)
-    world.acts(own, lambda ledger: ledger.submit(replace(grant, base="deny"), proxy))
+    world.acts(own, lambda ledger: ledger.submit(ban, proxy))
     patient = visit(world.address)
     patient.restores(wallet.phrase)
     patient.go("Who may look")

@@ -45,6 +45,7 @@ def test_a_patient_attaches_a_condition_to_a_permission(visit: Visit, tmp_path: 
             patient.sees(german("allow.answerAll"))
             patient.type(german("policies.number", value="X"), "24")
             patient.can_use("Bedingung: Nur ärztliches Personal, 24 Stunden")
+            patient.sees(german("consents.except.unenforced"))
             patient.page.locator("input[type=password]").fill(PASSWORD)
             patient.press(german("allow.agree"))
             card = ConsentCard.load(patient.saves(german("allow.save")).read_text())

@@ -138,6 +138,6 @@ def test_a_permission_for_kinds_opens_those_and_no_others(world: World, patient:
     assert (decided("medication", "immunization"), decided("allergy")) == (Code.OK, Code.E_SCOPE)
     patient.go("Who may look")
     patient.can_use("a part of my records (Allergies) · my treatment")
-    own = patient.page.locator("li", has_text="(Medicines and Vaccinations)")
-    own.get_by_role("button", name="Stop access").click()
+    own = patient.page.locator(".cards > li", has_text="(Medicines and Vaccinations)")
+    patient.ends("Stop access", own)
     patient.sees("You have stopped this.")

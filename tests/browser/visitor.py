@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import mkdtemp
 
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Locator, Page, expect
 
 from p2pledger.demo.participants import A
 
@@ -115,6 +115,12 @@ class Visitor:
         if not self.has_passkey:
             self.type("Your password", PASSWORD)
         self.press(button)
+
+    def ends(self, button: str, entry: Locator | None = None, *, unlocks: bool = False) -> None:
+        """Stop a permission or lift a restriction, and confirm that once its effect is shown."""
+        self.steps += 1
+        (entry or self.page).get_by_role("button", name=button).first.click()
+        (self.unlocks if unlocks else self.press)("Yes, end it")
 
     def restores(self, words: str) -> None:
         self.press("I have my 24 words")

@@ -8,7 +8,8 @@ import type { DeviceKey } from './device'
 import type { Passkey } from './passkey'
 import type { Shelves } from './patient/chart'
 import type { UsableRecovery } from './patient/claiming'
-import type { Undelivered } from './patient/granting'
+import type { VisitDays } from './patient/consent-names.svelte'
+import type { Undelivered } from './patient/delivery'
 import type { Invitations } from './patient/naming'
 import type { Given, View } from './patient/view'
 import type { Recovering } from './patient/recovering'
@@ -43,6 +44,8 @@ export interface Kept {
   /** The box keys of a lost wallet, until they are fetched. */
   [account: `escrow/${string}`]: Escrow
   [account: `shelves/${string}`]: Shelves
+  /** Of the visits that the patient has hidden. */
+  [account: `visits/${string}`]: VisitDays
   [account: `given/${string}`]: Record<string, Given>
   [pid: `undelivered/${string}`]: Record<string, Undelivered>
   /** Box secrets that are encrypted to a hospital, until its vault has them. */

@@ -18,7 +18,7 @@ import { checkReceipt } from './core/verify'
 import { type Kept, keep, kept } from './keep'
 
 const TRANSACTION_MS = 600_000
-const KEYS_MAX = 64
+export const KEYS_MAX = 64
 const CHECKPOINT_TRIES = 30
 
 /** Null where nobody answers. */
@@ -236,9 +236,14 @@ export class Ledger {
   }
 
   /** Sign an operation, once, and wait until it is final; its height. Throws Refused. */
-  async submit(persona: Asker, operation: Value, cosigners: readonly Signer[] = []): Promise<number> {
+  submit(persona: Asker, operation: Value, cosigners: readonly Signer[] = []): Promise<number> {
+    return this.submitAll(persona, [operation], cosigners)
+  }
+
+  /** As `submit`, for operations that take effect together or not at all. */
+  async submitAll(persona: Asker, operations: readonly Value[], cosigners: readonly Signer[] = []): Promise<number> {
     const nonce = await this.ask(persona, async (session) => number((await session.call('account'))[1]))
-    const { id, data } = await transaction(this.chain, persona, nonce, this.nowMs() + TRANSACTION_MS, [operation], cosigners)
+    const { id, data } = await transaction(this.chain, persona, nonce, this.nowMs() + TRANSACTION_MS, operations, cosigners)
     return this.ask(persona, async (session) => {
       await session.call('submit', data).catch(unless(Code.nonce)) // the node before may have taken it
       const [, evidence] = await session.call('receipt', persona.account, nonce, true, 30_000)

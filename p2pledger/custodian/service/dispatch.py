@@ -11,6 +11,7 @@ from p2pledger.custodian.ingest.seal import Handles
 from p2pledger.custodian.service.access_details import AccessDetails
 from p2pledger.custodian.service.chart_lists import ChartLists
 from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.service.consent_explanations import ConsentExplainer
 from p2pledger.custodian.service.consent_lookup import ConsentLookup
 from p2pledger.custodian.service.coverage import CoverageQuery
 from p2pledger.custodian.service.database import Tables
@@ -84,6 +85,7 @@ from p2pledger.vault.custodian_wire import (
     TakeIn,
 )
 from p2pledger.vault.details_wire import KeepDetails, ListDetails
+from p2pledger.vault.effects_wire import DescribeEffects, EffectsRequest, NameVisits, PreviewEffects
 from p2pledger.vault.enrolment_wire import (
     ConsentsDescription,
     DescribeConsents,
@@ -161,6 +163,7 @@ class CustodianDispatcher:
         self._readers = ReaderDirectory(ledger)
         self._details, self._consents = AccessDetails(tables), ConsentLookup()
         self._notes, self._spare_keys = ReaderNotes(tables, ledger), SpareKeys(tables, ledger, custodian)
+        self._explainer = ConsentExplainer(ledger, self._cards, self._notes, vault, custodian)
         self._privacy = PrivacyRequests(tables, ledger, custodian)
         self.summaries = Summaries(emergency, ledger, self._wallet, self.staff, self._readers)
 
@@ -177,7 +180,7 @@ class CustodianDispatcher:
             await self._require_own(caller.key, request)
         if isinstance(request, PrivacyRequest):
             return await self._privacy.answer(request)
-        if isinstance(request, PortalRequest):
+        if isinstance(request, PortalRequest | EffectsRequest):
             return await self._handle_portal(request)
         if isinstance(request, EnrolmentRequest):
             return await self._handle_enrolment(request)
@@ -232,7 +235,7 @@ class CustodianDispatcher:
                 return await self._handle_proposal(request)
         assert_never(request)
 
-    async def _handle_portal(self, request: PortalRequest) -> Answer:
+    async def _handle_portal(self, request: PortalRequest | EffectsRequest) -> Answer:
         patient = await self._patient(request.pid)
         if patient is None:
             raise Rejected(Code.E_NOT_FOUND, "this is not one of the organisation's patients")
@@ -244,6 +247,9 @@ class CustodianDispatcher:
                 return ReaderNotesReply(await self._notes.of(patient.did))
             case ExchangeSpareKeys():
                 return SpareKeysReply(await self._spare_keys.exchange(patient, request.sealed))
+            case DescribeEffects() | PreviewEffects() | NameVisits():
+                await self._proposals.settle(patient.did)
+                return await self._explainer.answer(request)
             case CheckCard():
                 cards = await self._cards.of(patient.did)
                 return CardCheckReply(any(card.consent_id == request.consent_id for card in cards))
@@ -411,6 +417,8 @@ def _patient_in(request: CustodianRequest) -> Bytes16 | None:
         case ExplainLines() | GetScope() | Complain() | KeepErasureLetter():
             return request.pid
         case KeepReaderNote() | ListReaderNotes() | ExchangeSpareKeys():
+            return request.pid
+        case DescribeEffects() | PreviewEffects() | NameVisits():
             return request.pid
         case KeepCard():
             return Bytes16(ConsentCard.load(request.card).pid)

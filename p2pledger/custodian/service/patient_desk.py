@@ -6,11 +6,12 @@ Unlike enrolment, these wait for the chain, because somebody at the desk needs t
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from typing import get_args
 
 import trio
 
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.client.patients import patient_status
+from p2pledger.client.patients import patient_consents, patient_status
 from p2pledger.client.time_display import moment
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
@@ -19,7 +20,10 @@ from p2pledger.custodian.service.patient_index import Identifier, PeopleTable
 from p2pledger.custodian.service.patient_merges import MergeRows
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import ConsentGrant
+from p2pledger.health.consent.denials import Denial, denials_of
+from p2pledger.health.consent.evaluator import serves
 from p2pledger.health.consent.proxies import DeceasedMark
+from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.enrolment.claims import ClaimOffer
 from p2pledger.health.enrolment.contracts import CUSTODIAL
 from p2pledger.health.enrolment.paper import PaperConsent, PaperWithdraw
@@ -104,6 +108,12 @@ class PatientDesk:
             await self.ledger.submit(operation, cosigners=[form.clerk.signing])
         if card is not None:
             await Cards(self.tables, lambda: self.ledger).keep(card.dump())
+
+    async def warnings_about(self, terms: ConsentGrant) -> list[str]:
+        """Tell the clerk about each objection or other restriction that a paper consent does not override."""
+        held = await patient_consents(self.ledger, terms.pid)
+        found = {one.id: one for one in denials_of(held) if _limits(one, terms)}
+        return [_warning(one) for one in found.values()]
 
     async def withdraw(self, pid: bytes, consent_id: bytes, reason: RevokeReason, form: PaperForm) -> None:
         """Record that a patient's paper consent or objection has ended."""
@@ -211,6 +221,26 @@ class PatientDesk:
                 await sender.send_merges_of(pids)
         except Unavailable as error:
             raise Unavailable(f"{error}. The vault service sends enrolments and merges later by itself") from error
+
+
+def _limits(denial: Denial, terms: ConsentGrant) -> bool:
+    """Return whether a denial shares a time and a purpose with a consent. It may still be about other readers."""
+    other = denial.source.terms
+    if denial.is_default_only or other.consent_id == terms.consent_id:
+        return False
+    if max(other.valid_from_ms, terms.valid_from_ms) >= min(other.valid_to_ms, terms.valid_to_ms):
+        return False
+    return any(all(serves(some, one) for some in (terms.purposes, *denial.purposes)) for one in get_args(Purpose))
+
+
+def _warning(denial: Denial) -> str:
+    pid, name = denial.source.terms.pid.hex(), denial.id.hex()
+    if not denial.is_paper:
+        return f"the patient's restriction {name} still holds against this consent; only she can lift it"
+    return (
+        f"the objection {name} still holds, and this consent does not override it. If the patient has withdrawn it, "
+        f"record that too: 'p2pledger patient withdraw {pid} {name} --document FORM --clerk NAME'"
+    )
 
 
 @contextmanager

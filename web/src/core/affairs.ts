@@ -6,6 +6,7 @@ import { pack } from './codec'
 import { sha256 } from './crypto'
 import { ENROLMENT_VERSION, type Status, readStatus } from './enrolment'
 import { BLOCK_MARK } from './readers'
+import { type Restriction } from './restrictions'
 import { type Row, bytes, capped, maybe, number, row, text } from './rows'
 import { type Condition, readCondition } from './templates'
 import { type Values } from './values'
@@ -31,6 +32,9 @@ export interface Permission {
   isRevoked: boolean
   isUsedUp: boolean
   condition?: Condition
+  /** From protocol version 4 on: the terms if this is a restriction, or what it sets aside if it is a pure permission. */
+  restriction?: Restriction
+  setsAside?: readonly Bytes[]
   emergency: 'policy' | 'named' | 'never'
 }
 export interface Proxy { person: Bytes; powers: readonly ('consent' | 'read' | 'erase')[]; toMs: number; isOwnChoice: boolean }

@@ -24,6 +24,7 @@ export class NoPasskey extends Error {}
 /** The codes of p2pledger/primitives/errors.py that the pages tell apart. */
 export const Code = {
   nonce: 5, late: 6, duplicate: 20, notFound: 22, role: 21, notOwner: 24, unknownActor: 25, suspended: 27,
+  credential: 26, notYet: 43, actor: 44, purpose: 45, uses: 49, noEmergency: 50, quota: 52,
   noConsent: 40, revoked: 41, expired: 42, scope: 46, label: 47, objection: 56, policy: 57, frozen: 63, timelock: 97, state: 23, cosigners: 9,
 } as const
 

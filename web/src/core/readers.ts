@@ -20,7 +20,7 @@ export function namesActor(commits: readonly Bytes[] | undefined, salt: Bytes, {
   return (commits ?? []).some((one) => equal(one, commit))
 }
 
-export const block = (pid: Bytes, { kind, handle }: Actor): Value => [85, random(16), pid, 'patient', kind, handle, NEVER_MS]
+export const block = (pid: Bytes, { kind, handle }: Actor, id: Bytes = random(16)): Value => [85, id, pid, 'patient', kind, handle, NEVER_MS]
 
 export const isPersonalGroup = (handle: Bytes, employer: Bytes): boolean => equal(handle.subarray(0, 8), tagged('p2pl/personal-group/1', employer).subarray(0, 8))
 

@@ -14,7 +14,12 @@ import { rootFromPath } from './verify'
 type BoxOpener = (sealed: Bytes) => Bytes | null
 export interface CopiedBatch { id: Bytes; manifest: Bytes; records: Row[] }
 export interface OwnRecord { batch: Bytes; index: number; mediaType: string; data: Bytes; /** 202611 */ month: number }
-export interface ShelvedRecord extends OwnRecord { compartment: Bytes; isSensitive: boolean }
+export interface ShelvedRecord extends OwnRecord {
+  compartment: Bytes
+  isSensitive: boolean
+  /** The outermost visit that it belongs to. Only the handle is proven. */
+  encounter?: { id: string; handle: Bytes }
+}
 
 /** Parse a file from the desk. Throws WrongFile. */
 export function readCopy(file: Bytes): { pid: Bytes; batches: CopiedBatch[] } {
@@ -68,14 +73,15 @@ export async function listBatch(batch: ListedBatch, terms: Row, patient: Bytes, 
 async function openRecord([proof, sealed]: Row, entry: Row, terms: Row, opener: BoxOpener): Promise<ShelvedRecord> {
   const [, batch, patient, custodian, , size, root] = terms
   const [leaf, , path] = row(proof)
-  const [, commitment, , , , month, compartments, , labels] = row(leaf)
+  const [, commitment, , , , month, compartments, , labels, , visit] = row(leaf)
   const [index, salt, mediaType, compartment] = [number(entry[0]), bytes(entry[2]), text(entry[4]), bytes(entry[12])]
   const reached = rootFromPath(sha256(concat(Uint8Array.of(0), pack(leaf!))), index, number(size), row(path).map(bytes))
   demand(row(compartments).some((one) => equal(bytes(one), compartment)), 'a record in another compartment')
   const data = (await openObject(bytes(sealed), pack(['p2pl/record/1', [batch!, index], patient!, custodian!]), opener)) ?? fail('a record that does not open')
   demand(salt.length === 32 && Object.hasOwn(ENDINGS, mediaType), 'a commitment that is cut elsewhere')
   demand(equal(reached, bytes(root)) && equal(commit(salt, mediaType, data), bytes(commitment)), 'a record that the ledger does not have')
-  return { batch: bytes(batch), index, mediaType, data, month: number(month), compartment, isSensitive: row(labels).length > 0 }
+  const encounter = visit && entry[13] ? { id: text(entry[13]), handle: bytes(visit) } : undefined
+  return { batch: bytes(batch), index, mediaType, data, month: number(month), compartment, isSensitive: row(labels).length > 0, encounter }
 }
 
 /** `MEDIA_TYPES` of p2pledger/health/records/commitments.py, and how their files end. */

@@ -14,7 +14,7 @@
   const { pid, provenMs, recovery, guardianship, deskRecovery } = $derived(patient.view)
   const ageMs = $derived(patient.checkedMs - provenMs)
   const isDoubtful = $derived(patient.isLate || ageMs > OLD_MS || patient.trouble !== null)
-  const hasLostCondition = $derived(patient.view.permissions.some((one) => one.condition?.template.status === 'retired' && !one.isRevoked && !one.isUsedUp && one.toMs > provenMs))
+  const hasLostCondition = $derived(patient.view.permissions.some((one) => one.condition?.template.status === 'retired' && !one.restriction && !one.isRevoked && !one.isUsedUp && one.toMs > provenMs))
   const about = $derived(isNamed ? `${patient.house.name}: ` : '')
 </script>
 

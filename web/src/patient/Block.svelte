@@ -1,31 +1,33 @@
 <!-- Blocks a person or an organisation at the patient's hospitals. -->
 <script lang="ts">
   import { ENROLMENT_VERSION } from '../core/enrolment'
-  import { Explained } from '../core/errors'
   import { block } from '../core/readers'
   import Choice from '../parts/Choice.svelte'
   import Title from '../parts/Title.svelte'
-  import { shown, words } from '../words'
+  import { words } from '../words'
+  import { ConsentNames } from './consent-names.svelte'
   import { type Patient } from './patient.svelte'
   import { type Person } from './person.svelte'
-  import { hasBlocked, knownReaders, loadStaffNames } from './readers'
+  import Preview from './Preview.svelte'
+  import { hasBlocked, loadStaffNames } from './readers'
+  import { type Choices, atEach, signConsents } from './restricting'
   import Unlock from './Unlock.svelte'
   import Where from './Where.svelte'
 
   const { person, patient }: { person: Person; patient: Patient } = $props()
   const told = words.block
+  // svelte-ignore state_referenced_locally
+  const names = new ConsentNames(person).followVaults()
   let whom = $state<string>()
   let unticked = $state.raw<readonly Patient[]>([])
-  const readers = $derived(knownReaders(person).filter((one) => !one.isRepeat))
+  const readers = $derived(names.readers.filter((one) => !one.isRepeat))
   const reader = $derived(readers.find((one) => one.id === whom))
   const patients = $derived(person.patients.filter((one) => !unticked.includes(one)))
 
-  async function work() {
-    const remaining = patients.filter((one) => !hasBlocked(one, reader!))
-    const results = await Promise.allSettled(remaining.map((one) => one.sign(block(one.view.pid, reader!))))
-    const failed = remaining.filter((_, at) => results[at]!.status === 'rejected')
-    if (results[0]?.status === 'rejected' && failed.length === remaining.length) throw results[0].reason
-    if (failed.length) throw new Explained(words.allow.failed(shown.list(failed.map((one) => one.house.name))))
+  const draftOf = ({ view }: Patient) => ({ operations: [block(view.pid, reader!, new Uint8Array(16))] })
+
+  async function work(choicesAt: (patient: Patient) => Choices) {
+    await atEach(patients.filter((one) => !hasBlocked(one, reader!)), (one) => signConsents(one, [block(one.view.pid, reader!), ...choicesAt(one).operations]))
     location.hash = 'may'
   }
 
@@ -41,7 +43,9 @@
   {#if reader && patients.length}
     <p class="sentence">{told.sentence(reader.name)}</p>
     {#if reader.kind === 'organisation'}<p class="note warning">{told.everybody}</p>{/if}
-    <Unlock action={told.action} tone="danger" use={work} />
+    <Preview {names} {patients} kind="restrict" {draftOf}>
+      {#snippet children(choicesAt)}<Unlock action={told.action} tone="danger" use={() => work(choicesAt)} />{/snippet}
+    </Preview>
   {/if}
   <p class="limits">{told.limits}</p>
 {/if}

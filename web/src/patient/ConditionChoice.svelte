@@ -1,4 +1,4 @@
-<!-- The choice of a permission's condition. It is not shown if the consortium offers none. -->
+<!-- The choice of a condition. If the consortium offers none, it shows only `ifNone`. -->
 <script lang="ts">
   import { untrack } from 'svelte'
   import { type Condition, type Template } from '../core/templates'
@@ -9,10 +9,11 @@
   import { type Patient } from './patient.svelte'
 
   /** `pick` gets null for no condition, and undefined while a setting is missing. */
-  const { patient, pick }: { patient: Patient; pick: (condition: Condition | null | undefined) => void } = $props()
+  const { patient, pick, ifNone }: { patient: Patient; ifNone?: string; pick: (condition: Condition | null | undefined) => void } = $props()
   const told = words.policies
 
   let templates = $state.raw<Template[]>([])
+  let isLoaded = $state(false)
   let error = $state.raw<unknown>(null)
   let chosen = $state('')
   let typed = $state<Record<string, number>>({})
@@ -22,6 +23,7 @@
   async function load() {
     error = null
     templates = await fetchTemplates(patient).catch((failure) => ((error = failure), []))
+    isLoaded = true
   }
 
   $effect(() => void untrack(load))
@@ -33,7 +35,7 @@
 </script>
 
 {#if error}<Trouble {error} again={load} />{/if}
-{#if templates.length}<Choice question={told.question} {answers} bind:chosen />{/if}
+{#if templates.length}<Choice question={told.question} {answers} bind:chosen />{:else if ifNone && isLoaded && !error}<p class="note info">{ifNone}</p>{/if}
 {#if template}
   {#each template.settings as name, at (name)}
     <label class="field">
@@ -41,5 +43,4 @@
       <input type="number" inputmode="numeric" min="0" max={SETTING_MAX} required bind:value={typed[`${chosen} ${name}`]} />
     </label>
   {/each}
-  <p class="note info">{told.others}</p>
 {/if}

@@ -4,6 +4,8 @@
   import { type Bytes, hex, unhex } from '../core/bytes'
   import { Explained } from '../core/errors'
   import { chance } from '../core/operations'
+  import { type Restricting, restrict } from '../core/restricting'
+  import { readRestriction } from '../core/restrictions'
   import { type Condition } from '../core/templates'
   import { chanceOfVisit } from '../core/visit'
   import { saveAs } from '../files'
@@ -15,11 +17,17 @@
   import { type Shelves, partOf } from './chart'
   import ConditionChoice from './ConditionChoice.svelte'
   import { sentenceOf } from './conditions'
-  import { type Terms, deliver, give, undeliveredOf } from './granting'
+  import { ConsentNames } from './consent-names.svelte'
+  import { consentWords } from './consent-words'
+  import { deliver, undeliveredOf } from './delivery'
+  import Exceptions from './Exceptions.svelte'
+  import { type Terms, conditionRestriction, draftGrant, give } from './granting'
   import Kinds from './Kinds.svelte'
   import { type Patient } from './patient.svelte'
   import { type Person } from './person.svelte'
+  import Preview from './Preview.svelte'
   import { type Reader, hasBlocked, onAllDevices } from './readers'
+  import { type Choices, hasRestrictions } from './restricting'
   import Unlock from './Unlock.svelte'
   import Where from './Where.svelte'
 
@@ -29,6 +37,10 @@
   const DAYS = { day: 1, month: 30, year: 365 }
   const { TREAT, ETREAT, HRESCH, HPAYMT } = words.purposes
   const { plain, all } = words.extents
+  // svelte-ignore state_referenced_locally
+  const names = new ConsentNames(person).followVaults()
+  /** For the preview only, so that no hospital learns a real card's salt before she agrees. */
+  const trial = chance()
 
   interface Outcome { patient: Patient; id: string; error?: unknown; undeliveredCard?: string | null }
 
@@ -38,6 +50,7 @@
   let why = $state<'TREAT' | 'ETREAT' | 'HRESCH' | 'HPAYMT'>('TREAT')
   let long = $state<keyof typeof DAYS>('day')
   let condition = $state.raw<Condition | null | undefined>(null)
+  let exceptionsAt = $state.raw<((patient: Patient) => Restricting[]) | undefined>(() => [])
   let outcomes = $state.raw<Outcome[]>([])
 
   const patients = $derived(person.patients.filter((one) => !unticked.includes(one)))
@@ -48,10 +61,28 @@
   const extent = $derived(what !== 'kinds' ? words.extents[what] : shelves.length ? partOf(shelves) : '')
   const toMs = $derived(person.patients[0]!.ledger.nowMs() + DAYS[long] * DAY_MS)
 
+  const canRestrict = $derived(patients.every(hasRestrictions))
+  const isComplete = $derived(Boolean(reader && extent && patients.length && condition !== undefined && exceptionsAt))
+  const restrictions = $derived(isComplete && canRestrict ? new Set(patients.flatMap(restrictionsAt)) : new Set<string>())
+
+  $effect(() => void (names.guests = reader && visit ? [reader] : []))
+
   function scope(): Pick<Terms, 'compartments' | 'isPlain'> {
     if (what !== 'kinds') return { compartments: [], isPlain: what === 'plain' }
     const compartments = Object.keys(picked).map((handle) => ({ handle: unhex(handle), name: null }))
     return { compartments, isPlain: !shelves.some((one) => one.isSensitive) }
+  }
+
+  const termsAt = (patient: Patient): Terms => ({ ...scope(), purposes: [why], toMs, condition, exceptions: exceptionsAt?.(patient) ?? [] })
+  const draftOf = (patient: Patient, setsAside: readonly Bytes[]) => draftGrant(patient, reader!, { ...termsAt(patient), fromMs: 0 }, trial, setsAside)
+
+  /** Return the sentences of the restrictions that are written with the permission. */
+  function restrictionsAt(patient: Patient): string[] {
+    const terms = termsAt(patient)
+    return [...conditionRestriction(reader!, terms), ...terms.exceptions].map((one) => {
+      const period = one.toMs ? words.may.until(shown.moment(one.toMs)) : words.may.endless
+      return `${names.restriction(patient, readRestriction(restrict(patient.view.pid, one)), one.condition)} ${period}.`
+    })
   }
 
   async function delivered({ patient, id }: Outcome): Promise<Outcome> {
@@ -59,22 +90,23 @@
     return { patient, id, undeliveredCard: (await undeliveredOf(patient))[id]?.card }
   }
 
-  async function giveAt(patient: Patient, chosen: Reader, terms: Terms): Promise<Outcome> {
+  async function giveAt(patient: Patient, chosen: Reader, terms: Terms, choices: Choices): Promise<Outcome> {
     const drawn = visit ? chanceOfVisit(visit, patient.persona.organisation) : chance()
     const outcome = { patient, id: hex(drawn.consentId) }
     try {
       const whole = await onAllDevices(patient, chosen)
-      if (hasBlocked(patient, whole) || hasBlocked(patient, { kind: 'organisation', handle: whole.employer })) throw new Explained(told.blocked)
-      await give(patient, whole, terms, drawn)
+      const isBlocked = [whole, { kind: 'organisation', handle: whole.employer } as const].some((one) => hasBlocked(patient, one, choices.setsAside))
+      if (isBlocked) throw new Explained(hasRestrictions(patient) ? consentWords.except.blocked : told.blocked)
+      await give(patient, whole, terms, drawn, choices)
+      await names.keepVisits(patient)
       return await delivered(outcome)
     } catch (error) {
       return { ...outcome, error }
     }
   }
 
-  async function agree() {
-    const terms = { ...scope(), purposes: [why], toMs, condition }
-    const results = await Promise.all(patients.map((one) => giveAt(one, reader!, terms)))
+  async function agree(choicesAt: (patient: Patient) => Choices) {
+    const results = await Promise.all(patients.map((one) => giveAt(one, reader!, termsAt(one), choicesAt(one))))
     if (results.every((one) => one.error)) throw results[0]!.error
     outcomes = results
   }
@@ -94,6 +126,12 @@
   {#if !visit}<Choice question={told.why} answers={{ TREAT, ETREAT, HRESCH, HPAYMT }} bind:chosen={why} />{/if}
   <Choice question={told.long} answers={told.spans} bind:chosen={long} />
   <ConditionChoice patient={person.patients[0]!} pick={(one) => (condition = one)} />
+  {#if condition && !canRestrict}
+    <p class="note warning">{consentWords.except.unenforced}</p>
+  {:else if condition && what === 'kinds'}
+    <p class="note info">{consentWords.except.ownLimit}</p>
+  {/if}
+  {#if canRestrict}<Exceptions {names} {patients} {reader} pick={(some) => (exceptionsAt = some)} />{/if}
 {/snippet}
 
 {#if outcomes.length}
@@ -117,13 +155,25 @@
 {:else}
   {@render children()}
   {#if !visit}{@render questions()}{/if}
-  {@const isComplete = reader && extent && patients.length > 0 && condition !== undefined}
   <p class="sentence">
-    {isComplete ? told.sentence(reader.name, extent, words.purposes[why], shown.moment(toMs)) : told.answerAll}
+    {isComplete ? told.sentence(reader!.name, extent, words.purposes[why], shown.moment(toMs)) : told.answerAll}
     {#if isComplete && condition}{words.policies.condition(sentenceOf(condition.template, condition.values))}{/if}
   </p>
+  {#if restrictions.size}
+    <div class="note">
+      <p>{consentWords.except.own}</p>
+      {#each restrictions as sentence (sentence)}<p><strong>{sentence}</strong></p>{/each}
+      <p class="soft small">{consentWords.restrict.public}</p>
+    </div>
+  {/if}
   {#if isComplete && person.hasSeveral}<p class="note">{told.keptBy(shown.list(patients.map((one) => one.house.name)))}</p>{/if}
   {#if visit}<details><summary>{told.change}</summary>{@render questions()}</details>{/if}
-  {#if isComplete}<Unlock action={told.agree} use={agree} />{/if}
+  {#if isComplete}
+    {#key hex(reader!.handle)}
+      <Preview {names} {patients} kind="grant" {draftOf}>
+        {#snippet children(choicesAt)}<Unlock action={told.agree} use={() => agree(choicesAt)} />{/snippet}
+      </Preview>
+    {/key}
+  {/if}
   <p class="actions"><a class="button" href="#may">{told.decline}</a></p>
 {/if}

@@ -14,7 +14,7 @@
   type Screen = Component<{ person: Person; patient: Patient; link: string; next: () => void }>
 
   const { patient: first, place, link, next }: { patient: Patient; place: string; link: string; next: () => void } = $props()
-  const acrossHospitals = new Map(Object.entries({ may: 'May', allow: 'Allow', visit: 'Visit', block: 'Block', trust: 'Trust', records: 'Records' } as const))
+  const acrossHospitals = new Map(Object.entries({ may: 'May', allow: 'Allow', visit: 'Visit', block: 'Block', restrict: 'Restrict', trust: 'Trust', records: 'Records' } as const))
   const atOneHospital = new Map(Object.entries({ proxy: 'Proxy', emergency: 'Emergency', device: 'Device' } as const))
   const name = $derived(acrossHospitals.get(place) ?? atOneHospital.get(place))
   const person = $derived(new Person(first))

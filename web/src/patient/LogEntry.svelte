@@ -1,6 +1,7 @@
 <!-- One line of the access log: who, in which role, which records, and what the patient can do about it. -->
 <script lang="ts">
   import { hex } from '../core/bytes'
+  import { Code } from '../core/errors'
   import { type Line } from '../core/log'
   import { reasonAmong } from '../core/reasons'
   import { fetchSlips } from '../core/vault'
@@ -8,6 +9,7 @@
   import { shown, words } from '../words'
   import At from './At.svelte'
   import Complaint from './Complaint.svelte'
+  import Later from './Later.svelte'
   import { type Patient } from './patient.svelte'
   import { type Person } from './person.svelte'
   import { outcomeOf, purposeOf, recordOf, reviewOf, what, who } from './sentences'
@@ -33,6 +35,9 @@
     <At {person} {patient} />
   </p>
   <p class="what">{what(line)}</p>
+  {#if line.decision === Code.objection && line.consent}
+    <Later>{#snippet children({ DenialReason })}<DenialReason {person} {patient} consent={line.consent!} />{/snippet}</Later>
+  {/if}
   {#if explanation?.classes.length}<p>{told.kinds(listOf(explanation.classes, told.classes))}</p>{/if}
   {#each line.policies ?? [] as { name, reason }}<p>{reason === null ? words.policies.agreed(name) : words.policies.refused(name, reason)}</p>{/each}
   {#if line.basis === 'paper'}<p>{words.history.basis}</p>{/if}

@@ -1,10 +1,12 @@
 <!-- What a patient still has to do about her keys. It also delivers what a vault could not take at an earlier visit. -->
 <script lang="ts">
+  import { RESTRICTIONS_VERSION } from '../core/restrictions'
   import { forget, kept } from '../keep'
   import { type Ledger } from '../ledger'
   import { memberOf } from '../names'
   import { shown, words } from '../words'
-  import { deliver } from './granting'
+  import { deliver } from './delivery'
+  import Later from './Later.svelte'
   import { type Patient } from './patient.svelte'
   import { type Person } from './person.svelte'
   import Replacing from './Replacing.svelte'
@@ -16,6 +18,11 @@
   let loading = $state.raw(load())
   const dismiss = (key: 'replacing' | 'replaced') => (loading = forget(key).then(load))
 
+  /** Only a consent in the form of earlier releases can need signing again. The hospital says whether one does. */
+  const hasOlderDenials = ({ view }: Patient) =>
+    (view.version ?? 0) >= RESTRICTIONS_VERSION &&
+    view.permissions.some((one) => (one.isDenial || one.hasExceptions || one.condition) && !(one.isRevoked || one.isBlock || one.restriction || one.setsAside))
+
   const served = new Set<Patient>()
   $effect(() => {
     for (const patient of person.patients.filter((one) => !served.has(one))) {
@@ -25,6 +32,9 @@
   })
 </script>
 
+{#each person.patients.filter(hasOlderDenials) as patient (patient.id)}
+  <Later>{#snippet children({ SigningReminder })}<SigningReminder {person} {patient} />{/snippet}</Later>
+{/each}
 {#await loading then [replacing, replaced, waiting, isBackupDue]}
   {#if replacing || replaced || waiting || isBackupDue}
     <div class="reminders">

@@ -1,65 +1,60 @@
-/** Giving a permission, and delivering its card and its reader's name to the hospital's vault. */
+/** Giving a permission, together with the restrictions that its exceptions and its condition stand for. */
 
-import { hex } from '../core/bytes'
-import { type Value } from '../core/codec'
+import { type Bytes, concat, hex, utf8 } from '../core/bytes'
+import { sha256 } from '../core/crypto'
+import { type Draft } from '../core/effects'
 import { Code, Explained, Refused } from '../core/errors'
 import { type Chance, type Consent, grant, withCondition } from '../core/operations'
+import { type Actor } from '../core/readers'
+import { type Restricting, permit, restrict } from '../core/restricting'
 import { type Condition } from '../core/templates'
-import { handCard } from '../core/vault'
 import { keep, kept } from '../keep'
 import { words } from '../words'
+import { isOnChain, setUndelivered } from './delivery'
 import { type Patient } from './patient.svelte'
 import { type Reader } from './readers'
+import { type Choices, hasRestrictions, signConsents } from './restricting'
 
-const KEEP_NOTE = [180, 23] as const
-const TRIES = 3
+export interface Terms extends Pick<Consent, 'compartments' | 'isPlain' | 'purposes' | 'toMs'> {
+  condition?: Condition | null
+  /** They need protocol version 4. */
+  exceptions: readonly Restricting[]
+}
 
-export type Terms = Pick<Consent, 'compartments' | 'isPlain' | 'purposes' | 'toMs'> & { condition?: Condition | null }
-/** What the vault has yet to get for one consent. The card comes first, because the reader needs it. */
-export interface Undelivered { card: string | null; note: Value }
+/** A condition on the whole chart must also hold against the default and other permissions (p2pledger/wallet/consent_entries.py). */
+export const conditionRestriction = (reader: Actor, { condition, compartments, purposes, toMs }: Terms): Restricting[] =>
+  condition && !compartments.length ? [{ readers: [reader], purposes, condition, toMs }] : []
 
-const isOnChain = ({ view }: Patient, id: string) => view.permissions.some((one) => hex(one.consent) === id)
+/** Return the operations to sign in one transaction, and the reader's card. The same arguments give the same bytes. */
+export function draftGrant(patient: Patient, reader: Actor, terms: Terms & { fromMs: number }, drawn: Chance, setsAside: readonly Bytes[]): Draft & { card: string } {
+  const { operation, card } = grant(patient.persona, { ...terms, kind: reader.kind, reader: reader.handle }, drawn)
+  const { condition, exceptions } = terms
+  const openings = [[drawn.actorSalt, reader.kind, reader.handle]]
+  if (!hasRestrictions(patient)) {
+    if (exceptions.length) throw new Error('an exception on a chain that cannot enforce it')
+    return { operations: [condition ? withCondition(operation, condition.template.name, condition.values) : operation], openings, card }
+  }
+  const own = conditionRestriction(reader, terms)
+  const idAt = (at: number) => sha256(concat(drawn.cardSalt, drawn.consentId, utf8(`${at}`))).subarray(0, 16)
+  const restrictions = [...own, ...exceptions].map((one, at) => restrict(patient.view.pid, { ...one, madeWith: drawn.consentId }, idAt(at)))
+  // The permission has the condition itself, so that it is asked once.
+  return { operations: [...restrictions, permit(operation, [...setsAside, ...own.map((_, at) => idAt(at))], condition)], openings, card }
+}
 
 /** Give the permission, unless it exists already. Its card is stored first, so that a lost reply cannot lose the card. */
-export async function give(patient: Patient, reader: Reader, terms: Terms, drawn: Chance): Promise<void> {
+export async function give(patient: Patient, reader: Reader, terms: Terms, drawn: Chance, choices: Choices): Promise<void> {
   const id = hex(drawn.consentId)
   const given = await kept(`given/${patient.id}`)
   if (given?.[id]) await patient.renew() // An earlier try may have arrived.
   if (isOnChain(patient, id)) return
   if (given?.[id] && patient.trouble) throw patient.trouble
 
-  const { operation, card } = grant(patient.persona, { ...terms, kind: reader.kind, reader: reader.handle, fromMs: patient.view.provenMs }, drawn)
+  const { operations, card } = draftGrant(patient, reader, { ...terms, fromMs: patient.view.provenMs }, drawn, choices.setsAside)
   const note = [drawn.consentId, [drawn.actorSalt, reader.kind, reader.handle], reader.signed ?? null, reader.device ?? null]
   await keep(`given/${patient.id}`, { ...given, [id]: { whom: reader.name, card } })
   await setUndelivered(patient, id, { card, note })
-  const { condition } = terms
-  await patient.sign(condition ? withCondition(operation, condition.template.name, condition.values) : operation).catch((error) => {
-    if (condition && error instanceof Refused && error.code === Code.state) throw new Explained(words.policies.closed)
+  await signConsents(patient, [...operations, ...choices.operations]).catch((error) => {
+    if (terms.condition && error instanceof Refused && error.code === Code.state) throw new Explained(words.policies.closed)
     throw error instanceof Refused && error.code === Code.duplicate ? new Explained(words.allow.usedCode) : error
   })
-}
-
-const placeOf = ({ view }: Patient) => `undelivered/${hex(view.pid)}` as const
-export const undeliveredOf = async (patient: Patient) => (await kept(placeOf(patient))) ?? {}
-
-async function setUndelivered(patient: Patient, id: string, left: Undelivered | null): Promise<void> {
-  const { [id]: _, ...others } = await undeliveredOf(patient)
-  await keep(placeOf(patient), left ? { ...others, [id]: left } : others)
-}
-
-/** Deliver what is outstanding. Whatever fails stays in `undeliveredOf`, which the screens show, and is sent again later. */
-export async function deliver(patient: Patient): Promise<void> {
-  const { ledger, persona } = patient
-  for (let tried = 0; tried < TRIES && ledger.hasVault(persona.organisation); tried++) {
-    const due = Object.entries(await undeliveredOf(patient)).filter(([id]) => isOnChain(patient, id))
-    if (!due.length) return
-    await new Promise((done) => setTimeout(done, 1000 * tried))
-    await ledger.atVault(persona, async (vault) => {
-      // All cards go first, because a vault of 0.2.0 hangs up at the first note.
-      for (const [id, { card, note }] of due) if (card) await handCard(vault, card).then(() => setUndelivered(patient, id, { card: null, note }), console.warn)
-      for (const [id, { card, note }] of Object.entries(await undeliveredOf(patient))) {
-        if (!card) await vault.askVault(KEEP_NOTE, persona.did, note).then(() => setUndelivered(patient, id, null))
-      }
-    }).catch(console.warn)
-  }
 }

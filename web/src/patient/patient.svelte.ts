@@ -53,8 +53,8 @@ export class Patient {
     this.isChecking = this.isLate = false
   }))
 
-  async sign(operation: Value): Promise<void> {
-    this.signed = await this.ledger.submit(this.persona, operation)
+  async sign(...operations: Value[]): Promise<void> {
+    this.signed = await this.ledger.submitAll(this.persona, operations)
     await this.renew()
   }
 }

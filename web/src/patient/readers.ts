@@ -7,6 +7,7 @@ import { Code } from '../core/errors'
 import { type Line } from '../core/log'
 import { type ActorKind } from '../core/operations'
 import { type Actor, BLOCK_MARK, checkName, isPersonalGroup, namesActor, roleHandle } from '../core/readers'
+import { readActor } from '../core/restrictions'
 import { type Row, bytes, maybe, row, text } from '../core/rows'
 import { kept } from '../keep'
 import { staffId } from '../names'
@@ -27,6 +28,7 @@ export interface Reader extends Actor {
   /** From the access log: the identity behind a personal group. */
   device?: Bytes
 }
+export interface NamedActor extends Actor { name: string }
 /** `isRepeat` marks a further browser of somebody who is listed earlier. */
 export interface ListedReader extends Reader { id: string; label: string; isNamed: boolean; isRepeat?: boolean }
 
@@ -79,7 +81,9 @@ export async function onAllDevices({ ledger, persona }: Patient, reader: Reader)
 
 export const blocks = (permission: Permission, actor: Actor): boolean => Boolean(permission.isBlock) && namesActor(permission.actors, BLOCK_MARK, actor)
 
-export const hasBlocked = ({ view }: Patient, actor: Actor): boolean => view.permissions.some((one) => !one.isRevoked && one.toMs > view.provenMs && blocks(one, actor))
+/** Blocks whose ids are in `setAside` do not count. */
+export const hasBlocked = ({ view }: Patient, actor: Actor, setAside: readonly Bytes[] = []): boolean =>
+  view.permissions.some((one) => !one.isRevoked && one.toMs > view.provenMs && blocks(one, actor) && !setAside.some((id) => equal(id, one.consent)))
 
 /** Return the name in a vault's note, if the chain and the employer's signature bear it out. */
 async function nameInNote(patient: Patient, readers: readonly ListedReader[], permission: Permission, [, opening, signed, device]: Row): Promise<string | undefined> {
@@ -97,18 +101,18 @@ async function nameInNote(patient: Patient, readers: readonly ListedReader[], pe
   return employer && words.looked.somebody(employer.name)
 }
 
-/** Ask the vault whom the permissions from other devices name. Return the names by consent id. Throws Unavailable. */
-export async function fetchReaderNames(patient: Patient, readers: readonly ListedReader[]): Promise<Record<string, string>> {
+/** Ask the vault whom the permissions from other devices name. Return them by consent id. Throws Unavailable. */
+export async function fetchReaderNames(patient: Patient, readers: readonly ListedReader[]): Promise<Record<string, NamedActor>> {
   const { ledger, persona, view, id } = patient
   const given = (await kept(`given/${id}`)) ?? {}
-  const unnamed = view.permissions.filter((one) => !one.isBlock && !one.isForAnybody && !given[hex(one.consent)])
+  const unnamed = view.permissions.filter((one) => !one.isBlock && !one.restriction && !one.isForAnybody && !given[hex(one.consent)])
   if (!unnamed.length || !ledger.hasVault(persona.organisation)) return {}
   const [notes] = await ledger.atVault(persona, (vault) => vault.askVault(LIST_NOTES, view.pid))
-  const names: Record<string, string> = {}
+  const names: Record<string, NamedActor> = {}
   for (const permission of unnamed) {
     const note = row(notes).map(row).find(([consent]) => equal(bytes(consent), permission.consent))
     const name = note && (await nameInNote(patient, readers, permission, note))
-    if (name) names[hex(permission.consent)] = name
+    if (name) names[hex(permission.consent)] = { ...readActor(row(note[1]).slice(1)), name }
   }
   return names
 }

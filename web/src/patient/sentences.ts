@@ -10,7 +10,9 @@ import { type View, isEmergency } from './view'
 const told = words.looked
 const REASONS: Record<number, string> = {
   [Code.noConsent]: told.noPermission, [Code.revoked]: words.may.ended, [Code.expired]: words.may.over, [Code.scope]: told.tooMuch, [Code.label]: told.tooMuch,
-  [Code.objection]: words.history.objected,
+  [Code.objection]: words.history.objected, [Code.notYet]: told.reasons.notYet, [Code.actor]: told.reasons.actor, [Code.purpose]: told.reasons.purpose,
+  [Code.uses]: told.reasons.uses, [Code.noEmergency]: told.reasons.emergency, [Code.cosigners]: told.reasons.emergency,
+  [Code.unknownActor]: told.reasons.staff, [Code.credential]: told.reasons.staff, [Code.suspended]: told.reasons.staff,
 }
 
 export const purposeOf = (code: string): string => (words.purposes as Record<string, string>)[code === 'BTG' ? 'ETREAT' : code] ?? words.purposes.other

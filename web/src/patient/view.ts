@@ -1,6 +1,6 @@
 /** All that a patient's screens show, fetched and proven in one go. It is plain data, so the browser can keep it. */
 
-import { type Affairs, readAffairs } from '../core/affairs'
+import { type Affairs, type Permission, readAffairs } from '../core/affairs'
 import { type Bytes, concat, demand, hex, u64 } from '../core/bytes'
 import { type HistoryEntry, readEntry } from '../core/enrolment'
 import { Code, Unavailable, unless } from '../core/errors'
@@ -9,10 +9,11 @@ import { type Gap, gapsIn, heldLog, mergedLog } from '../core/gaps'
 import { type Persona } from '../core/keyring'
 import { type Line, type LogParts, checkLog, wholeLog } from '../core/log'
 import { type Verdict } from '../core/operations'
+import { RESTRICTIONS_VERSION, withDetail } from '../core/restrictions'
 import { type Row, bytes, capped, maybe, row } from '../core/rows'
 import { type Session } from '../core/session'
-import { type Values } from '../core/values'
-import { type Ledger, measured } from '../ledger'
+import { type Values, keyOf } from '../core/values'
+import { KEYS_MAX, type Ledger, measured } from '../ledger'
 import { type Names, namesOf } from '../names'
 
 export interface View extends Affairs {
@@ -80,7 +81,20 @@ async function fetchRecord(ledger: Ledger, persona: Persona, session: Session, v
   const history = (await ledger.rows(session, 'patientHistory', keys)).map((entry) => readEntry(pid, entry))
   demand(history.length === keys.length, 'an entry of the history is left out')
   if (status?.enrolledMs) history.unshift({ pid, kind: 'enrolled', timeMs: status.enrolledMs })
-  return { ...affairs, ...lost, lines, history }
+  return { ...affairs, ...lost, lines, history, permissions: await withDetails(ledger, session, affairs) }
+}
+
+/** Prove each consent's detail, or that it has none, at a checkpoint that has the consent. */
+async function withDetails(ledger: Ledger, session: Session, { pid, height, version = 0, permissions }: Affairs): Promise<readonly Permission[]> {
+  if (version < RESTRICTIONS_VERSION) return permissions
+  const detailed: Permission[] = []
+  for (let at = 0; at < permissions.length; at += KEYS_MAX) {
+    const some = permissions.slice(at, at + KEYS_MAX)
+    const values = await ledger.proven(session, 'values', some.map((one) => keyOf('consentDetail', pid, one.consent)))
+    demand(values.height >= height, 'details that are older than their consents')
+    detailed.push(...some.map((one) => withDetail(one, values.get('consentDetail', pid, one.consent))))
+  }
+  return detailed
 }
 
 function unlessUnavailable(error: unknown): null {

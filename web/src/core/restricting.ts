@@ -1,0 +1,38 @@
+/** The operations of protocol version 4 that write permissions and restrictions (p2pledger/health/consent/restrictions.py). */
+
+import { type Bytes, random } from './bytes'
+import { type Value } from './codec'
+import { type Actor } from './readers'
+import { NEVER_MS, type Row } from './rows'
+import { type Condition } from './templates'
+
+export const RESTRICT = 25
+const PART_HANDLES_MAX = 64
+
+/** A field that is left out sets no limit. */
+export interface Restricting {
+  readers?: readonly Actor[]
+  purposes?: readonly string[]
+  encounters?: readonly Bytes[]
+  isDefaultOnly?: boolean
+  condition?: Condition | null
+  toMs?: number
+  /** The permission that it is written together with. */
+  madeWith?: Bytes
+}
+
+const conditionRow = (condition?: Condition | null): Value => (condition ? [condition.template.name, condition.values] : null)
+
+/** It begins at time 0, as a block does: a gateway whose clock is behind must not take it for a future one. */
+export function restrict(pid: Bytes, wanted: Restricting, id: Bytes = random(16)): Row {
+  const { readers = [], purposes = [], encounters = [], isDefaultOnly, condition, toMs = NEVER_MS, madeWith = null } = wanted
+  const parts: Value[] = []
+  for (let at = 0; at < encounters.length; at += PART_HANDLES_MAX) parts.push([null, null, null, null, [], [], encounters.slice(at, at + PART_HANDLES_MAX)])
+  const named = readers.map(({ kind, handle }) => [kind, handle])
+  return [RESTRICT, id, pid, 'patient', 0, toMs, named, purposes, parts, isDefaultOnly ? 'default' : 'everything', conditionRow(condition), madeWith]
+}
+
+/** `terms` is the operation from `grant`. */
+export const permit = (terms: Value, setsAside: readonly Bytes[], condition?: Condition | null): Value => [26, terms, setsAside, conditionRow(condition)]
+
+export const restoreDefault = (consentId: Bytes): Value => [27, consentId, 'patient']

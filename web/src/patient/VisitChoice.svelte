@@ -1,0 +1,71 @@
+<!-- Which visits a patient hides. Only her records say which there are, so this needs an unlock. -->
+<script lang="ts">
+  import { Unavailable } from '../core/errors'
+  import { type Wallet } from '../core/keyring'
+  import Form from '../parts/Form.svelte'
+  import { words } from '../words'
+  import At from './At.svelte'
+  import { type ConsentNames } from './consent-names.svelte'
+  import { consentWords } from './consent-words'
+  import { type Patient } from './patient.svelte'
+  import Unlock from './Unlock.svelte'
+  import type { PastVisit, VisitList } from './visits'
+
+  const { names, patients, pick }: { names: ConsentNames; patients: readonly Patient[]; pick: (visits: PastVisit[]) => void } = $props()
+  const told = consentWords.visits
+  const PAGE = 12
+  const listable = $derived(patients.filter(({ ledger, persona }) => ledger.hasVault(persona.organisation)))
+  const keyOf = (one: PastVisit) => `${one.patient.id} ${one.id}`
+  const loadModule = () => import('./visits').catch(() => Promise.reject(new Unavailable('the screen did not load')))
+
+  let lists: VisitList[] = []
+  let loaded = $state.raw<{ visits: PastVisit[]; hasMore: boolean; hasGaps: boolean }>()
+  let count = $state(PAGE)
+  let ticked = $state<Record<string, boolean>>({})
+  const picked = $derived(loaded?.visits.filter((one) => ticked[keyOf(one)]) ?? [])
+  /** A ticked visit stays in sight when older ones push it down. */
+  const listed = $derived(loaded?.visits.filter((one, at) => at < count || ticked[keyOf(one)]) ?? [])
+
+  async function load() {
+    const visits = (await Promise.all(lists.map((one) => one.more()))).flat().sort((a, b) => b.start.localeCompare(a.start))
+    names.visits = (await loadModule()).daysOf(visits)
+    await Promise.all(listable.map((one) => names.keepVisits(one)))
+    loaded = { visits, hasMore: lists.some((one) => one.hasMore), hasGaps: lists.some((one) => one.hasGaps) }
+  }
+
+  async function open(wallet: Wallet) {
+    const visits = await loadModule()
+    lists = listable.map((one) => new visits.VisitList(one, wallet))
+    await load()
+  }
+
+  async function showOlder() {
+    if (loaded!.hasMore && count + PAGE > loaded!.visits.length) await load()
+    count += PAGE
+  }
+
+  $effect(() => pick(picked))
+</script>
+
+{#each patients.filter((one) => !listable.includes(one)) as one (one.id)}<p class="note warning">{told.unavailable(one.house.name)}</p>{/each}
+{#if loaded}
+  <fieldset>
+    <legend>{told.which}</legend>
+    {#each listed as one (keyOf(one))}
+      <label>
+        <input type="checkbox" bind:checked={ticked[keyOf(one)]} />
+        <span>{one.day}{one.title && `: ${one.title}`} <At person={names.person} patient={one.patient} /></span>
+      </label>
+    {:else}
+      {#if !loaded.hasMore}<p role="status">{told.none}</p>{/if}
+    {/each}
+  </fieldset>
+  {#if loaded.hasMore || count < loaded.visits.length}<Form action={told.older} tone="plain" work={showOlder} />{/if}
+  {#if loaded.hasGaps}<p class="note warning">{told.incomplete}</p>{/if}
+  {#if picked.length}<p class="note info">{told.effect}</p>{/if}
+  {#each listable.filter((patient) => patient.view.status?.merged.length && picked.some((one) => one.patient === patient)) as one (one.id)}
+    <p class="note warning">{consentWords.restrict.merged(one.house.name)}</p>
+  {/each}
+{:else if listable.length}
+  <Unlock action={words.records.fetch} use={open} />
+{/if}

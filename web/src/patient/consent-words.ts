@@ -1,0 +1,7 @@
+/** The sentences about restrictions and effects, from p2pledger/i18n/consents. The access log does not wait for them. */
+
+import { language } from '../language'
+import { loaders } from '../words/consents'
+import type english from '../words/consents-en'
+
+export const consentWords: typeof english = (await loaders[language]()).default

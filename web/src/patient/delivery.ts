@@ -1,0 +1,40 @@
+/** Delivering a permission's card and its reader's name to the hospital's vault. */
+
+import { hex } from '../core/bytes'
+import { type Value } from '../core/codec'
+import { handCard } from '../core/vault'
+import { keep, kept } from '../keep'
+import { type Patient } from './patient.svelte'
+
+const KEEP_NOTE = [180, 23] as const
+const TRIES = 3
+
+/** What the vault has yet to get for one consent. The card comes first, because the reader needs it. */
+export interface Undelivered { card: string | null; note: Value }
+
+export const isOnChain = ({ view }: Patient, id: string): boolean => view.permissions.some((one) => hex(one.consent) === id)
+
+const placeOf = ({ view }: Patient) => `undelivered/${hex(view.pid)}` as const
+export const undeliveredOf = async (patient: Patient) => (await kept(placeOf(patient))) ?? {}
+
+export async function setUndelivered(patient: Patient, id: string, left: Undelivered | null): Promise<void> {
+  const { [id]: _, ...others } = await undeliveredOf(patient)
+  await keep(placeOf(patient), left ? { ...others, [id]: left } : others)
+}
+
+/** Deliver what is outstanding. Whatever fails stays in `undeliveredOf`, which the screens show, and is sent again later. */
+export async function deliver(patient: Patient): Promise<void> {
+  const { ledger, persona } = patient
+  for (let tried = 0; tried < TRIES && ledger.hasVault(persona.organisation); tried++) {
+    const due = Object.entries(await undeliveredOf(patient)).filter(([id]) => isOnChain(patient, id))
+    if (!due.length) return
+    await new Promise((done) => setTimeout(done, 1000 * tried))
+    await ledger.atVault(persona, async (vault) => {
+      // All cards go first, because a vault of 0.2.0 hangs up at the first note.
+      for (const [id, { card, note }] of due) if (card) await handCard(vault, card).then(() => setUndelivered(patient, id, { card: null, note }), console.warn)
+      for (const [id, { card, note }] of Object.entries(await undeliveredOf(patient))) {
+        if (!card) await vault.askVault(KEEP_NOTE, persona.did, note).then(() => setUndelivered(patient, id, null))
+      }
+    }).catch(console.warn)
+  }
+}

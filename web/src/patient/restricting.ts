@@ -1,0 +1,38 @@
+/** What the screens that sign permissions, restrictions and revocations share. */
+
+import { type Permission } from '../core/affairs'
+import { type Bytes, equal } from '../core/bytes'
+import { type Value } from '../core/codec'
+import { Code, Explained, Refused } from '../core/errors'
+import { RESTRICTIONS_VERSION } from '../core/restrictions'
+import { shown, words } from '../words'
+import { consentWords } from './consent-words'
+import { type Patient } from './patient.svelte'
+
+/** What she has ticked in a preview: the restrictions to set aside, and the operations that close other ways in. */
+export interface Choices { setsAside: readonly Bytes[]; operations: readonly Value[]; isRestricting: boolean }
+export const NO_CHOICES: Choices = { setsAside: [], operations: [], isRestricting: false }
+
+export const hasRestrictions = ({ view }: Patient): boolean => (view.version ?? 0) >= RESTRICTIONS_VERSION
+
+/** By the ledger's time: a wrong clock must not hide a button. */
+export const isOpen = ({ view }: Patient, one: Permission): boolean => !one.isRevoked && !one.isUsedUp && one.toMs > view.provenMs
+
+/** Ending such a consent can let more people in, so it needs an unlock, as granting does. */
+export const restricts = (one: Permission): boolean => one.isDenial || one.hasExceptions || one.emergency !== 'policy'
+
+export const consentOf = ({ view }: Patient, id: Bytes): Permission | undefined => view.permissions.find((one) => equal(one.consent, id))
+
+/** Sign operations on consents in one transaction, so that all or none take effect. */
+export const signConsents = (patient: Patient, operations: readonly Value[]): Promise<void> =>
+  patient.sign(...operations).catch((error) => {
+    throw error instanceof Refused && error.code === Code.quota ? new Explained(consentWords.restrict.tooMany) : error
+  })
+
+/** Do something at each hospital. If only some fail, the error names them. */
+export async function atEach(patients: readonly Patient[], work: (patient: Patient) => Promise<void>): Promise<void> {
+  const results = await Promise.allSettled(patients.map(work))
+  const failed = patients.filter((_, at) => results[at]!.status === 'rejected')
+  if (results[0]?.status === 'rejected' && failed.length === patients.length) throw results[0].reason
+  if (failed.length) throw new Explained(words.allow.failed(shown.list(failed.map((one) => one.house.name))))
+}
