@@ -4,6 +4,7 @@
   import { hex } from '../core/bytes'
   import { type Overview, fetchOverview } from '../core/effects'
   import { restoreDefault } from '../core/restricting'
+  import { type VaultLine } from '../core/vault'
   import { Latest } from '../parts/latest.svelte'
   import { words } from '../words'
   import At from './At.svelte'
@@ -12,19 +13,20 @@
   import EffectRows from './EffectRows.svelte'
   import { type Patient } from './patient.svelte'
   import Preview from './Preview.svelte'
-  import { consentOf, signConsents } from './restricting'
+  import { consentOf, signConsents, standingOf } from './restricting'
   import SignAgain from './SignAgain.svelte'
   import Unlock from './Unlock.svelte'
 
   /** With `isReminder`, it shows only a link, and only if there is something to sign again. */
   const { names, patient, isReminder = false }: { names: ConsentNames; patient: Patient; isReminder?: boolean } = $props()
   const { now: told, again } = consentWords
-  const overview = new Latest<Overview>()
+  const overview = new Latest<Overview & { standing: string }>()
   let isRestoring = $state(false)
 
   $effect(() => {
-    const { pid } = patient.view
-    void untrack(() => overview.ask(() => patient.ledger.atVault(patient.persona, (vault) => fetchOverview(vault, pid, names.blockedPeople(patient)))))
+    const [{ pid }, standing] = [patient.view, standingOf(patient)]
+    const question = (vault: VaultLine) => fetchOverview(vault, pid, names.blockedPeople(patient))
+    void untrack(() => overview.ask(async () => ({ ...(await patient.ledger.atVault(patient.persona, question)), standing })))
   })
 
   const replacing = $derived(overview.value?.replacingDefault.filter((id) => consentOf(patient, id)) ?? [])
@@ -37,7 +39,8 @@
   {#each overview.value?.signAgain ?? [] as conversion (hex(conversion.consent))}<SignAgain {names} {patient} {conversion} />{/each}
   <section class="card" aria-busy={overview.isBusy}>
     <h2>{told.title} <At person={names.person} {patient} /></h2>
-    {#if overview.value === undefined}
+    <!-- An answer from before her last signature would be wrong. -->
+    {#if overview.value === undefined || (overview.value && overview.value.standing !== standingOf(patient))}
       <p class="soft">{words.working}</p>
     {:else if overview.value === null}
       <p class="soft">{told.unknown(patient.house.name)}</p>

@@ -14,7 +14,7 @@
   import { consentWords } from './consent-words'
   import EffectRows from './EffectRows.svelte'
   import { type Patient } from './patient.svelte'
-  import { type Choices, consentOf, hasRestrictions, isOpen } from './restricting'
+  import { type Choices, consentOf, hasRestrictions, isOpen, standingOf } from './restricting'
 
   interface Props {
     names: ConsentNames
@@ -55,8 +55,7 @@
   }
 
   // Compared as text, so that a new view with the same consents asks nothing.
-  const standing = $derived(patient.view.permissions.map((one) => Number(isOpen(patient, one))).join(''))
-  const plainKey = $derived(standing + hex(pack(draftOf([]).operations)))
+  const plainKey = $derived(standingOf(patient) + hex(pack(draftOf([]).operations)))
   const chosenKey = $derived(hasChosen ? plainKey + [...choices.setsAside.map(hex), ...closed.map((one) => one.key)].join() : '')
 
   function ask(latest: Latest<Answer>, draft: Draft) {

@@ -18,6 +18,9 @@ export const hasRestrictions = ({ view }: Patient): boolean => (view.version ?? 
 /** By the ledger's time: a wrong clock must not hide a button. */
 export const isOpen = ({ view }: Patient, one: Permission): boolean => !one.isRevoked && !one.isUsedUp && one.toMs > view.provenMs
 
+/** A text that changes whenever one of her consents is added or ends. */
+export const standingOf = (patient: Patient): string => patient.view.permissions.map((one) => Number(isOpen(patient, one))).join('')
+
 /** Ending such a consent can let more people in, so it needs an unlock, as granting does. */
 export const restricts = (one: Permission): boolean => one.isDenial || one.hasExceptions || one.emergency !== 'policy'
 
