@@ -7,12 +7,12 @@
   import { type ConsentNames } from './consent-names.svelte'
   import { type Patient } from './patient.svelte'
   import PreviewAt from './PreviewAt.svelte'
-  import { type Choices, NO_CHOICES } from './restricting'
+  import { type Choices, type Signing, NO_CHOICES } from './restricting'
 
   interface Props {
     names: ConsentNames
     patients: readonly Patient[]
-    kind: 'grant' | 'restrict' | 'end'
+    kind: Signing
     /** It must return the same bytes as long as the terms are the same. */
     draftOf: (patient: Patient, setsAside: readonly Bytes[]) => Draft
     children: Snippet<[choicesAt: (patient: Patient) => Choices]>

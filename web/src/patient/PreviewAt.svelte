@@ -4,7 +4,7 @@
   import { type Permission } from '../core/affairs'
   import { type Bytes, hex } from '../core/bytes'
   import { pack } from '../core/codec'
-  import { type Draft, type Preview, fetchPreview, idsIn } from '../core/effects'
+  import { type Draft, type Effect, type Preview, fetchPreview, idsIn } from '../core/effects'
   import { type VaultLine } from '../core/vault'
   import { Latest } from '../parts/latest.svelte'
   import { words } from '../words'
@@ -14,12 +14,12 @@
   import { consentWords } from './consent-words'
   import EffectRows from './EffectRows.svelte'
   import { type Patient } from './patient.svelte'
-  import { type Choices, consentOf, hasRestrictions, isOpen, standingOf } from './restricting'
+  import { type Choices, type Signing, consentOf, hasRestrictions, isOpen, standingOf } from './restricting'
 
   interface Props {
     names: ConsentNames
     patient: Patient
-    kind: 'grant' | 'restrict' | 'end'
+    kind: Signing
     draftOf: (setsAside: readonly Bytes[]) => Draft
     choose: (choices: Choices) => void
     onAnswer: () => void
@@ -48,6 +48,9 @@
   })
   const hasChosen = $derived(choices.setsAside.length + closed.length > 0)
   const result = $derived(hasChosen ? chosen : plain)
+
+  /** A restriction that she sets aside still holds against other ways in, but naming it here would suggest that it limits this one. */
+  const withoutSetAside = (row: Effect): Effect => ({ ...row, sight: { ...row.sight, limitedBy: row.sight.limitedBy.filter((id) => !ticked[hex(id)]) } })
 
   function withChoices(): Draft {
     const draft = draftOf(choices.setsAside)
@@ -81,7 +84,7 @@
       <p class="soft">{told.unknown(patient.house.name)}</p>
     {:else}
       {@const { changes, stillOpen, emergency, hasUnknownReaders, drafted } = result.value}
-      {#if changes.length}<EffectRows {names} {patient} rows={changes} {drafted} isChange />{:else}<p>{told.nothing}</p>{/if}
+      {#if changes.length}<EffectRows {names} {patient} rows={changes.map(withoutSetAside)} {drafted} isChange />{:else}<p>{kind === 'convert' ? consentWords.again.same : told.nothing}</p>{/if}
       {#if emergency}<p class="note warning">{told.emergency(words.emergency.rules[emergency])}</p>{/if}
       {#if stillOpen.length}
         <div class="note warning"><p><strong>{told.open}</strong></p><EffectRows {names} {patient} rows={stillOpen} {drafted} /></div>

@@ -31,8 +31,8 @@
   <p class="note warning">{told.lead(patient.house.name)}</p>
   {#if earlier && operations.length && operations.every(isLikeEarlier)}
     {#each operations as one, at (at)}<p class="sentence">{names.restriction(patient, readRestriction(one), one[10] ? earlier.condition : null)}</p>{/each}
-    <p class="soft">{earlier.toMs < NEVER_MS ? words.may.until(shown.moment(earlier.toMs)) : words.may.endless}. {consentWords.restrict.public}</p>
-    <Preview {names} patients={[patient]} kind="restrict" draftOf={() => ({ operations })}>
+    <p class="note">{earlier.toMs < NEVER_MS ? words.may.until(shown.moment(earlier.toMs)) : words.may.endless}. {consentWords.restrict.public}</p>
+    <Preview {names} patients={[patient]} kind="convert" draftOf={() => ({ operations })}>
       {#snippet children(choicesAt)}
         <Unlock action={told.action} isFolded use={() => signConsents(patient, [...operations, ...choicesAt(patient).operations])} />
       {/snippet}

@@ -9,6 +9,9 @@ import { shown, words } from '../words'
 import { consentWords } from './consent-words'
 import { type Patient } from './patient.svelte'
 
+/** What she is about to sign. `convert` is an earlier denial, signed again as a restriction. */
+export type Signing = 'grant' | 'restrict' | 'end' | 'convert'
+
 /** What she has ticked in a preview: the restrictions to set aside, and the operations that close other ways in. */
 export interface Choices { setsAside: readonly Bytes[]; operations: readonly Value[]; isRestricting: boolean }
 export const NO_CHOICES: Choices = { setsAside: [], operations: [], isRestricting: false }
