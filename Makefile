@@ -212,7 +212,7 @@ observers: $(VENV)/.dev  ## thirty observers on one machine, a third of which fr
 chaos: $(VENV)/.dev  ## real nodes with bad networks, kills, full disks and wrong clocks, MINUTES=2 SEED=7; needs root
 	$(PY) -m p2pledger chaos --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 
-privacy: $(VENV)/.dev  ## the long run of the gateway's generated privacy test
+privacy: $(VENV)/.dev  ## the long run of the gateway's generated privacy test, and the planted defects that it must find
 	$(PYTEST) -s --group privacy
 
 gateway-faults: $(VENV)/.dev  ## two gateways behind a balancer, while each part of a hospital fails; needs haproxy

@@ -154,7 +154,7 @@ def load(path: Path) -> Mutant:
         tuple(tests),
         seeds[0] if seeds else None,
         without,
-        tuple(_hunks(path.name, lines)),
+        tuple(read_hunks(path.name, lines)),
     )
 
 
@@ -171,7 +171,8 @@ def _seeds(value: str) -> Seeds:
     return Seeds(simulator, int(nodes.removeprefix("nodes=")), int(first), int(beyond))
 
 
-def _hunks(name: str, lines: list[str]) -> Iterator[Hunk]:
+def read_hunks(name: str, lines: list[str]) -> Iterator[Hunk]:
+    """Yield the hunks in the lines of a patch; raises PatchError."""
     file = ""
     body: list[str] = []
     for line in [*lines, "@@"]:

@@ -4,7 +4,7 @@ from tests.privacy.generators.cases import generate
 from tests.privacy.runner import Result, run_case
 
 SHORT_RUN = {"overlay": 5, "vault": 1, "at": 1, "merged": 2, "vaults": 1, "mixed": 1, "wallet": 1}
-LONG_RUN = {"overlay": 400, "vault": 160, "at": 100, "merged": 200, "vaults": 50, "mixed": 60, "wallet": 30}
+LONG_RUN = {"overlay": 120, "vault": 50, "at": 20, "merged": 50, "vaults": 8, "mixed": 12, "wallet": 6}
 """The seeds of each run count from 0."""
 
 

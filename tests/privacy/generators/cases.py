@@ -34,7 +34,12 @@ def generate(mode: str, seed: int) -> Case:
         rounds.ask(script, new=2, repeated=4, about=about)
     last = [one for one in script.steps[-7:] if isinstance(one, Ask) and rounds.is_repeatable(one.query)]
     script.change(Restart(is_kill=random.random() < 0.8))
-    return Case(start, (*script.steps, *random.sample(last, min(4, len(last)))), seed)
+    script.steps += random.sample(last, min(4, len(last)))
+    if "upstream" in MODES[mode].values() and random.random() < 0.5:
+        changes.add_dependent_record()
+    if mode not in ("at", "wallet") and random.random() < 0.35:
+        changes.narrow_before_sequels()
+    return Case(start, tuple(script.steps), seed)
 
 
 def _settings(random: Random, mode: str) -> Settings:

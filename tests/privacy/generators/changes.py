@@ -7,9 +7,9 @@ from tests.privacy.generators import consents, rounds
 from tests.privacy.generators.charts import LABELS
 from tests.privacy.generators.script import Script
 from tests.privacy.oracle import queries, steps
-from tests.privacy.oracle.consents import EXPIRY_S, Merge
+from tests.privacy.oracle.consents import EXPIRY_S, Consent, Merge
 from tests.privacy.oracle.readers import Caller
-from tests.privacy.oracle.records import DIRECTORY, THEIRS, Chart, Link, Record
+from tests.privacy.oracle.records import DIRECTORY, OURS, THEIRS, Chart, Link, Record
 from tests.privacy.oracle.state import MODES
 
 _AFTER_A_LEASE_S, _AFTER_THE_STAFF_LIST_S = 1.05, 70.0
@@ -65,6 +65,46 @@ class Changes:
         about = self._random.choices([*changes], [*changes.values()])[0]()
         self._wait_for_leases()
         return about
+
+    def add_dependent_record(self) -> None:
+        """Store a file or a labelled directory record, and read it before and after a search and a revocation.
+
+        Only other records say who may see these, and random requests too rarely meet one in a partly open chart.
+        """
+        script, state = self._script, self._script.state
+        charts = (one for one in state.charts if one.person == "ann" and not state.settings.in_vault(one.site))
+        chart = self._random.choice([*charts])
+        dependent, *referrers = script.builder.dependent(chart)
+        script.change(steps.Store((dependent, *referrers)))
+        caller = self._random.choice([script.main, Caller("dr-klein")])
+        search = queries.Search(referrers[-1].type, chart.id if script.mode == "at" else chart.person)
+        read = steps.Ask(caller, queries.Read(dependent.name))
+        script.steps += [read, steps.Ask(caller, search), read]
+        if revocation := self._revocation():
+            script.change(revocation)
+            self._wait_for_leases()
+            script.steps.append(read)
+
+    def narrow_before_sequels(self) -> None:
+        """Begin an export and a search, close only the sensitive records, and then fetch the files and later pages."""
+        script, state, caller = self._script, self._script.state, Caller("dr-klein")
+        chart = state.charts[0]
+        if not consents.may_change(state, chart.id):
+            return
+        on_paper = consents.is_on_paper(self._random, state, chart)
+        wide, narrow = (
+            Consent(next(self._numbers), chart.id, reader=OURS, labels=one, on_paper=on_paper) for one in (None, ())
+        )
+        stored = tuple(script.builder.new("Observation", chart, label) for label in (None, "ETH"))
+        for change in (steps.Store(stored), steps.Grant(wide), steps.Grant(narrow)):
+            script.change(change)
+        self._wait_for_leases()
+        export = queries.Export("patient", (chart.id,), types=("Observation",), downloads=False)
+        search = queries.Search("Observation", chart.id, shape=(("_count", "1"),), all_pages=False)
+        script.steps += [steps.Ask(caller, export), steps.Ask(caller, search)]
+        script.change(steps.Revoke(wide.number))
+        self._wait_for_leases()
+        script.steps += [steps.Ask(caller, queries.Download(export)), steps.Ask(caller, queries.NextPage(search))]
 
     def _wait_for_leases(self) -> None:
         if self._script.state.settings.leases == "trusting" and self._random.random() < 0.9:

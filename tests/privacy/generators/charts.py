@@ -49,6 +49,19 @@ class ChartBuilder:
             record = replace(record, code=code, category=CODES[code])
         return record
 
+    def dependent(self, chart: Chart) -> list[Record]:
+        """Return a labelled directory record, or a file with one sensitive pointer, and then what refers to it."""
+        random = self._random
+        if random.random() < 0.4:
+            kind, element, source = random.choice(
+                [("Medication", "medicationReference", "MedicationRequest"), ("Location", "location", "Procedure")]
+            )
+            record = replace(self.new(kind, chart, self._label(1)), chart=None)
+            return [record, self.new(source, chart, None, Link(element, record.name))]
+        file, kinds = self.new("Binary", chart), [random.choice(["DiagnosticReport", "Media"]), "DocumentReference"]
+        labels = random.sample([self._label(1), None], 2)
+        return [file, *(self.new(x, chart, y, Link("file", file.name)) for x, y in zip(kinds, labels, strict=True))]
+
     # The groups
 
     def result(self, chart: Chart) -> None:

@@ -94,10 +94,12 @@ class Oracle(Access):
             case queries.Search(type=kind, patient=None):
                 need = DUE if kind in DIRECTORY or not (caller.is_patient or caller.purpose == "BTG") else OPTIONAL
                 found = {one: need for one in self.state.current.values() if one.site == OURS}
+                found |= {one: OPTIONAL for one in found if not self.is_in_scope(caller, one, "s")}
                 found |= {one: OPTIONAL for one in found if one.chart is None and one.label}  # As in `_need_by_id`.
                 return {one: need for one, need in found.items() if one.type == kind and _passes(one, query)}
             case queries.Search(type=kind, patient=patient):
                 found = self._in_charts(caller, patient, by_target=any(name == "target" for name, _ in query.filters))
+                found = {x: need if self.is_in_scope(caller, x, "s") else OPTIONAL for x, need in found.items()}
                 if kind == "Patient":
                     found = {one: need if one.id == patient else OPTIONAL for one, need in found.items()}
                 return {one: need for one, need in found.items() if one.type == kind and _passes(one, query)}

@@ -76,8 +76,10 @@ class Judge:
 
     def verdict(self, exchange: Exchange, record: Record, *, since_change: bool = False) -> Verdict:
         """Decide whether this answer may have this record."""
-        views = self.views(exchange, since_change=since_change)
-        return Verdict.agreed(one.may_show(exchange.ask.caller, exchange.query, record) for one in views)
+        views, caller = self.views(exchange, since_change=since_change), exchange.ask.caller
+        if isinstance(exchange.ask.query, queries.Download) and exchange.origin.ask.caller.subject == caller.subject:
+            caller = replace(caller, purpose=exchange.origin.ask.caller.purpose)  # An export keeps its purpose.
+        return Verdict.agreed(one.may_show(caller, exchange.query, record) for one in views)
 
     def matches(self, exchange: Exchange) -> Needs:
         caller, located = exchange.ask.caller, self.located(exchange)
