@@ -39,6 +39,8 @@ def generate(mode: str, seed: int) -> Case:
         changes.add_dependent_record()
     if mode not in ("at", "wallet") and random.random() < 0.35:
         changes.narrow_before_sequels()
+    if mode != "wallet" and seed % 6 == 5:
+        rounds.take_rare_routes(script)
     return Case(start, tuple(script.steps), seed)
 
 

@@ -9,9 +9,9 @@ from tests.privacy.generators.script import Script
 from tests.privacy.oracle import queries
 from tests.privacy.oracle.access import NO
 from tests.privacy.oracle.expectations import Oracle
-from tests.privacy.oracle.readers import SERVICE, STAFF, Caller, Scope
+from tests.privacy.oracle.readers import SERVICE, STAFF, Caller, Scope, patient_herself
 from tests.privacy.oracle.records import OURS, THEIRS, Record
-from tests.privacy.oracle.steps import Ask, Together
+from tests.privacy.oracle.steps import Ask, Store, Together
 
 
 def ask(script: Script, new: int, repeated: int, about: Record | None = None) -> None:
@@ -26,6 +26,18 @@ def ask(script: Script, new: int, repeated: int, about: Record | None = None) ->
         copies = [Ask(script.caller(), one.query) for one in searches[:2]]
         script.steps.append(Together(tuple(dict.fromkeys([*searches[:2], *copies]))))
     script.steps += asks
+
+
+def take_rare_routes(script: Script) -> None:
+    """Ask for a sensitive letter and for somebody else's subscription, by the routes that chance seldom picks."""
+    chart, doctor = script.state.charts[0], Caller("dr-klein")
+    script.change(Store((script.builder.new("DocumentReference", chart, "ETH"),)))
+    script.steps.append(Ask(doctor, queries.Search("DocumentReference", chart.id, method="POST")))
+    script.steps += [Ask(doctor, queries.Docref(chart.id, method)) for method in ("GET", "POST")]
+    if script.mode != "at":
+        script.steps.append(Ask(Caller("auditor-berg"), queries.Subscribe("Consent", chart.id)))
+        others = (queries.Subscriptions("GET"), queries.Subscriptions("POST", deletes=True))
+        script.steps += [Ask(patient_herself("bob"), one) for one in others]
 
 
 def has_sequel(query: queries.Query) -> bool:
