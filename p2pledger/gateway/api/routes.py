@@ -105,6 +105,8 @@ class FhirApi:
         batches.routes += [
             route for one in self.extra_routes for route in one.routes(path, middleware, self._authenticate)
         ] + found
+        # Routes are tried in order, and only those of one depth can match a path. This puts searches near the front.
+        batches.routes.sort(key=lambda route: route.path.count("/"))
         return batches.routes
 
     # Without a token
@@ -198,7 +200,7 @@ class FhirApi:
                 self.role_limits.for_reader(caller.subject, () if reader is None else reader.roles, now_ms)
             )
             _require_scope(caller, kind, permission)
-        if permission in ("r", "s"):
+        if permission in ("r", "s") and caller.scopes.has_conditions:
             asked = None if kind is None else (kind, permission)
             is_listing = permission == "s" or "$" in request.scope["path"]  # An operation lists a patient's records.
             caller = replace(caller, scopes=replace(caller.scopes, asked=asked, is_listing=is_listing))

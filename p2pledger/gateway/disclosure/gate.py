@@ -74,7 +74,8 @@ class Page:
 
     def with_warnings(self, warnings: Iterable[str]) -> "Page":
         """Return the page with further warnings."""
-        return replace(self, warnings=tuple(dict.fromkeys((*self.warnings, *warnings))))
+        merged = tuple(dict.fromkeys((*self.warnings, *warnings)))
+        return self if merged == self.warnings else replace(self, warnings=merged)
 
 
 @dataclass(frozen=True, slots=True)

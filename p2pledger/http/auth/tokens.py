@@ -54,7 +54,7 @@ class Bearer:
 
     def within(self, role_limits: RoleLimits) -> "Bearer":
         """Return this caller, restricted to the limits of a role or program."""
-        return replace(self, scopes=self.scopes.within(role_limits))
+        return self if role_limits == self.scopes.role_limits else replace(self, scopes=self.scopes.within(role_limits))
 
 
 class TokenCheck(Protocol):
