@@ -187,7 +187,7 @@ def test_a_record_that_the_vault_has_lost_stays_in_the_backups_and_is_restored(h
 def test_backups_go_on_after_a_new_consensus_key_and_the_old_one_is_not_called_good(home, tmp_path):
     backups, root = tmp_path / "backups", home.layout.root
     back_up(home, backups)
-    run("node", "new-consensus-key", "--yes", "--home", root)
+    run("node", "new-consensus-key", "--yes", "--anyway", "--home", root)
     assert "lacks the current keys/consensus.key" in doctor_says(home)
     home.layout.last_backup.unlink()  # Release 0.3.0 kept no record.
     assert "lacks the current keys/consensus.key" in doctor_says(home)
