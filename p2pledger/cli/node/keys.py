@@ -227,9 +227,11 @@ def check(session: CommandContext) -> None:
     Example:
       p2pledger keys check
     """
+    from p2pledger.node.home.damage import GLANCE_S, require_sound_stores
     from p2pledger.node.home.stores import check_stores
 
     home = session.load_home()
+    require_sound_stores(home, GLANCE_S)
     check_stores(home)
     session.show(
         {

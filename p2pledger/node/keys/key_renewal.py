@@ -18,6 +18,7 @@ from p2pledger.messages import ConditionAnswer, ConditionRequest, parse_message
 from p2pledger.network.link import Connected, Frames
 from p2pledger.network.peers import Peer, PeerLinks, whom_to_dial
 from p2pledger.network.status_api import Report
+from p2pledger.node.home.damage import require_sound_state
 from p2pledger.node.home.home import Home
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
@@ -38,6 +39,7 @@ def check_renewal(home: Home) -> None:
     """
     if not home.state.is_dir():
         return
+    require_sound_state(home)
     with closing(LmdbStateStore(home.state, home.founding.chain, home.map_size)) as store, store.snapshot() as state:
         if state.get(keys.CHARTER) is None:
             raise InvalidInput(f"protocol version 1 cannot change validators; upgrade the chain first. {_ANYWAY}")

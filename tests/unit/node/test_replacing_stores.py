@@ -114,9 +114,11 @@ async def test_swapped_pages_end_each_command_with_the_remedy_and_the_remedy_wor
         ("backup", "--to", tmp_path / "copy"),
         ("compact",),
         ("sizes",),
+        ("new-consensus-key", "--yes"),
     ]
     for command in (*commands, ("archive", "import", tmp_path / "archive")):
         assert "p2pledger node resync" in node(*command, home=home, expect=78)
+    assert "p2pledger node resync" in said(run("keys", "check", "--home", home.layout.root, expect=78))
     assert "p2pledger node resync" in diagnose_offline(home, "")[0]
     assert "is damaged" in node("resync", "--yes", home=home)
     assert await proven_lines(home) == LINES
