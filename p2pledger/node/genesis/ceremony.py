@@ -37,7 +37,7 @@ from p2pledger.chain.genesis import (
 from p2pledger.chain.member_names import check_names_differ
 from p2pledger.network.certificates import check_certificate, make_certificate
 from p2pledger.node.application import absolute, load_application, name_of
-from p2pledger.node.config import Address
+from p2pledger.node.config import VAULT_DEFAULTS, Address
 from p2pledger.node.genesis.files import (
     CARD_FORMAT,
     SIGNATURE_FORMAT,
@@ -359,18 +359,18 @@ def create_consortium(
 
 
 def assign_vault_ports(members: Sequence[CreatedMember], base_port: int) -> list[Address]:
-    """Give each new home's vault service the two ports after its node's, or free ones. Return where they listen.
-
-    The ports get a section of their own, so that a `[vault]` section can still be appended to the file.
-    """
+    """Give each new home's vault service the two ports after its node's, or free ones. Return where they listen."""
     if base_port == 0:
         taken = {address.port for one in members for address in (one.p2p, one.client, one.ops)}
         ports = [port for port in free_ports(5 * len(members)) if port not in taken]
     else:
         ports = [one.ops.port + step for one in members for step in (1, 2)]
     for member, vault, ops in zip(members, ports[::2], ports[1::2], strict=False):
-        with (member.home / "config.toml").open("a", encoding="utf-8") as file:
-            file.write(f"\n[ports]\n# Where 'p2pledger vault serve' listens.\nvault = {vault}\nvault_ops = {ops}\n")
+        text = (
+            "# Where 'p2pledger vault serve' listens, unless [vault] in config.toml says otherwise.\n"
+            f'listen = "127.0.0.1:{vault}"\nops_listen = "127.0.0.1:{ops}"\n'
+        )
+        write_new(member.home / VAULT_DEFAULTS, text.encode())
     return [Address("127.0.0.1", port) for port in ports[: 2 * len(members) : 2]]
 
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from p2pledger.node.application import rules_of
+from p2pledger.node.config import VAULT_DEFAULTS
 from p2pledger.node.home.damage import require_sound_stores
 from p2pledger.node.home.disk_space import free_bytes
 from p2pledger.node.home.home import Home
@@ -27,6 +28,7 @@ from p2pledger.storage.ledger import copy_ledger
 KEPT = (
     *("keys", "deposits", "labels", "emergency", "erasures", "guardian-cards"),
     *("node.crt.der", "card.json", "genesis", "config.toml", "joins", "ended", "inheritance", "staff.csv"),
+    VAULT_DEFAULTS,
     *("medicines.key", "sign_floor", "address-book"),
 )
 """The files that a backup copies besides the stores and the custodian service's database. Key shares are left out

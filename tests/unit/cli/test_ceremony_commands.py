@@ -3,6 +3,7 @@
 import json
 import subprocess
 import sys
+import tomllib
 
 import pytest
 
@@ -225,6 +226,11 @@ def test_each_local_member_has_its_own_vault_ports(run, tmp_path, base):
     assert len(set(ports)) == 6 and (base == 0 or ports == [9100, 9103, 9104, 9110, 9113, 9114])
     moved = Home.load(tmp_path / rows[0]["home"], {"P2PLEDGER_VAULT__LISTEN": "0.0.0.0:7000"})
     assert moved.config.vault.listen == "0.0.0.0:7000"
+
+
+def test_a_local_members_settings_have_only_sections_that_released_programs_know(run, tmp_path):
+    (row,) = json.loads(run("genesis", "create-local", tmp_path, "--members", "1", "--output", "json"))
+    assert set(tomllib.loads((tmp_path / row["home"] / "config.toml").read_text())) == {"p2p", "client", "ops"}
 
 
 def test_the_home_comes_from_the_environment(run, tmp_path, founded, monkeypatch):
