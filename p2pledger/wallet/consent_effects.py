@@ -329,7 +329,8 @@ class _Leftovers:
 
     def blocking(self, reader: Reader, purpose: Purpose) -> list[bytes]:
         """Return the earlier restrictions that close something which the new permissions would open."""
-        return [one for seen in self.granted.sight(reader, purpose) for one in seen.limited_by if one not in self.added]
+        sight = self.granted.sight(reader, purpose)
+        return [one for seen in sight for one in (*seen.limited_by, *seen.conditions) if one not in self.added]
 
     def _is_within(self, other: Visibility, offered: Visibility) -> bool:
         """Return whether the new permissions are known to be as wide as the other bases, and no more conditional."""

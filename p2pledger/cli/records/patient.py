@@ -127,6 +127,8 @@ def consent(
         if target is not None:
             write_new(target, card.dump().encode(), 0o600)
         options.connection.session.show({"consent": terms.consent_id, "document": form.document})
+        for warning in await desk.warnings_about(terms):
+            say(f"warning: {warning}")
         if not await desk.paper_opens_to_others() and reader != own:
             say("note: in this consortium, paper consents open records only to this organisation's own staff")
         for other in (await patient_status(desk.ledger, pid)).merged:

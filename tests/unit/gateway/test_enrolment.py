@@ -239,6 +239,15 @@ async def test_a_bulk_run_continues_after_a_failure_and_reports_what_it_cannot_e
     assert (enrolled_on_chain(hospital), (place.folder / POSITION).exists()) == (9, False)
 
 
+async def test_the_desk_is_warned_of_an_objection_until_it_is_withdrawn(hospital: Hospital) -> None:
+    hospital.has("ann")
+    form = json.loads((await hospital.directory("object", "Patient/ann", *hospital.form())).stdout)["objection"]
+    consent = ["consent", "Patient/ann", "--purpose", "treatment", *hospital.form()]
+    assert f"warning: the objection {form} still holds" in (await hospital.directory(*consent)).stderr
+    await hospital.directory("withdraw", hospital.pid("ann").hex(), form, *hospital.form())
+    assert "warning" not in (await hospital.directory(*consent)).stderr
+
+
 async def test_the_desk_records_forms_and_deaths_and_refuses_what_is_incomplete(hospital: Hospital) -> None:
     place = hospital.place
     hospital.has("ann")
