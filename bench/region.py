@@ -12,7 +12,7 @@ from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.ids import Millis, Nonce
-from p2pledger.wallet.keyring import Persona, Wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet
 
 HOUR_MS = 3_600_000
 LEASE_MS = 300_000
@@ -30,7 +30,7 @@ class Region:
         self.patients = [self._person() for _ in range(patients)]
         self.physicians = [self._person() for _ in range(physicians)]
 
-    def _person(self) -> Persona:
+    def _person(self) -> PersonKeys:
         return Wallet(self._hash()).at(self._hospital)
 
     def _hash(self) -> bytes:
@@ -54,10 +54,10 @@ class Region:
             yield self._signed(one.signing, one.registration("patient", self._hash()), [self._account])
             yield self._signed(one.signing, self._consent(one))
 
-    def _opening(self, patient: Persona) -> ActorOpening:
+    def _opening(self, patient: PersonKeys) -> ActorOpening:
         return ActorOpening(sha256(patient.did), "organisation", self._hospital)
 
-    def _consent(self, patient: Persona) -> ConsentGrant:
+    def _consent(self, patient: PersonKeys) -> ConsentGrant:
         return ConsentGrant(
             consent_id=self._hash()[:16],
             pid=patient.did,
@@ -76,23 +76,25 @@ class Region:
             evidence_commit=self._hash(),
         )
 
-    def request(self, patient: Persona, reader: Persona, access_id: bytes | None = None) -> AccessRequest:
+    def request(self, patient: PersonKeys, reader: PersonKeys, access_id: bytes | None = None) -> AccessRequest:
         """Return a request for some records of one kind."""
         return self._request(patient, reader, (access_id or self._hash()[:16], self._hash()), 1)
 
-    def read(self, patient: Persona) -> bytes:
+    def read(self, patient: PersonKeys) -> bytes:
         """Return the transaction of such a request by any physician."""
         reader = self._random.choice(self.physicians)
         return self._signed(reader.signing, self.request(patient, reader))
 
-    def lease(self, patient: Persona, compartments: int = leases.WHOLE_CHART) -> tuple[bytes, bytes]:
+    def lease(self, patient: PersonKeys, compartments: int = leases.WHOLE_CHART) -> tuple[bytes, bytes]:
         """Return the transactions that open and close a lease for any physician, as a gateway sends them."""
         reader, access_id = self._random.choice(self.physicians), leases.LEASE + self._hash()[:12]
         request = self._request(patient, reader, (access_id, leases.NO_SCOPE), compartments)
         close = leases.LeaseClose(access_id, 20, self._random.randint(1, 300), self._hash())
         return self._signed(reader.signing, request), self._signed(self._account, close)
 
-    def _request(self, patient: Persona, reader: Persona, ids: tuple[bytes, bytes], compartments: int) -> AccessRequest:
+    def _request(
+        self, patient: PersonKeys, reader: PersonKeys, ids: tuple[bytes, bytes], compartments: int
+    ) -> AccessRequest:
         access_id, scope = ids
         return AccessRequest(
             access_id=access_id,

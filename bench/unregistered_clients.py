@@ -34,7 +34,7 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Height, Millis, NodeId
-from p2pledger.wallet.keyring import Persona, Wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet
 
 AT_ONCE = 400
 """Transactions per call. Two calls are in flight at a time."""
@@ -79,7 +79,7 @@ class Load:
     """One organisation's load, which issues an expired credential to the same physician again and again."""
 
     ledger: LedgerClient
-    physician: Persona
+    physician: PersonKeys
     done: int = 0
 
     async def run(self) -> None:

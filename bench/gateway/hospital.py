@@ -41,7 +41,7 @@ from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.details_wire import AccessDetail
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.wallet.consents import ConsentCard
-from p2pledger.wallet.keyring import Persona, Wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet
 
 TOKEN_S = 6 * 3600
 _P2PLEDGER = (sys.executable, "-m", "p2pledger")
@@ -59,7 +59,7 @@ class Hospital:
     upstream: Program
     vault: Program
     gateways: list[Program]
-    people: dict[str, Persona] = field(default_factory=dict)
+    people: dict[str, PersonKeys] = field(default_factory=dict)
     """Patients by their ids at the FHIR server."""
     _nonces: dict[bytes, int] = field(default_factory=dict)
 
@@ -130,7 +130,7 @@ class Hospital:
             nursery.cancel_scope.cancel()
 
     async def _submitted(
-        self, ledger: LedgerClient, wanted: Sequence[tuple[Persona, Record, list[SigningKey]]]
+        self, ledger: LedgerClient, wanted: Sequence[tuple[PersonKeys, Record, list[SigningKey]]]
     ) -> None:
         signed = []
         for who, operation, cosigners in wanted:

@@ -29,7 +29,7 @@ from p2pledger.health.records.commitments import RecordRef
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.records.reader import ask_for
 from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 
 OVERLAY, VAULT = "overlay", "vault"
 MODES = (OVERLAY, OVERLAY, VAULT, VAULT)
@@ -80,7 +80,7 @@ class Measurement:
     hospital: Hospital
     ledger: LedgerClient
     """A client that signs as `physician`."""
-    physician: Persona
+    physician: PersonKeys
     cards: dict[str, ConsentCard]
     doctors: Sequence[str]
 

@@ -28,7 +28,7 @@ from p2pledger.records.reader import OwnVault, ask_for, read_records
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault import Vault
 from p2pledger.wallet.consents import ConsentCard, grant_consent, issue_credential, register_identity
-from p2pledger.wallet.keyring import OrganisationWallet, Persona, Wallet
+from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet
 
 T = TypeVar("T")
 N = 4
@@ -76,7 +76,7 @@ class ReadSetup:
     cluster: Cluster
     ledger: LedgerClient
     """A client that signs as the physician."""
-    physician: Persona
+    physician: PersonKeys
     vault: Vault
     index: ChartIndex
     card: ConsentCard
@@ -175,7 +175,7 @@ async def open_read_setup(folder: Path) -> AsyncIterator[ReadSetup]:
 
 
 async def _sealed(
-    cluster: Cluster, custodian: LedgerClient, hospital: OrganisationWallet, patient: Persona, folder: Path
+    cluster: Cluster, custodian: LedgerClient, hospital: OrganisationWallet, patient: PersonKeys, folder: Path
 ) -> tuple[Vault, ChartIndex]:
     """Ingest a sample chart, with its record keys in capsules for the threshold key."""
     capsules = await _until(lambda: capsules_of(custodian), "the threshold key")

@@ -101,7 +101,7 @@ from p2pledger.vault.enrolment_wire import (
 from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.vault.wire import Done
 from p2pledger.wallet.consents import ConsentCard
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 
 _REPLY: Shape[Reply] = Shape(Reply)
 _FIRST = Nonce(1)
@@ -212,7 +212,7 @@ class CustodianClient:
     _old_until_s: dict[tuple[VaultAddress, bool], float] = field(default_factory=dict, kw_only=True, compare=False)
     """For a service whose release lacks some requests: when to test that again."""
 
-    async def allowed(self, reader: Persona, pid: bytes, purpose: Purpose) -> list[RequestableRecords]:
+    async def allowed(self, reader: PersonKeys, pid: bytes, purpose: Purpose) -> list[RequestableRecords]:
         """Return the groups of a chart's records that the reader would be allowed to read now.
 
         This is a preview, and grants nothing.
@@ -221,7 +221,7 @@ class CustodianClient:
         reply = await self.links.ask(self.address, question, AllowedReply, reader.signing)
         return [RequestableRecords.of(pid, self.organisation, part) for part in reply.parts]
 
-    async def changed(self, reader: Persona, pid: bytes, purpose: Purpose, stamp: bytes) -> ChartListing:
+    async def changed(self, reader: PersonKeys, pid: bytes, purpose: Purpose, stamp: bytes) -> ChartListing:
         """Return what `allowed` does, unless the list with this stamp still holds."""
         question = ListChanged(ListAllowed(Bytes16(reader.organisation), Bytes16(pid), purpose), stamp)
         reply = await self._ask_if_supported(question, ChangedReply, reader.signing)
@@ -235,7 +235,7 @@ class CustodianClient:
         return ChartListing(listed, reply.stamp, card, reply.only_adds)
 
     async def versions(
-        self, reader: Persona, pid: bytes, purpose: Purpose, record: RecordRef
+        self, reader: PersonKeys, pid: bytes, purpose: Purpose, record: RecordRef
     ) -> tuple[list[RequestableRecords], tuple[RecordRef, ...]]:
         """Preview which versions of one record the reader would be allowed to read now.
 
@@ -370,7 +370,7 @@ class CustodianClient:
     async def enrol(
         self,
         subject: str,
-        persona: Persona,
+        persona: PersonKeys,
         attestation: bytes,
         house: AccountKey,
         chain: ChainId,

@@ -17,7 +17,7 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import Millis
 from p2pledger.records.vault import Vault
-from p2pledger.wallet.keyring import OrganisationWallet, Persona
+from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys
 
 A, B, INSURER, AGENCY = "City Hospital", "Lakeside Hospital", "Mutual Health Insurance", "Health Data Agency"
 MEMBERS = ((A, "hospital"), (B, "hospital"), (INSURER, "insurer"), (AGENCY, "agency"))
@@ -35,10 +35,10 @@ class DemoStage:
     folder: Path
     organisations: dict[str, OrganisationWallet]
     clients: dict[str, LedgerClient] = field(default_factory=dict)
-    patient: dict[str, Persona] = field(default_factory=dict)
+    patient: dict[str, PersonKeys] = field(default_factory=dict)
     """The patient's identity at each custodian."""
-    doctor: Persona | None = None
-    researcher: Persona | None = None
+    doctor: PersonKeys | None = None
+    researcher: PersonKeys | None = None
     joint_key: ActiveKey | None = None
     """The validators' threshold key, to which record keys are encrypted."""
     receipts: list[Receipt] = field(default_factory=list)
@@ -83,7 +83,7 @@ async def client_of(stack: AsyncExitStack, stage: DemoStage, account: SigningKey
     return await stack.enter_async_context(ledger)
 
 
-async def enter(stage: DemoStage, persona: Persona, kind: str, organisation: str) -> None:
+async def enter(stage: DemoStage, persona: PersonKeys, kind: str, organisation: str) -> None:
     """Register a person's identity at an organisation. The person signs, and the organisation cosigns."""
     sponsor = stage.organisations[organisation].account
     async with AsyncExitStack() as stack:

@@ -28,7 +28,7 @@ from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import AccountKey, Millis, Nonce
-from p2pledger.wallet.keyring import OrganisationWallet, Persona, Wallet
+from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet
 
 READERS_PER_ORGANISATION = 4
 DAY_MS = 24 * 3600 * 1000
@@ -95,14 +95,14 @@ class Organisation:
 
     id: bytes
     sender: Sender
-    readers: list[tuple[Persona, Sender]] = field(default_factory=list)
+    readers: list[tuple[PersonKeys, Sender]] = field(default_factory=list)
 
 
 @dataclass(slots=True)
 class Patient:
     """A patient, with the consent on which access requests are based."""
 
-    persona: Persona
+    persona: PersonKeys
     sender: Sender
     session: int
     readers: int
@@ -154,7 +154,7 @@ class Population:
         opening = ActorOpening(self._bytes(32), "organisation", self.organisations[readers].id)
         return Patient(persona, Sender(persona.signing), session, readers, self._grant(persona, opening), opening)
 
-    def _grant(self, persona: Persona, opening: ActorOpening) -> ConsentGrant:
+    def _grant(self, persona: PersonKeys, opening: ActorOpening) -> ConsentGrant:
         return ConsentGrant(
             consent_id=self._bytes(16),
             pid=persona.did,
@@ -217,7 +217,7 @@ class Population:
         for patient in self.patients:
             yield self._registration(patient.session, patient.persona, "patient", patient.sender)
 
-    def _registration(self, session: int, persona: Persona, kind: str, sender: Sender) -> PlannedTransaction:
+    def _registration(self, session: int, persona: PersonKeys, kind: str, sender: Sender) -> PlannedTransaction:
         operation = persona.registration(kind, self._bytes(32))  # type: ignore[arg-type]
         return self._signed("identity", session, sender, [operation], [self.organisations[session].sender.key])
 

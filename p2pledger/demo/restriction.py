@@ -26,7 +26,7 @@ from p2pledger.wallet.consents import (
     request_access,
 )
 from p2pledger.wallet.enrolment import enrol_patients, offer_claim
-from p2pledger.wallet.keyring import Persona, Wallet, open_wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet, open_wallet
 
 _PRIVATE, _OTHER = "Encounter/private", "Encounter/other"
 
@@ -66,7 +66,7 @@ async def _record_paper_consent(stage: DemoStage, pid: bytes) -> ConsentCard:
     return card
 
 
-async def _claim(stage: DemoStage, code: ClaimCode) -> Persona:
+async def _claim(stage: DemoStage, code: ClaimCode) -> PersonKeys:
     path = stage.folder / "wallets" / "second patient.key"
     Wallet.create(path, None)
     cluster, file = stage.cluster, open_wallet(path)

@@ -39,7 +39,7 @@ from p2pledger.wallet.consents import (
     request_access,
     revoke_consent,
 )
-from p2pledger.wallet.keyring import Persona, Wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet
 
 RULES = {"heartbeat_ms": 1_000, "checkpoint_interval": 2, "recovery_delay_min_ms": 1_000}
 """Genesis parameters that shorten every wait to seconds. The defaults suit a long-running chain."""
@@ -189,7 +189,7 @@ async def _consent(stage: DemoStage, manifest: Manifest) -> None:
 async def _ask(
     stage: DemoStage,
     client: LedgerClient,
-    reader: Persona,
+    reader: PersonKeys,
     card: ConsentCard | None,
     compartments: Sequence[Compartment],
     expected: Code,

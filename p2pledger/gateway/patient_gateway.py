@@ -51,7 +51,7 @@ from p2pledger.http.errors import BAD_TOKEN, RequestError
 from p2pledger.moved import names_of
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.links import VaultConnectionPool
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 
 _TOKEN_S = 3600.0
 _SCOPES = "patient/*.cruds"
@@ -62,7 +62,7 @@ class PatientCustodian:
     """A custodian that holds records of the wallet's owner."""
 
     name: str
-    keys: Persona
+    keys: PersonKeys
     """The owner's id and keys at this custodian."""
     address: VaultAddress
 
@@ -118,7 +118,7 @@ class WalletDirectory:
 
     custodian: CustodianClient
     ledger: LedgerClient
-    keys: Persona
+    keys: PersonKeys
     patient: str
     """The owner's FHIR id in this custodian's records."""
     people: str = ""
@@ -195,7 +195,7 @@ async def _run_custodian(
         await trio.sleep_forever()
 
 
-async def _fhir_id_of(custodian: CustodianClient, keys: Persona) -> str:
+async def _fhir_id_of(custodian: CustodianClient, keys: PersonKeys) -> str:
     """Return the owner's FHIR id in the custodian's records, or the pid in hex if there is no Patient resource."""
     parts = await custodian.allowed(keys, keys.did, "PATRQT")
     names = (one.resource_id for part in parts for one in part.records if one.resource_type == "Patient")

@@ -39,7 +39,7 @@ from p2pledger.primitives.crypto import BoxKey, Domain, sha256, signed_bytes, ve
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, ChainId, Millis, Signature
 from p2pledger.storage.files import create_private, make_private_folder, put_private, read_private, sync_folder
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 
 SUMMARY_BYTES_MAX = 256 * 1024
 _FILE_BYTES_MAX = 2 * SUMMARY_BYTES_MAX
@@ -92,7 +92,7 @@ def _context(capsule: EmergencyCapsule) -> bytes:
 
 
 def seal_summary(
-    patient: Persona, organisation: bytes, chain: ChainId, box: bytes, content: bytes, made_ms: int
+    patient: PersonKeys, organisation: bytes, chain: ChainId, box: bytes, content: bytes, made_ms: int
 ) -> bytes:
     """Sign an emergency summary and encrypt it to an organisation's `box` key.
 
@@ -191,7 +191,7 @@ class EmergencyStore:
 
     # Opening
 
-    def open(self, pid: bytes, reader: Persona, reason: str, now_ms: int | None = None) -> OpenedSummary:
+    def open(self, pid: bytes, reader: PersonKeys, reason: str, now_ms: int | None = None) -> OpenedSummary:
         """Write a durable journal entry for an emergency access, and then decrypt the patient's emergency summary.
 
         Raises Rejected(E_NOT_FOUND) if the patient has no summary, Rejected(E_OFFLINE_UNANCHORED) if an earlier entry

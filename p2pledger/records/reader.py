@@ -40,7 +40,7 @@ from p2pledger.records.vault import Progress, Vault, silent
 from p2pledger.threshold.key_release import TooFewShares
 from p2pledger.vault.objects import CorruptObject
 from p2pledger.wallet.consents import ConsentCard, request_access
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 
 _NOT_A_RULE = frozenset({Code.E_STALE, Code.E_NO_SHARE, Code.E_BUSY, Code.E_INTERNAL})
 """Rejection codes that describe the node's own state, not the access."""
@@ -136,7 +136,7 @@ async def tell(ledger: LedgerClient, ticket: Ticket, changed: RecordMismatch) ->
 
 
 def ask_for(
-    reader: Persona,
+    reader: PersonKeys,
     chain: ChainId,
     index: ChartIndex,
     purpose: Purpose,

@@ -34,7 +34,7 @@ from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import ChainId, Millis
 from p2pledger.primitives.json_text import read_json
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 
 _FORMAT = "p2pledger/consent-card/1"
 CARD_CHARACTERS_MAX = 1024 * 1024
@@ -49,7 +49,7 @@ _DOCUMENT = frozenset({"document"})
 
 
 def register_identity(
-    persona: Persona, kind: IdentityKind, attestation_commit: bytes | None = None
+    persona: PersonKeys, kind: IdentityKind, attestation_commit: bytes | None = None
 ) -> IdentityRegister:
     """Build the operation that registers a person's id and keys at one organisation.
 
@@ -211,7 +211,7 @@ def _opened(actor: ActorOpening) -> dict[str, str]:
 
 
 def grant_consent(
-    patient: Persona | RepresentedPatient,
+    patient: PersonKeys | RepresentedPatient,
     reader: bytes,
     compartments: Sequence[Compartment],
     purposes: Sequence[Purpose],
@@ -287,7 +287,7 @@ def revoke_consent(consent_id: bytes, reason: RevokeReason = "withdrawn") -> Con
 
 
 def request_access(
-    reader: Persona,
+    reader: PersonKeys,
     chain: ChainId,
     *,
     pid: bytes,

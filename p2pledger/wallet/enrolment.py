@@ -13,7 +13,7 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.ids import AccountKey, Millis
 from p2pledger.wallet.claim_codes import ClaimCode, wrap
-from p2pledger.wallet.keyring import Custodian, Persona
+from p2pledger.wallet.keyring import Custodian, PersonKeys
 
 __all__ = ["CUSTODIAL", "custodial_persona", "enrol_patients", "objection", "offer_claim"]
 
@@ -31,13 +31,13 @@ def enrol_patients(custodian: Custodian, pids: Iterable[bytes]) -> PatientEnrol:
     return PatientEnrol(tuple((pid, BoxKey(_secret(custodian, pid, "box")).public) for pid in pids))
 
 
-def custodial_persona(custodian: Custodian, pid: bytes) -> Persona:
+def custodial_persona(custodian: Custodian, pid: bytes) -> PersonKeys:
     """Return the keys that a custodian holds for a patient on a chain of protocol version 2.
 
     Register them with `CUSTODIAL` as the attestation, and send `PatientConvert` once the chain has been upgraded.
     """
     signing, box = SigningKey(_secret(custodian, pid, "sign")), BoxKey(_secret(custodian, pid, "box"))
-    return Persona(custodian.organisation, pid, signing, box)
+    return PersonKeys(custodian.organisation, pid, signing, box)
 
 
 def objection(

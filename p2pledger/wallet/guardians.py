@@ -47,7 +47,7 @@ from p2pledger.threshold.capsule import CAPSULE_BYTES_MAX
 from p2pledger.threshold.encryption import BoxSecret
 from p2pledger.threshold.key_release import AccessContext, OpenedKey
 from p2pledger.threshold.long_term import LongTerm
-from p2pledger.wallet.keyring import Persona, Wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet
 
 _TEXT_BYTES_MAX = 1024 * 1024
 _SECRETS_MAX = 256
@@ -114,7 +114,7 @@ class Acceptance(_File, frozen=True, tag="p2pledger/guardian-acceptance/1"):
     places: Places[AcceptedPlace]
 
 
-def invite(personas: Sequence[Persona], chain: ChainId) -> Invitation:
+def invite(personas: Sequence[PersonKeys], chain: ChainId) -> Invitation:
     """Create an invitation for one guardian, covering all of these identities of the patient (one per custodian)."""
     places = [InvitedPlace(one.organisation, one.did, secrets.token_bytes(32)) for one in personas]
     return Invitation(chain, tuple(places))
@@ -181,13 +181,13 @@ class GuardianCard(_File, frozen=True, tag="p2pledger/guardian-card/1"):
 class GuardianAppointment:
     """The operation that appoints guardians at one custodian, with the matching entries for their cards."""
 
-    persona: Persona
+    persona: PersonKeys
     operation: GuardianSet
     places: tuple[GuardedPlace, ...]
     """The guardian card entry for each guardian, in the order of the guardians' acceptances."""
 
 
-def escrow_box_keys(persona: Persona, boxes: Sequence[bytes], chain: ChainId, active: ActiveKey) -> Escrow:
+def escrow_box_keys(persona: PersonKeys, boxes: Sequence[bytes], chain: ChainId, active: ActiveKey) -> Escrow:
     """Encrypt box key secrets so that only the validators' shares, released after a recovery, can decrypt them."""
     key = secrets.token_bytes(32)
     label = recovery_label(persona.did, persona.organisation, chain, active.key.key_epoch)
@@ -197,7 +197,7 @@ def escrow_box_keys(persona: Persona, boxes: Sequence[bytes], chain: ChainId, ac
 
 
 def name_guardians(
-    persona: Persona, acceptances: Sequence[Acceptance], threshold: int, delay_ms: int, escrow: Escrow | None
+    persona: PersonKeys, acceptances: Sequence[Acceptance], threshold: int, delay_ms: int, escrow: Escrow | None
 ) -> GuardianAppointment:
     """Build the operation that appoints these guardians at one custodian.
 
@@ -224,7 +224,7 @@ def name_guardians(
     return GuardianAppointment(persona, operation, kept)
 
 
-def _accepted(persona: Persona, acceptance: Acceptance) -> AcceptedPlace:
+def _accepted(persona: PersonKeys, acceptance: Acceptance) -> AcceptedPlace:
     place = next((one for one in acceptance.places if one.organisation == persona.organisation), None)
     if place is None or place.pid != persona.did:
         raise InvalidInput(f"an acceptance is not about pid {persona.did.hex()}; invite this guardian there, too")

@@ -23,7 +23,7 @@ from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.wallet.claim_codes import wrap
-from p2pledger.wallet.keyring import Persona, Wallet, WalletFile
+from p2pledger.wallet.keyring import PersonKeys, Wallet, WalletFile
 
 OpenAs: TypeAlias = Callable[[SigningKey], AbstractAsyncContextManager[LedgerClient]]
 """A function that opens a ledger client for a key. A person has a different key at each organisation."""
@@ -33,7 +33,7 @@ OpenAs: TypeAlias = Callable[[SigningKey], AbstractAsyncContextManager[LedgerCli
 class RegisteredIdentity:
     """A wallet's registered identity at one organisation."""
 
-    persona: Persona
+    persona: PersonKeys
     kind: str
     """The kind of identity, such as `patient`, `practitioner` or `auditor`."""
     is_duplicate: bool = False
@@ -149,7 +149,7 @@ async def rotate(open_as: OpenAs, file: WalletFile, organisations: Sequence[byte
     file.keep(file.wallet.rotated())
 
 
-async def _standing(open_as: OpenAs, persona: Persona) -> AccountRole:
+async def _standing(open_as: OpenAs, persona: PersonKeys) -> AccountRole:
     async with open_as(persona.signing) as ledger:
         standing = await ledger.whoami()
         if standing.role == STRANGER:  # A rotation that skips an identity would leave it with a discarded key.

@@ -85,7 +85,7 @@ class Patient:
 
 
 @dataclass(frozen=True, slots=True)
-class Persona:
+class PersonKeys:
     """A person's id, signing key and box key at one organisation."""
 
     organisation: bytes
@@ -106,6 +106,10 @@ class Persona:
     def registration(self, kind: IdentityKind, attestation_commit: bytes) -> IdentityRegister:
         """Build the operation that registers this id and its keys. The person sends it and the organisation cosigns."""
         return IdentityRegister(self.did, kind, self.account, self.box.public, self.organisation, attestation_commit)
+
+
+Persona = PersonKeys
+"""The name that release 0.3.0 documents."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,7 +162,7 @@ class Wallet:
         """The 24 words that restore this wallet; secret."""
         return phrase_of(self.secret)
 
-    def at(self, organisation: bytes) -> Persona:
+    def at(self, organisation: bytes) -> PersonKeys:
         """Return the owner's id and keys at an organisation.
 
         They are derived deterministically, and cannot be linked to the owner's ids and keys at other organisations.
@@ -168,7 +172,7 @@ class Wallet:
             secret = self.pending
         return _persona(secret, organisation, self._id(organisation))
 
-    def next_at(self, organisation: bytes) -> Persona:
+    def next_at(self, organisation: bytes) -> PersonKeys:
         """Return the id and keys that the owner will have at an organisation after the current key rotation."""
         assert self.pending is not None, "no rotation is under way"
         return _persona(self.pending, organisation, self._id(organisation))
@@ -278,8 +282,8 @@ def _text(wallet: Wallet, passphrase: str | None, strength: Strength) -> bytes:
     return payload.hex().encode() + b"\n" if passphrase is None else seal(payload, passphrase, strength, _FORMAT)
 
 
-def _persona(secret: bytes, organisation: bytes, identifier: bytes) -> Persona:
-    return Persona(
+def _persona(secret: bytes, organisation: bytes, identifier: bytes) -> PersonKeys:
+    return PersonKeys(
         organisation,
         identifier,
         SigningKey(_derived(secret, organisation, "sign")),

@@ -28,7 +28,7 @@ from p2pledger.demo.staff import PATIENT_NUMBER, STAFF_LIST, allow_treatment, ke
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.records.manifest import compartments_of
 from p2pledger.wallet.consents import grant_consent
-from p2pledger.wallet.keyring import Persona, Wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet
 from tests.browser import charts
 from tests.browser.browsers import PATIENCE_MS
 from tests.browser.processes import served
@@ -72,19 +72,19 @@ class Hospitals:
         patient.restores(self.wallet.phrase)
         return patient
 
-    def ingest(self, patient: Persona, bundle: bytes) -> None:
+    def ingest(self, patient: PersonKeys, bundle: bytes) -> None:
         file = self.world.stage.folder / "bundle.json"
         file.write_bytes(bundle)
         self.world.types("record", "ingest", file, "--patient", f"{patient.did.hex()}:{patient.box.public.hex()}")
 
-    def admit(self, number: str, bundle: bytes) -> Persona:
+    def admit(self, number: str, bundle: bytes) -> PersonKeys:
         """Add a patient to the first hospital, without any consent."""
         patient = self.world.persona(self.world.new_patient())
         PeopleTable(tables_of(self.world.stage, A)).enter({("", number): Person(patient.organisation, patient.did)})
         self.ingest(patient, bundle)
         return patient
 
-    def allow(self, patient: Persona, *classes: str) -> None:
+    def allow(self, patient: PersonKeys, *classes: str) -> None:
         (manifest,) = self.world.stage.vault(A).chart(patient.did)
         parts, period = compartments_of(manifest, *classes), (now_ms() - 60_000, now_ms() + DAY_MS)
         grant, card = grant_consent(patient, patient.organisation, parts, ("TREAT",), *period, kind="organisation")

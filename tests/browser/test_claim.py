@@ -14,7 +14,7 @@ from p2pledger.primitives.errors import Code
 from p2pledger.wallet.claim_codes import ClaimCode
 from p2pledger.wallet.consents import RepresentedPatient, grant_consent, issue_credential
 from p2pledger.wallet.enrolment import enrol_patients, objection, offer_claim
-from p2pledger.wallet.keyring import Persona, Wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet
 from tests.browser.conftest import Visit
 from tests.browser.world import World, run, stage_of
 from tests.unit.execution.ledger import hash32, id16
@@ -27,7 +27,7 @@ ANN, TWIN = id16("Ann"), id16("duplicate")
 def admits_twice(world: World) -> tuple[str, str]:
     """Enrol Ann and a duplicate, read under a paper consent, record an objection and merge. Return two codes."""
     keys = world.stage.organisations[A]
-    hospital = Persona(keys.organisation, keys.organisation, keys.account, keys.custodian.box)
+    hospital = PersonKeys(keys.organisation, keys.organisation, keys.account, keys.custodian.box)
     doctor = world.stage.doctor = Wallet(hash32("doctor")).at(keys.organisation)
 
     def sends(*operations, cosigners=()) -> None:
@@ -84,7 +84,7 @@ def test_a_patient_claims_her_record_with_a_code(visit: Visit, tmp_path: Path) -
 def waits_with_a_recovery_code(world: World, visit: Visit) -> None:
     """This chain has the default waiting time of a day. The new phone remembers the code meanwhile."""
     keys, clerk, code = world.stage.organisations[A], world.stage.doctor, ClaimCode.generate()
-    hospital = Persona(keys.organisation, keys.organisation, keys.account, keys.custodian.box)
+    hospital = PersonKeys(keys.organisation, keys.organisation, keys.account, keys.custodian.box)
     offer = RecoveryOffer(ANN, code.signing.public, clerk.did)
     world.acts(hospital, lambda ledger: ledger.submit(offer, cosigners=[clerk.signing]))
     new = visit(f"{world.address}#claim={code}")

@@ -21,7 +21,7 @@ from p2pledger.primitives.crypto import Domain, signed_bytes
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet import guardians
 from p2pledger.wallet.consents import decision_of, request_access
-from p2pledger.wallet.keyring import Persona, Wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet
 from tests.browser.conftest import Visit
 from tests.browser.world import World, run
 from tests.unit.portal.mailbox import LOGIN, PATIENCE_S, UNKNOWN, Mailbox, running_mailbox
@@ -83,7 +83,7 @@ class Office:
             serving(self.world, "notices", "serve", *mail, *letters)
         )
 
-    def signed(self, person: Persona, action: str, text: str = "", pid: bytes | None = None) -> bytes:
+    def signed(self, person: PersonKeys, action: str, text: str = "", pid: bytes | None = None) -> bytes:
         challenge = bytes.fromhex(httpx2.get(f"{self.address}/notices", trust_env=False).json()["challenge"])
         house = self.world.stage.organisations[A].organisation
         wish = NoticeRequest(house, challenge, pid or person.did, action, text, "it")
@@ -93,10 +93,10 @@ class Office:
     def post(self, body: bytes) -> httpx2.Response:
         return httpx2.post(f"{self.address}/notices", content=body, trust_env=False, timeout=PATIENCE_S)
 
-    def wishes(self, person: Persona, action: str, text: str = "") -> Any:
+    def wishes(self, person: PersonKeys, action: str, text: str = "") -> Any:
         return self.post(self.signed(person, action, text)).json()
 
-    def new_reader(self, address: str) -> Persona:
+    def new_reader(self, address: str) -> PersonKeys:
         person = self.world.persona(self.world.new_patient())
         self.wishes(person, "begin", address)
         assert self.wishes(person, "confirm", self.mailbox.code()) == {**OFF, "address": address}

@@ -32,7 +32,7 @@ from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.reader import ask_for
 from p2pledger.vault.portal_wire import ReaderNote
 from p2pledger.wallet.consents import ConsentCard, decision_of, grant_consent, issue_credential, request_access
-from p2pledger.wallet.keyring import Persona, Wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet
 from tests.browser.conftest import Visit
 from tests.browser.processes import served
 from tests.browser.visitor import PASSWORD, Visitor
@@ -70,7 +70,7 @@ class Clinic:
         run(cluster.wait_ready)
         self.world = World(stage_of(cluster, folder), {})
         self.keys, self.chain = self.world.stage.organisations[A], cluster.founding.chain
-        self.hospital = Persona(
+        self.hospital = PersonKeys(
             self.keys.organisation, self.keys.organisation, self.keys.account, self.keys.custodian.box
         )
         self.doctor, self.nurse = self._employ("weber", "physician"), self._employ("rossi", "nurse")
@@ -78,17 +78,17 @@ class Clinic:
         (folder / "names").write_bytes(sign_names(self.keys.account, self.keys.organisation, self.chain, names))
         self.address = stack.enter_context(portal_with_vault(self.world))
 
-    def _employ(self, subject: str, role: str) -> Persona:
+    def _employ(self, subject: str, role: str) -> PersonKeys:
         keys, person = self.keys, self.world.persona(Wallet(secrets.token_bytes(32)))
         run(enter, self.world.stage, person, "practitioner", A)
         own = Group(personal_group(keys.custodian, subject), is_break_glass=False)
         self.submit(self.hospital, issue_credential(person.did, role, 0, 2**50, groups=[own]))
         return person
 
-    def submit(self, person: Persona, *operations: object) -> None:
+    def submit(self, person: PersonKeys, *operations: object) -> None:
         self.world.acts(person, lambda ledger: ledger.submit(*operations))
 
-    def lets(self, reader: Persona, pid: bytes, purpose: str = "TREAT") -> bool:
+    def lets(self, reader: PersonKeys, pid: bytes, purpose: str = "TREAT") -> bool:
         """Whether the chain allows a request, by default or with any card that the vault has."""
 
         async def tries(ledger: LedgerClient) -> bool:

@@ -23,7 +23,7 @@ from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from p2pledger.wallet.consents import decision_of, request_access
-from p2pledger.wallet.keyring import Persona, Wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet
 
 T = TypeVar("T")
 
@@ -58,7 +58,7 @@ class World:
         assert done.returncode == expect, done.stderr
         return json.loads(done.stdout or "null")
 
-    def persona(self, wallet: Wallet) -> Persona:
+    def persona(self, wallet: Wallet) -> PersonKeys:
         return wallet.at(self.stage.organisations[A].organisation)
 
     def new_patient(self) -> Wallet:
@@ -66,7 +66,7 @@ class World:
         run(enter, self.stage, self.persona(wallet), "patient", A)
         return wallet
 
-    def acts(self, person: Persona, work: Callable[[LedgerClient], Awaitable[T]]) -> T:
+    def acts(self, person: PersonKeys, work: Callable[[LedgerClient], Awaitable[T]]) -> T:
         async def connected() -> T:
             async with AsyncExitStack() as stack:
                 return await work(await client_of(stack, self.stage, person.signing, A))

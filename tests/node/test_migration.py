@@ -24,7 +24,7 @@ from p2pledger.execution.proposals import RulesChange
 from p2pledger.health import state_keys
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.sizes import home_sizes
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 from tests.node.governed import start_governed
 
 pytestmark = [pytest.mark.process, pytest.mark.extended("renewals"), pytest.mark.timeout(1_800)]
@@ -70,7 +70,7 @@ async def migrate_and_prove(cluster: Cluster, release: Path, old: Counter[bytes]
     await cluster.wait_ready(timeout_s=300)
     done = trio.Event()
 
-    async def keep_reading(reader: Persona) -> None:
+    async def keep_reading(reader: PersonKeys) -> None:
         async with open_ledger(cluster.founding, cluster.addresses(), reader.signing) as ledger:
             while not done.is_set():
                 patient = chance.choice(region.patients)

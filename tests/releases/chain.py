@@ -41,7 +41,7 @@ from p2pledger.primitives.ids import View
 from p2pledger.rules import KNOWN
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.wallet.consents import request_access
-from p2pledger.wallet.keyring import OrganisationWallet, Persona, Wallet
+from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet
 from tests.unit.execution.ledger import HOUR_MS, hash32, id16
 
 DAY_MS = 24 * HOUR_MS
@@ -99,7 +99,7 @@ class Chain:
         self.id = self.founding.chain
         self.now_ms = self.founding.genesis.created_ms + 1_000
         self.done: list[Done] = []
-        self.people: dict[str, Persona] = {}
+        self.people: dict[str, PersonKeys] = {}
         self.charters = EpochConfigs(self.founding)
         self._ledger, self._store = MemoryLedgerStore(self.id, self.founding.header.hash), MemoryStateStore()
         self._store.flush(genesis_flush(_RULES, self.founding))
@@ -166,20 +166,22 @@ class Chain:
     def wallet(self, name: str) -> Wallet:
         return Wallet(hash32(f"wallet of {name}"))
 
-    def register(self, name: str, kind: Any = "patient", at: Member | None = None) -> Persona:
+    def register(self, name: str, kind: Any = "patient", at: Member | None = None) -> PersonKeys:
         """Register a person, by default as a patient of the first hospital."""
         employer = at or self.city
         person = self.people[name] = self.wallet(name).at(employer.id)
         self.run(person.signing, person.registration(kind, hash32(name)), cosigners=[employer.account])
         return person
 
-    def employ(self, name: str, role: Any, at: Member | None = None, groups: Sequence[Group] = ()) -> Persona:
+    def employ(self, name: str, role: Any, at: Member | None = None, groups: Sequence[Group] = ()) -> PersonKeys:
         """Register a staff member with a credential."""
         person = self.register(name, "practitioner", at)
         self.run((at or self.city).account, CredentialIssue(person.did, role, hash32(name), 0, FOREVER_MS, (*groups,)))
         return person
 
-    def ask(self, reader: Persona, pid: bytes, cosigners: Sequence[SigningKey] = (), **changes: Any) -> AccessDecided:
+    def ask(
+        self, reader: PersonKeys, pid: bytes, cosigners: Sequence[SigningKey] = (), **changes: Any
+    ) -> AccessDecided:
         """Request access to a patient's allergies for treatment, and return the decision."""
         terms = {"compartments": [id16("allergies")], "purpose": "TREAT", "not_after_ms": self.now_ms + HOUR_MS}
         request = request_access(reader, self.id, pid=pid, **terms | changes)

@@ -23,7 +23,7 @@ from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.r4_server import BASE, R4Server
 from p2pledger.demo.sign_in import PasswordlessProvider
 from p2pledger.primitives.codec import decode, encode
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 from tests import consents as fhir
 from tests.releases.consortium import PATIENCE_S, Consortium
 
@@ -44,7 +44,7 @@ class Hospital:
     """The identifier system of the patients' FHIR ids."""
     provider: PasswordlessProvider = field(init=False)
     http: httpx2.AsyncClient = field(init=False)
-    _device: Persona = field(init=False)
+    _device: PersonKeys = field(init=False)
 
     def command(self, *words: object) -> Any:
         """Run a command at City."""

@@ -26,7 +26,7 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.records.manifest import encounter_name
 from p2pledger.wallet.consents import events_of
 from p2pledger.wallet.enrolment import enrol_patients
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 from tests import consents as fhir
 from tests.releases.chain import FOREVER_MS, Chain, consent
 from tests.releases.hospital import Hospital
@@ -47,7 +47,7 @@ class Case:
     """The scenario, for its members and people. It no longer grows."""
     ledger: Any
     hospital: Hospital
-    patient: Persona
+    patient: PersonKeys
     reader: bytes = b""
     """The did under which the gateways ask for the doctor."""
 

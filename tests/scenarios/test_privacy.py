@@ -18,7 +18,7 @@ from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.workload import Workload
 from p2pledger.sim.world import World
 from p2pledger.wallet.consents import grant_consent, issue_credential, register_identity, request_access
-from p2pledger.wallet.keyring import OrganisationWallet, Persona, Wallet
+from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet
 
 SHORTEST = 7
 PUBLIC = {"transaction", "practitioner", "organisation", "hospital"}
@@ -69,12 +69,12 @@ class Town:
         self.world.run_until(self.world.now + 300)
         assert self.world.observer.is_executed(transaction.id), operation
 
-    def enter(self, seed: int, kind: str) -> Persona:
+    def enter(self, seed: int, kind: str) -> PersonKeys:
         persona = Wallet(bytes([seed]) * 32).at(self.hospital.organisation)
         self.run(persona.signing, register_identity(persona, kind), self.hospital.account)  # type: ignore[arg-type]
         return persona
 
-    def ingest(self, name: str, seed: int) -> tuple[Persona, PreparedBatch]:
+    def ingest(self, name: str, seed: int) -> tuple[PersonKeys, PreparedBatch]:
         patient = self.enter(seed, "patient")
         data = (files("p2pledger") / "samples" / "bundles" / name).read_bytes()
         prepared = prepare_bundle(data, IngestContext(self.hospital.custodian), patient.patient)

@@ -23,7 +23,7 @@ from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.whole import determinism
 from p2pledger.sim.whole.member_clients import PATIENCE
 from p2pledger.sim.whole.memory_network import MemoryNetwork, MemoryTransport
-from p2pledger.wallet.keyring import Persona, Wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet
 
 T = TypeVar("T")
 NAMES = ("North", "East", "South", "West")
@@ -74,7 +74,7 @@ class Running:
         async with open_ledger(founding, nodes, account, PATIENCE, now_s, transport) as ledger:
             yield ledger
 
-    async def register(self, home: Home, number: int) -> Persona:
+    async def register(self, home: Home, number: int) -> PersonKeys:
         """Somebody new at a member; returns with the proven receipt."""
         persona = Wallet(number.to_bytes(32, "big")).at(home.card.organisation)
         async with self.ledger(persona.signing) as ledger:
@@ -88,7 +88,7 @@ class World:
 
     seed: int
     folder: Path
-    promised: list[Persona] = field(default_factory=list)
+    promised: list[PersonKeys] = field(default_factory=list)
     """Who holds a proven receipt of his registration."""
 
     def __post_init__(self) -> None:

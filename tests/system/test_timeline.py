@@ -33,7 +33,7 @@ from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent
-from p2pledger.wallet.keyring import Persona, Wallet, create_wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet, create_wallet
 from tests.unit.gateway.place import ids
 
 pytestmark = pytest.mark.system
@@ -125,7 +125,7 @@ async def setup_of(cluster: Cluster, name: str, folder: Path, service: DemoVault
     return GatewaySetup(folder, config, cluster.founding, card, nodes, await service.address())
 
 
-async def consent(cluster: Cluster, name: str, patient: Persona, scope: Scope = ORDINARY) -> ConsentCard:
+async def consent(cluster: Cluster, name: str, patient: PersonKeys, scope: Scope = ORDINARY) -> ConsentCard:
     """The patient registers at a hospital, and lets the first one's staff read there."""
     async with open_ledger(cluster.founding, cluster.addresses(), patient.signing) as ledger:
         await ledger.submit(patient.registration("patient", bytes(32)), cosigners=(cluster.wallet(name).account,))
@@ -136,7 +136,7 @@ async def consent(cluster: Cluster, name: str, patient: Persona, scope: Scope = 
     return card
 
 
-async def take_in(setup: GatewaySetup, patient: Persona, card: ConsentCard, dates: tuple[str, ...]) -> None:
+async def take_in(setup: GatewaySetup, patient: PersonKeys, card: ConsentCard, dates: tuple[str, ...]) -> None:
     """Records of these days, as soon as the members have their joint key."""
     code, subject = {"text": "weight"}, {"reference": "Patient/ann"}
     common = {"resourceType": "Observation", "status": "final", "code": code, "subject": subject}

@@ -32,7 +32,7 @@ from p2pledger.records.manifest import seal_record
 from p2pledger.wallet.claim_codes import ClaimCode, wrap
 from p2pledger.wallet.claims import claim_operation
 from p2pledger.wallet.consents import Compartment, ConsentCard, grant_consent, revoke_consent
-from p2pledger.wallet.keyring import Custodian, Patient, Persona, Wallet
+from p2pledger.wallet.keyring import Custodian, Patient, PersonKeys, Wallet
 from tests.unit.threshold.stage import CONTENT_KEY, LABEL
 
 PATH = Path(__file__).with_name("pages.json")
@@ -54,7 +54,7 @@ def chance(random: Random) -> Iterator[list[bytes]]:
 
 
 def consent(wallet: Wallet, random: Random) -> dict[str, Any]:
-    persona: Persona = wallet.at(random.randbytes(16))
+    persona: PersonKeys = wallet.at(random.randbytes(16))
     kind = random.choice(["person", "organisation", "role", "group"])
     reader = role_handle("physician") if kind == "role" else random.randbytes(16)
     compartments = [

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from p2pledger.primitives.ids import AccountKey
     from p2pledger.records.vault import Vault
     from p2pledger.wallet.identities import OpenAs
-    from p2pledger.wallet.keyring import OrganisationWallet, Persona, Wallet, WalletFile
+    from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet, WalletFile
 
 T = TypeVar("T")
 
@@ -246,7 +246,7 @@ class Connection:
             raise InvalidInput("this command changes a wallet: specify it with --wallet FILE")
         return open_wallet(self.wallet_file, ask_passphrase)
 
-    def persona(self) -> "Persona":
+    def persona(self) -> "PersonKeys":
         """Return the wallet owner's identity at the organisation in --at. Raise InvalidInput or ConfigError."""
         if self.at is None:
             names = ", ".join(repr(member.name) for member in self.founders())

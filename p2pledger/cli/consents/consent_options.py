@@ -12,7 +12,7 @@ from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.wallet.consents import RepresentedPatient
-    from p2pledger.wallet.keyring import Persona
+    from p2pledger.wallet.keyring import PersonKeys
 
 PID = click.option("--pid", type=Hex(16), help="The patient's id; needed only with --as. [default: the wallet's owner]")
 CAPACITY = click.option(
@@ -65,8 +65,8 @@ def labels_of(
 
 
 def grantor_of(
-    owner: "Persona", pid: bytes | None, capacity: str | None, at: str | None
-) -> "Persona | RepresentedPatient":
+    owner: "PersonKeys", pid: bytes | None, capacity: str | None, at: str | None
+) -> "PersonKeys | RepresentedPatient":
     """Return the patient who consents: the wallet's owner, or with --as the patient in --pid."""
     from p2pledger.wallet.consents import RepresentedPatient
 

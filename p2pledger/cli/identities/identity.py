@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from p2pledger.primitives.codec import Record
     from p2pledger.primitives.crypto import SigningKey
     from p2pledger.wallet.credentials import Signer, Statement
-    from p2pledger.wallet.keyring import Persona
+    from p2pledger.wallet.keyring import PersonKeys
 
 KINDS = ("patient", "practitioner", "researcher", "auditor", "device", "service")
 ROLES = ("physician", "nurse", "pharmacist", "paramedic", "therapist", "clerk", "claims", "researcher", "auditor")
@@ -96,7 +96,7 @@ def register(
     say(f"next: {name} runs 'tx sign', then 'tx submit', before {moment(expires)}")
 
 
-def _with_keys(members: "Sequence[KeyedMember]", persona: "Persona") -> "KeyedMember | None":
+def _with_keys(members: "Sequence[KeyedMember]", persona: "PersonKeys") -> "KeyedMember | None":
     """Return the member at which the persona is registered, or None if it is not in `members`."""
     return next((member for member in members if member.organisation == persona.organisation), None)
 

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.custodian.service.patient_desk import PatientDesk
     from p2pledger.gateway.wiring import GatewaySetup
-    from p2pledger.wallet.keyring import Persona
+    from p2pledger.wallet.keyring import PersonKeys
 
 T = TypeVar("T")
 _SIGNED_FOR_MS = 600_000
@@ -91,7 +91,7 @@ class DeskOptions:
             raise InvalidInput(f"neither the upstream server nor the identifier table has Patient/{patient}")
         return NamedPatient(pid, resource)
 
-    def clerk(self, subject: str | None, wallet: Path | None) -> "Persona | None":
+    def clerk(self, subject: str | None, wallet: Path | None) -> "PersonKeys | None":
         """Return the keys of the clerk in --clerk or --clerk-wallet, or None if neither was given."""
         from p2pledger.wallet.keyring import Wallet
 
@@ -101,7 +101,7 @@ class DeskOptions:
             return Wallet.load(wallet, ask_passphrase).at(self.connection.home().card.organisation)
         return None if subject is None else self._listed_clerk(subject)
 
-    def _listed_clerk(self, subject: str) -> "Persona":
+    def _listed_clerk(self, subject: str) -> "PersonKeys":
         """Return the keys that the gateway uses for somebody on the staff list, registering them if necessary."""
         from p2pledger.gateway.wiring import open_custodian_client
 

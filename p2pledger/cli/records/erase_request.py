@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from p2pledger.health.records.commitments import RecordRef
     from p2pledger.health.records.erasure import Erasure
     from p2pledger.primitives.codec import Record
-    from p2pledger.wallet.keyring import Persona
+    from p2pledger.wallet.keyring import PersonKeys
 
 ERASURE = click.argument("erase_id", metavar="ERASURE", type=Hex(16))
 _BASES = click.Choice(get_args(ErasureBasis))
@@ -85,7 +85,7 @@ def request(connection: Connection, texts: tuple[str, ...], pid: bytes | None, n
     )
 
 
-def box_of(connection: Connection, asking: "Persona", custodian: bytes) -> bytes:
+def box_of(connection: Connection, asking: "PersonKeys", custodian: bytes) -> bytes:
     """Return a custodian's encryption key: from its member card in the genesis, or from the chain if it
     joined later.
     """

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from p2pledger.records.chart_index import ChartIndex
     from p2pledger.records.reader import ReadResult, Source
     from p2pledger.records.tickets import Ticket, Tickets
-    from p2pledger.wallet.keyring import Persona
+    from p2pledger.wallet.keyring import PersonKeys
 
 DENIED = 4
 _FIELD_SET_BY = {"--declare": "classes", "--name-records": "records"}
@@ -331,7 +331,7 @@ def source_of(connection: Connection, ticket: "Ticket", vault: str | None = None
 
 def _request(
     connection: Connection,
-    reader: "Persona",
+    reader: "PersonKeys",
     *,
     index_file: Path | None,
     card_file: Path | None,
@@ -394,7 +394,7 @@ def _tickets(connection: Connection) -> "Tickets":
     return Tickets(wallet.with_name(f"{wallet.name}.accesses"))
 
 
-def _obtain_access(connection: Connection, reader: "Persona", **asked: "Any") -> "Ticket":
+def _obtain_access(connection: Connection, reader: "PersonKeys", **asked: "Any") -> "Ticket":
     """Request access and return its ticket. Exit with status 4 if it is denied.
 
     Without a consent card, we cannot know which attributes the consent depends on. So if the request is denied as out
@@ -428,7 +428,9 @@ def _obtain_access(connection: Connection, reader: "Persona", **asked: "Any") ->
     raise click.exceptions.Exit(DENIED)
 
 
-def _fuller_request(connection: Connection, reader: "Persona", **asked: "Any") -> "tuple[AccessRequest, Ticket] | None":
+def _fuller_request(
+    connection: Connection, reader: "PersonKeys", **asked: "Any"
+) -> "tuple[AccessRequest, Ticket] | None":
     """Return the request with as much declared as fits, or None. A long chart can have too many records or authors."""
     for names_records in (True, False):
         with suppress(InvalidInput):
@@ -436,7 +438,7 @@ def _fuller_request(connection: Connection, reader: "Persona", **asked: "Any") -
     return None
 
 
-def _submit_request(connection: Connection, reader: "Persona", operation: "AccessRequest", ticket: "Ticket") -> int:
+def _submit_request(connection: Connection, reader: "PersonKeys", operation: "AccessRequest", ticket: "Ticket") -> int:
     """Submit the request, print the decision and return its code. Delete the ticket if access is denied."""
     from p2pledger.wallet.consents import decision_of
 

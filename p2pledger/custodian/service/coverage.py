@@ -26,7 +26,7 @@ from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.vault.summary_wire import Coverage
 from p2pledger.wallet.consents import ConsentCard, request_access
-from p2pledger.wallet.keyring import Custodian, Persona
+from p2pledger.wallet.keyring import Custodian, PersonKeys
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +62,7 @@ class CoverageQuery:
 
     def _probes(self, pid: bytes, card: ConsentCard | None) -> list[AccessRequest]:
         """Return a request for the ordinary records of each class, whatever their dates and authors."""
-        nobody = Persona(self.organisation, bytes(16), SigningKey(bytes(32)), BoxKey(bytes(32)))
+        nobody = PersonKeys(self.organisation, bytes(16), SigningKey(bytes(32)), BoxKey(bytes(32)))
         request = request_access(
             nobody,
             self.ledger.founding.chain,

@@ -37,7 +37,7 @@ from p2pledger.primitives.ids import Bytes16, Bytes32
 from p2pledger.wallet.claim_codes import ClaimCode
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.enrolment import offer_claim
-from p2pledger.wallet.keyring import Custodian, Persona
+from p2pledger.wallet.keyring import Custodian, PersonKeys
 
 UPGRADE = "protocol version 3; 'p2pledger chain upgrade status' shows what the upgrade needs"
 _DAY_MS = 86_400_000
@@ -56,7 +56,7 @@ class PaperForm:
 
     document: Bytes32
     """The SHA-256 of the scan."""
-    clerk: Persona
+    clerk: PersonKeys
 
 
 class PatientDesk:
@@ -126,7 +126,9 @@ class PatientDesk:
 
     # Claim codes
 
-    async def issue_codes(self, pid: bytes, span_ms: int, clerk: Persona | None) -> tuple[dict[bytes, ClaimCode], int]:
+    async def issue_codes(
+        self, pid: bytes, span_ms: int, clerk: PersonKeys | None
+    ) -> tuple[dict[bytes, ClaimCode], int]:
         """Issue a code for each of a patient's unclaimed identities. Return them by pid, and when they expire."""
         offers = await self.prepare_codes(pid, span_ms, None if clerk is None else clerk.did)
         with _with_advice(_ADVICE):

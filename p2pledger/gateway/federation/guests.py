@@ -10,7 +10,7 @@ from p2pledger.health.consent.evaluator import Reader
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.errors import Rejected
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 
 _OFFER_MS = 60_000
 _CLOCK_SKEW_MS = 120_000
@@ -40,7 +40,7 @@ class Guests:
             raise RequestError(DENIED)
         is_btg = request.purpose == "BTG"  # The reader's organisation checks the second factor, and cosigns.
         reader = Reader(found.did, found.organisation, found.roles, found.groups, found.may_break_glass, is_btg)
-        keys = Persona(found.organisation, found.did, _DUMMY_KEY, BoxKey(bytes(32)))
+        keys = PersonKeys(found.organisation, found.did, _DUMMY_KEY, BoxKey(bytes(32)))
         return Requester(
             keys,
             reader,

@@ -40,7 +40,7 @@ from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.vault.custodian_wire import IDENTIFIER_MAX, EnrolledReply
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 
 K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")
@@ -58,7 +58,7 @@ _PRIVILEGED_ROLES = ("auditor", "clerk")
 class Practitioner:
     """A member of the organisation's staff who has an account on the chain."""
 
-    keys: Persona
+    keys: PersonKeys
     reader: Reader
     is_waiting: bool = False
     """Whether the person's registration has yet to reach the chain, because the chain is unavailable."""
@@ -149,7 +149,7 @@ class MemberDirectory:
         reader = Reader(keys.did, keys.organisation, (found.role,), groups, may_break_glass=found.may_break_glass)
         return min(found.until_ms, now_ms + _CACHED_MS), Practitioner(keys, reader, found.is_waiting)
 
-    async def _groups_of(self, keys: Persona, *, is_changed: bool) -> tuple[bytes, ...]:
+    async def _groups_of(self, keys: PersonKeys, *, is_changed: bool) -> tuple[bytes, ...]:
         """Return the groups by which consents and restrictions can name this person.
 
         They are fetched again only if the staff list has changed. While they are unknown, only the chain decides about
@@ -161,7 +161,7 @@ class MemberDirectory:
                 self._groups[keys.did] = described.groups
         return self._groups.get(keys.did, ())
 
-    async def _recheck(self, subject: str, keys: Persona, now_ms: int) -> EnrolledReply | None:
+    async def _recheck(self, subject: str, keys: PersonKeys, now_ms: int) -> EnrolledReply | None:
         """Check that somebody who was enrolled earlier is still on the staff list. Raise Rejected(E_ROLE) if not.
 
         Return the earlier reply if the custodian service cannot answer, or None if the person must be enrolled anew.
@@ -179,7 +179,7 @@ class MemberDirectory:
         return earlier
 
     async def enrol(
-        self, keys: Persona, subject: str, attestation: bytes, kind: StaffKind = "practitioner"
+        self, keys: PersonKeys, subject: str, attestation: bytes, kind: StaffKind = "practitioner"
     ) -> EnrolledReply:
         """Register a person on the chain. Raises Rejected(E_ROLE) if they are not on the staff list."""
         expires_ms = self.ledger.time.now_ms() + _SIGNED_FOR_MS

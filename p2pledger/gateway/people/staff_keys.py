@@ -11,7 +11,7 @@ from pathlib import Path
 from p2pledger.custodian.service import staff_list
 from p2pledger.node.home.home import load_seed, write_new
 from p2pledger.primitives.codec import encode
-from p2pledger.wallet.keyring import Persona, Wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet
 
 SECRET_BYTES = 32
 GATEWAY = staff_list.GATEWAY
@@ -32,7 +32,7 @@ class StaffKeys:
         """Read the secret from a file. Raises ConfigError as `load_seed` does."""
         return StaffKeys(load_seed(path), organisation)
 
-    def of(self, issuer: str, subject: str) -> Persona:
+    def of(self, issuer: str, subject: str) -> PersonKeys:
         """Return a person's id and keys, which are the same at every gateway that has the secret."""
         return Wallet(self._derived("wallet", issuer, subject)).at(self._organisation)
 

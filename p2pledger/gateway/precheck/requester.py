@@ -10,7 +10,7 @@ from p2pledger.health.consent.purposes import Purpose
 from p2pledger.http.auth.role_limits import NO_LIMITS, RoleLimits
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.primitives.ids import AccountKey
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +26,7 @@ class Cosigner:
 class Requester:
     """A reader who requests access, with the purpose of use."""
 
-    keys: Persona
+    keys: PersonKeys
     reader: Reader
     """The reader's roles and groups, as the chain has them."""
     purpose: Purpose

@@ -51,7 +51,7 @@ from p2pledger.vault.custodian_wire import IDENTIFIER_MAX, AllowedReply, KeepSli
 from p2pledger.vault.summary_wire import ListPage, Windows
 from p2pledger.vault.wire import Answer, Done, FetchRecords, Question, RecordsReply
 from p2pledger.wallet.consents import decision_of
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 
 T = TypeVar("T")
 R = TypeVar("R", bound=Answer)
@@ -183,7 +183,7 @@ class _RequestInProgress:
     async def _request_access(self, part: RequestableRecords) -> Ticket | None:
         """Have the browser sign an access request, and submit it. Return its ticket, or None if the chain denies it."""
         ledger, wallet, form = self.employer.ledger(), self.employer.wallet(), self.form
-        dummy_keys = Persona(wallet.organisation, bytes(16), SigningKey(token_bytes(32)), BoxKey(token_bytes(32)))
+        dummy_keys = PersonKeys(wallet.organisation, bytes(16), SigningKey(token_bytes(32)), BoxKey(token_bytes(32)))
         request, ticket = ask_for(
             dummy_keys,
             ledger.founding.chain,

@@ -29,7 +29,7 @@ from p2pledger.network.api import GetLog, LogReply
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.state.view import StateView
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 
 ISSUER = "https://idp.example"
 OWN_SUBJECT = GATEWAY
@@ -37,7 +37,7 @@ PATIENCE = ClientTimeouts(silence_s=0.4, total_s=0.8, expiry_s=SIGNED_FOR_S)
 """A fifth of a real gateway's, so that outages can be short."""
 
 
-def persona_of(subject: str, organisation: bytes) -> Persona:
+def persona_of(subject: str, organisation: bytes) -> PersonKeys:
     """Return the keys of a member of staff, or for OWN_SUBJECT those of the gateways."""
     return _staff_keys(organisation).of("" if subject == OWN_SUBJECT else ISSUER, subject)
 
@@ -151,5 +151,5 @@ def _access_id(data: bytes) -> bytes:
     return operation.access_id
 
 
-def _reader(persona: Persona) -> Reader:
+def _reader(persona: PersonKeys) -> Reader:
     return Reader(persona.did, persona.organisation, ("physician",), (), may_break_glass=False)

@@ -29,7 +29,7 @@ from p2pledger.records.vault import Vault
 from p2pledger.threshold.dkg import CeremonyId
 from p2pledger.threshold.participant import seeded
 from p2pledger.wallet.consents import decision_of
-from p2pledger.wallet.keyring import Custodian, Patient, Persona
+from p2pledger.wallet.keyring import Custodian, Patient, PersonKeys
 from tests.unit.client.chain import Chain
 from tests.unit.client.nodes import QUICK, HonestNode
 from tests.unit.execution.ledger import id16, key
@@ -39,7 +39,7 @@ from tests.unit.health.world import BERG, DAY_MS, DOCTOR, PID
 
 CUSTODIAN = Custodian.of_box_seed(id16("Berg"), sha256(b"custodian's box"))
 PATIENT_BOX = BoxKey(sha256(b"patient's box"))
-PHYSICIAN = Persona(id16("Tal"), id16("doctor"), DOCTOR, BoxKey(sha256(b"doctor's box")))
+PHYSICIAN = PersonKeys(id16("Tal"), id16("doctor"), DOCTOR, BoxKey(sha256(b"doctor's box")))
 Twist = Callable[["Holder", SharesReply], Awaitable[SharesReply]]
 """What a validator makes of its honest answer."""
 

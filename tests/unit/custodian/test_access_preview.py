@@ -15,7 +15,7 @@ from p2pledger.records.reader import ask_for, read_records
 from p2pledger.records.vault import Vault
 from p2pledger.records.vault_service import VaultSource
 from p2pledger.wallet.consents import Compartment, RepresentedPatient, decision_of, grant_consent
-from p2pledger.wallet.keyring import Patient, Persona
+from p2pledger.wallet.keyring import Patient, PersonKeys
 from tests.unit.client.readers import CUSTODIAN, PATIENT_BOX, PHYSICIAN, Ward
 from tests.unit.custodian.stage import GATEWAY, PARTNER, STRANGER, StagedCustodian, classes
 from tests.unit.execution.ledger import id16
@@ -66,7 +66,7 @@ async def test_a_gateway_reads_for_a_physician_over_its_own_sessions(hospital: S
 async def test_somebody_else_at_the_same_gateway_sees_nothing(hospital: StagedCustodian) -> None:
     """The service evaluates whoever has signed, not the gateway."""
     hospital.ward.consent(hospital.ward.chart.of_classes("allergy"))
-    nurse = Persona(id16("Tal"), id16("nurse"), NURSE, BoxKey(sha256(b"nurse")))
+    nurse = PersonKeys(id16("Tal"), id16("nurse"), NURSE, BoxKey(sha256(b"nurse")))
     async with hospital.open() as service:
         assert await service.allowed(nurse, PID, "TREAT") == []
         assert len(await service.allowed(PHYSICIAN, PID, "TREAT")) == 1

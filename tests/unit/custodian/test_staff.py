@@ -15,7 +15,7 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import AccountKey, Millis, Nonce
 from p2pledger.wallet.consents import request_access
-from p2pledger.wallet.keyring import Persona, Wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet
 from tests.attack import Without
 from tests.unit.client.readers import Ward
 from tests.unit.custodian.stage import StagedCustodian
@@ -35,7 +35,7 @@ def hospital(tmp_path: Path) -> StagedCustodian:
     return made
 
 
-async def enrol(hospital: StagedCustodian, service: CustodianClient, subject: str, person: Persona) -> int:
+async def enrol(hospital: StagedCustodian, service: CustodianClient, subject: str, person: PersonKeys) -> int:
     chain = hospital.ward.chain
     account, until_ms = AccountKey(BERG.public), chain.now_ms + DAY_MS
     found = await service.enrol(subject, person, bytes(32), account, chain.chain, until_ms)
@@ -44,7 +44,7 @@ async def enrol(hospital: StagedCustodian, service: CustodianClient, subject: st
     return found.until_ms
 
 
-def identity(hospital: StagedCustodian, person: Persona) -> Identity:
+def identity(hospital: StagedCustodian, person: PersonKeys) -> Identity:
     found = directory.identity_of(person.did, hospital.ward.chain.state)
     assert found is not None
     return found
@@ -161,7 +161,7 @@ async def test_broken_glass_is_cosigned_for_those_who_may(hospital: StagedCustod
     """Without the look at who has signed, a gateway that was taken over would get the house's word for anybody."""
     chain = hospital.ward.chain
 
-    def asked_by(person: Persona) -> Draft:
+    def asked_by(person: PersonKeys) -> Draft:
         request = request_access(
             person, chain.chain, pid=PID, compartments=[NOTES], purpose="BTG", not_after_ms=2**50, reason=b"unconscious"
         )

@@ -57,7 +57,7 @@ from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.service import Caller, vault_port
 from p2pledger.vault.wire import Answer, Question
 from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent, revoke_consent
-from p2pledger.wallet.keyring import OrganisationWallet, Persona, Wallet
+from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet
 from tests.unit.cli.town import NAMES, HomesChain, TownNode, condition_of
 from tests.unit.execution.ledger import GENESIS_MS
 
@@ -174,7 +174,7 @@ class Place:
     url: str
     told_at: int
     """A port where subscribers may listen; nobody does."""
-    people: dict[str, Persona] = field(default_factory=dict)
+    people: dict[str, PersonKeys] = field(default_factory=dict)
     """Patients by their ids at the upstream server."""
     setup: GatewaySetup | None = None
 
@@ -193,7 +193,7 @@ class Place:
     async def get(self, path: str, who: str = "dr-weber", **headers: str) -> httpx2.Response:
         return await self.http.get(f"{self.url}/{path}", headers=self.token(who) | headers)
 
-    def patient(self, name: str, *resources: dict[str, Any]) -> Persona:
+    def patient(self, name: str, *resources: dict[str, Any]) -> PersonKeys:
         """Somebody on the chain and in the hospital's list, with these records."""
         keys = self.enrol(name)
         self.behind.put({"resourceType": "Patient", "id": name})
@@ -201,7 +201,7 @@ class Place:
             self.behind.put({"subject": {"reference": f"Patient/{name}"}, **resource})
         return keys
 
-    def enrol(self, name: str) -> Persona:
+    def enrol(self, name: str) -> PersonKeys:
         """On the chain and in the hospital's table alone."""
         keys = Wallet(sha256(name.encode())).at(self.home.card.organisation)
         self.submit(keys, keys.registration("patient", bytes(32)), cosigned=True)
@@ -219,7 +219,7 @@ class Place:
     def tables(self) -> Tables:
         return Tables(self.home.layout.office_tables, self.organisation.custodian)
 
-    def submit(self, who: Persona, *operations: Any, cosigned: bool = False) -> None:
+    def submit(self, who: PersonKeys, *operations: Any, cosigned: bool = False) -> None:
         """In a block of its own."""
         cosigners = [self.organisation.account] if cosigned else []
         effects = self.chain.run(self.chain.signed(who.signing, *operations, cosigners=cosigners))

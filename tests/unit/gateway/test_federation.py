@@ -10,7 +10,7 @@ from p2pledger.gateway.upstream.client import Upstream, UpstreamResult
 from p2pledger.gateway.wiring import RunningGateway
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Bytes16, Millis
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 from tests.unit.gateway.next_door import NextDoor, next_door
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.test_overlay import HIV, shown
@@ -90,7 +90,7 @@ async def test_only_readers_of_welcome_members_are_answered(place: Place, door: 
     theirs, ours = await signed_in(door.running, place, "dr-klein"), await signed_in(place.running, place, "dr-weber")
     city, pid = Bytes16(place.home.card.organisation), Bytes16(place.people["ann"].did)
 
-    async def ask(reader: Persona, signer: Persona, custodian: Bytes16 = city, ago_ms: int = 0) -> int:
+    async def ask(reader: PersonKeys, signer: PersonKeys, custodian: Bytes16 = city, ago_ms: int = 0) -> int:
         asked_ms, types = Millis(place.chain.now_ms - ago_ms), ("Observation",)
         question = AskRecords(custodian, reader.account, pid, "TREAT", asked_ms, types, ())
         data = sign_request(question, signer.signing, place.chain.chain)
@@ -103,7 +103,7 @@ async def test_only_readers_of_welcome_members_are_answered(place: Place, door: 
     assert await ask(theirs, theirs, ago_ms=600_000) == 403
 
 
-async def signed_in(running: RunningGateway, place: Place, who: str) -> Persona:
+async def signed_in(running: RunningGateway, place: Place, who: str) -> PersonKeys:
     """One of a hospital's staff, whom the chain knows from now on."""
     caller = await running.fhir.provider.caller(place.token(who)["Authorization"])
     return (await running.directory.member(caller)).keys

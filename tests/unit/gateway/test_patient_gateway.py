@@ -16,7 +16,7 @@ from p2pledger.demo.gateway import free_port, served
 from p2pledger.gateway.patient_gateway import PatientCustodian, PatientGatewaySetup, open_patient_gateway
 from p2pledger.http.client import client
 from p2pledger.primitives.errors import Code, Rejected
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 from tests.unit.client.readers import PATIENT_BOX, Ward
 from tests.unit.custodian.stage import StagedCustodian
 from tests.unit.execution.ledger import id16
@@ -25,7 +25,7 @@ from tests.unit.health.world import PATIENT, PID
 
 pytestmark = pytest.mark.slow
 
-ANN = Persona(id16("Berg"), PID, PATIENT, PATIENT_BOX)
+ANN = PersonKeys(id16("Berg"), PID, PATIENT, PATIENT_BOX)
 
 
 @dataclass

@@ -15,7 +15,7 @@ from p2pledger.health.consent.evaluator import Reader
 from p2pledger.health.identity import directory
 from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import Code, ConfigError
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 from tests.unit.client.readers import Ward
 from tests.unit.custodian.stage import PARTNER, StagedCustodian
 from tests.unit.execution.ledger import id16, key
@@ -63,7 +63,7 @@ async def test_an_insurers_clerk_is_given_bills_alone_whatever_the_consent_opens
     tmp_path.chmod(0o700)
     hospital = StagedCustodian(Ward(tmp_path), tmp_path)
     chain, billing = hospital.ward.chain, hospital.ward.chart.of_classes("billing")
-    clerk = Persona(id16("Tal"), id16("clerk"), key("clerk"), BoxKey(sha256(b"clerk's box")))
+    clerk = PersonKeys(id16("Tal"), id16("clerk"), key("clerk"), BoxKey(sha256(b"clerk's box")))
     chain.register("clerk", "practitioner", TAL, "Tal")
     assert chain.credential("clerk", TAL, subject=clerk.did, role="claims") == Code.OK
     hospital.ward.consent(billing, compartments=None, purposes=("HPAYMT",))

@@ -22,12 +22,12 @@ from p2pledger.primitives.errors import Rejected
 from p2pledger.vault.portal_wire import ReaderNote
 from p2pledger.wallet.claim_codes import ClaimCode
 from p2pledger.wallet.consents import grant_consent
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 from tests.unit.gateway.place import ids, observation
 from tests.unit.portal.test_staff_server import consoles_in
 
 
-async def call(browser: httpx2.AsyncClient, device: Persona, path: str, **body: object) -> httpx2.Response:
+async def call(browser: httpx2.AsyncClient, device: PersonKeys, path: str, **body: object) -> httpx2.Response:
     return await browser.post(f"/staff/{path}", json={"account": device.account.hex(), **body})
 
 
@@ -100,7 +100,7 @@ async def test_the_vault_keeps_only_true_notes_and_the_patients_own_keys(tmp_pat
                 await notes.keep(old.did, false)
         assert await notes.of(old.did) == (note,)
 
-        async def exchange(device: Persona) -> set[bytes]:
+        async def exchange(device: PersonKeys) -> set[bytes]:
             offered = seal_to(custodian.box.public, encode((device.box.seed, bytes(32))))
             identity = directory.identity_of(old.did, place.chain.state)
             sealed = await SpareKeys(place.tables, ledger, custodian).exchange(identity, offered)

@@ -32,7 +32,7 @@ from p2pledger.records.manifest import label_handle
 from p2pledger.vault.connection import open_vault
 from p2pledger.vault.privacy_wire import Complain, ExplainLines, GetScope, KeepErasureLetter, KeepStaffNames, LineRef
 from p2pledger.wallet.consents import request_access
-from p2pledger.wallet.keyring import OrganisationWallet, Persona, Wallet
+from p2pledger.wallet.keyring import OrganisationWallet, PersonKeys, Wallet
 from tests.unit.audit.test_accounting import line
 from tests.unit.gateway.place import Place
 from tests.unit.portal.test_staff_server import BASE, Consoles, consoles_in
@@ -43,7 +43,7 @@ class Hospital:
     consoles: Consoles
     place: Place
     calls: OfficerCalls
-    officer: tuple[httpx2.AsyncClient, Persona]
+    officer: tuple[httpx2.AsyncClient, PersonKeys]
 
     async def post(self, call: str, status: int = 200, by: Any = None, **body: Any) -> httpx2.Response:
         browser, device = by or self.officer
@@ -56,16 +56,16 @@ class Hospital:
     async def readers(self, **search: Any) -> list[str]:
         return [row["reader"] for row in (await self.post("log", search=search)).json()["rows"]]
 
-    async def at_vault(self, person: Persona, request: Any) -> Any:
+    async def at_vault(self, person: PersonKeys, request: Any) -> Any:
         async with open_vault(self.place.setup.custodian_address, person.signing, self.place.chain.chain) as vault:
             return await vault.ask(request, object)
 
-    async def refusal(self, person: Persona, request: Any) -> Code:
+    async def refusal(self, person: PersonKeys, request: Any) -> Code:
         with pytest.raises(Rejected) as refused:
             await self.at_vault(person, request)
         return refused.value.code
 
-    async def asks(self, reader: Persona, patient: Persona) -> None:
+    async def asks(self, reader: PersonKeys, patient: PersonKeys) -> None:
         chain, until_ms = self.place.chain.chain, self.place.chain.now_ms + 60_000
         handles = [self.place.organisation.custodian.handle(patient.did, "compartment", "allergy")]
         request = request_access(

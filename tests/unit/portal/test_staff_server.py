@@ -36,7 +36,7 @@ from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.records.vault import Vault
 from p2pledger.vault.objects import MemoryStore
 from p2pledger.wallet.consents import request_access
-from p2pledger.wallet.keyring import Persona, Wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet
 from tests.unit.gateway.place import Place, place_in
 
 BASE = "https://staff.example.org"
@@ -62,7 +62,7 @@ class Consoles:
         assert (await browser.get(await self.way_back(browser, subject))).headers["location"] == lands
         return browser
 
-    def slip(self, device: Persona, *operations: Any, kind: Any = "practitioner") -> BrowserTransaction:
+    def slip(self, device: PersonKeys, *operations: Any, kind: Any = "practitioner") -> BrowserTransaction:
         chain, employer = self.place.chain, self.place.organisation.account.public
         sent = operations or [device.registration(kind, bytes(32))]
         draft = Draft.new(chain.chain, device.account, 1, chain.now_ms + 600_000, sent, [employer]).signed(
@@ -70,24 +70,24 @@ class Consoles:
         )
         return BrowserTransaction(draft.signatures[device.account], draft.body_bytes, draft.operations_bytes)
 
-    def new_key(self) -> Persona:
+    def new_key(self) -> PersonKeys:
         return Wallet(secrets.token_bytes(32)).at(self.place.organisation.organisation)
 
-    async def offer(self, browser: httpx2.AsyncClient, device: Persona, kind: str = "practitioner") -> int:
+    async def offer(self, browser: httpx2.AsyncClient, device: PersonKeys, kind: str = "practitioner") -> int:
         text = encode(self.slip(device, kind=kind)).hex()
         return (await browser.post("/staff/device", json={"text": text})).status_code
 
-    async def decide(self, call: str, subject: str, device: Persona, by: str = "root") -> int:
+    async def decide(self, call: str, subject: str, device: PersonKeys, by: str = "root") -> int:
         about = {"subject": subject, "account": device.account.hex()}
         return (await (await self.signed_in(by)).post(f"/staff/{call}", json=about)).status_code
 
-    async def approved(self, subject: str, kind: str = "practitioner") -> tuple[httpx2.AsyncClient, Persona]:
+    async def approved(self, subject: str, kind: str = "practitioner") -> tuple[httpx2.AsyncClient, PersonKeys]:
         browser, device = await self.signed_in(subject), self.new_key()
         assert await self.offer(browser, device, kind) == 200
         assert await self.decide("approve", subject, device) == 200
         return browser, device
 
-    def may_act(self, device: Persona) -> bool:
+    def may_act(self, device: PersonKeys) -> bool:
         return directory.may_act(device.account, self.place.chain.state)
 
 

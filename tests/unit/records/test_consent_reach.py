@@ -33,7 +33,7 @@ from p2pledger.records.multi_month import lasting
 from p2pledger.records.reader import ask_for
 from p2pledger.records.vault import Vault
 from p2pledger.vault.objects import MemoryStore
-from p2pledger.wallet.keyring import Custodian, Patient, Persona
+from p2pledger.wallet.keyring import Custodian, Patient, PersonKeys
 from tests.consents import ANN, consent, data, deny, labels, permit, purposes
 from tests.r4 import TYPES, resource
 from tests.unit.client import second_opinion
@@ -42,7 +42,7 @@ from tests.unit.execution.ledger import hash32, id16, key
 PID, HOUSE = id16("ann"), id16("Berg")
 CUSTODIAN = Custodian.of_box_seed(HOUSE, hash32("box"))
 THIS = data("instance", "Observation/this")
-READER = Persona(id16("Tal"), id16("reader"), key("reader"), BoxKey(hash32("reader")))
+READER = PersonKeys(id16("Tal"), id16("reader"), key("reader"), BoxKey(hash32("reader")))
 PSY = {"meta": {"security": labels("PSY")["securityLabel"]}}
 
 

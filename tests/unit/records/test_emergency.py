@@ -12,7 +12,7 @@ from p2pledger.health.access.emergency import ANCHOR_WITHIN_MS
 from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import InvalidInput, ProofError, Rejected
 from p2pledger.records.emergency import EmergencyStore, read_capsule, seal_summary
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 from tests.unit.client.chain import Chain
 from tests.unit.client.nodes import HonestNode, client_of
 from tests.unit.execution.ledger import id16, key
@@ -20,8 +20,8 @@ from tests.unit.health.world import DOCTOR, PATIENT, PID, TAL
 
 SUMMARY = b'{"resourceType":"AllergyIntolerance","code":"penicillin"}'
 HOUSE = BoxKey(sha256(b"Tal's box"))
-READER = Persona(id16("Tal"), id16("doctor"), DOCTOR, BoxKey(sha256(b"doctor's box")))
-OWNER = Persona(id16("Berg"), PID, PATIENT, BoxKey(sha256(b"patient's box")))
+READER = PersonKeys(id16("Tal"), id16("doctor"), DOCTOR, BoxKey(sha256(b"doctor's box")))
+OWNER = PersonKeys(id16("Berg"), PID, PATIENT, BoxKey(sha256(b"patient's box")))
 
 
 @pytest.fixture
@@ -41,7 +41,7 @@ def shelf_in(chain: Chain, folder: Path) -> EmergencyStore:
     return EmergencyStore(folder / "emergency", chain.chain, id16("Tal"), HOUSE)
 
 
-def capsule(chain: Chain, made_ms: int = 1, content: bytes = SUMMARY, owner: Persona = OWNER) -> bytes:
+def capsule(chain: Chain, made_ms: int = 1, content: bytes = SUMMARY, owner: PersonKeys = OWNER) -> bytes:
     return seal_summary(owner, id16("Tal"), chain.chain, HOUSE.public, content, made_ms)
 
 
@@ -127,7 +127,7 @@ async def test_a_removed_or_changed_entry_shows(chain: Chain, shelf: EmergencySt
 
 async def test_a_capsule_is_kept_only_if_the_chain_knows_its_patient(chain: Chain, shelf: EmergencyStore) -> None:
     """A false summary could hide an allergy: its signature is checked when it comes, when there is a chain to ask."""
-    thief = Persona(id16("Berg"), PID, key("thief"), OWNER.box)
+    thief = PersonKeys(id16("Berg"), PID, key("thief"), OWNER.box)
     async with house(chain) as ledger:
         with pytest.raises(ProofError, match="is not the key of patient"):
             await shelf.keep(ledger, capsule(chain, owner=thief))
@@ -149,7 +149,7 @@ async def test_what_is_needed_for_an_opening(chain: Chain, shelf: EmergencyStore
     await kept(chain, shelf)
     with pytest.raises(InvalidInput, match="written reason"):
         shelf.open(PID, READER, "  ", chain.now_ms)
-    stranger = Persona(id16("Berg"), id16("nurse"), DOCTOR, OWNER.box)
+    stranger = PersonKeys(id16("Berg"), id16("nurse"), DOCTOR, OWNER.box)
     with pytest.raises(InvalidInput, match="not from organisation"):
         shelf.open(PID, stranger, "reason", chain.now_ms)
     assert shelf.openings() == []

@@ -23,7 +23,7 @@ from p2pledger.records.reader import OwnVault, RecordMismatch, ValidatorFailure,
 from p2pledger.records.tickets import Tickets
 from p2pledger.threshold.dkg import CeremonyId
 from p2pledger.wallet.consents import decision_of
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 from tests.attack import Check, Without
 from tests.unit.client.readers import PATIENT_BOX, PHYSICIAN, Holder, Ward
 from tests.unit.execution.ledger import id16
@@ -265,7 +265,7 @@ async def test_broken_glass_opens_records_with_a_second_signature(tmp_path: Path
 
 async def test_a_patient_reads_its_own_by_shares_as_well(ward: Ward, allergies: ChartIndex) -> None:
     """F-12: nobody's consent is asked, though its own box key would do."""
-    owner = Persona(id16("Berg"), PID, PATIENT, PATIENT_BOX)
+    owner = PersonKeys(id16("Berg"), PID, PATIENT, PATIENT_BOX)
     async with ward.reader(ward.holders(), account=PATIENT) as ledger:
         operation, ticket = ask_for(owner, ward.chain.chain, allergies, "PATRQT", ward.chain.now_ms + DAY_MS)
         assert decision_of((await ledger.submit(operation)).executed).basis == "owner"

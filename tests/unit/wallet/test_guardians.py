@@ -16,7 +16,7 @@ from p2pledger.threshold.dkg import CeremonyId
 from p2pledger.threshold.key_release import TooFewShares
 from p2pledger.wallet import guardians
 from p2pledger.wallet.guardians import Acceptance, GuardianApproval, GuardianCard, Invitation, RecoveryRequest
-from p2pledger.wallet.keyring import Persona, Wallet, create_wallet
+from p2pledger.wallet.keyring import PersonKeys, Wallet, create_wallet
 from tests.unit.execution.ledger import hash32, id16
 from tests.unit.health.ceremonies import hold, keepers_of
 from tests.unit.health.world import BERG, DAY_MS, FOREVER_MS, TAL, World
@@ -43,7 +43,7 @@ class Town:
             assert self.world.submit(persona.signing, operation, cosigners=[sponsor]) == Code.OK
 
     @property
-    def personas(self) -> list[Persona]:
+    def personas(self) -> list[PersonKeys]:
         return [self.patient.at(id16(name)) for name in ("Berg", "Tal")]
 
     def acceptances(self) -> list[Acceptance]:

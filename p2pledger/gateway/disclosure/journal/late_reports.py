@@ -27,7 +27,7 @@ from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey
-from p2pledger.wallet.keyring import Persona
+from p2pledger.wallet.keyring import PersonKeys
 
 
 def signed_ms(transaction: Transaction) -> int:
@@ -100,7 +100,7 @@ class LateReports:
                 raise
             return None
 
-    async def _is_registered(self, keys: Persona) -> bool:
+    async def _is_registered(self, keys: PersonKeys) -> bool:
         try:
             await self.directory.custodian.reader(keys.account)
         except Rejected as error:
@@ -115,6 +115,6 @@ class LateReports:
         return next((one for one in kept if stem_of(one.access_id) == stem_of(operation.access_id)), None)
 
 
-def _requester(keys: Persona, operation: AccessRequest) -> Requester:
+def _requester(keys: PersonKeys, operation: AccessRequest) -> Requester:
     reader = Reader(keys.did, keys.organisation, (), (), may_break_glass=False)
     return Requester(keys, reader, operation.purpose, operation.not_after_ms)
