@@ -131,9 +131,13 @@ class Access(Labelling):
     def referrers(self, record: Record) -> list[Record]:
         return [one for one in self.state.current.values() if record.name in one.targets()]
 
+    def is_labelled(self, record: Record) -> bool:
+        """An old version of a directory record also has the label of the current one."""
+        return bool(record.label or self.state.current.get(record.name, record).label)
+
     def may_see_directory(self, caller: Caller, record: Record) -> Verdict:
         """A labelled record is seen only with a visible one that refers to it. Staff see all others of our own."""
-        if record.label is None and record.site == OURS:
+        if not self.is_labelled(record) and record.site == OURS:
             return EITHER if caller.is_patient else YES
         return max((self.may_see(caller, one) for one in self.referrers(record)), default=NO)
 

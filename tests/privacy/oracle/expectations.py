@@ -221,7 +221,7 @@ class Oracle(Access):
             if record.type == "Binary":
                 has_letter = any(one.type == "DocumentReference" for one in self.referrers(record))
                 return DUE if has_letter or record.links else OPTIONAL
-            return OPTIONAL if record.chart is None and record.label else DUE
+            return OPTIONAL if record.chart is None and self.is_labelled(record) else DUE
         is_served = is_current and record.chart and (settings.mode == "wallet" or not caller.is_patient)
         is_found = record.name in located or record.type == "Patient"
         return DUE if is_served and is_found and self._need_of_type(record) is DUE else OPTIONAL
