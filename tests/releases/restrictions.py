@@ -15,6 +15,8 @@ from p2pledger.execution.governance import ProposalMade
 from p2pledger.health import state_keys
 from p2pledger.health.consent.blocks import ReaderBlock
 from p2pledger.health.consent.contracts import ConsentGrant, ConsentRevoke, PolicyException, role_handle
+from p2pledger.health.consent.proxies import ProxyGrant
+from p2pledger.health.consent.proxy_limits import ProxyLimit
 from p2pledger.health.consent.restrictions import ChartPart, NamedReader, Restrict
 from p2pledger.health.deployed.proposals import ContractAgree, ContractPropose
 from p2pledger.health.enrolment.merges import PatientMerge
@@ -180,6 +182,15 @@ def _visit(case: Case) -> tuple[bytes]:
     return case.handle("encounter", encounter_name(f"{case.name}-{RESTRICTED}"))
 
 
+async def _limit_the_proxy_who_permits(case: Case) -> None:
+    """Replace her permission with a proxy's, which opens no sensitive records once that proxy is limited."""
+    pid, proxy = case.patient.did, case.chain.people["father"]
+    appointment = ProxyGrant(pid, proxy.did, "attorney", ("consent",), 0, FOREVER_MS, hash32("power of attorney"))
+    await case.submit(case.patient.signing, appointment)
+    await case.submit(proxy.signing, case.terms("proxy's permission", capacity="proxy"))
+    await case.replace_permission(ProxyLimit(pid, proxy.did, "withheld"))
+
+
 async def _nothing(_: Case) -> None:
     pass
 
@@ -219,6 +230,8 @@ RESTRICTIONS = {
     "restricted-role": Restriction(
         _restrict(lambda _: {"readers": (NamedReader("role", role_handle("physician")),)}), BOTH
     ),
+    "restricted-purpose": Restriction(_restrict(lambda _: {"purposes": ("TREAT",)}), BOTH),
     "restricted-by-condition": Restriction(_restrict(lambda _: {"condition": Condition("window", (0,))}), BOTH),
+    "limited-proxy": Restriction(_limit_the_proxy_who_permits, ONE),
     "policy": Restriction(_adopt_a_policy, ONE, is_for_everybody=True, spares_open_accesses=True),
 }
