@@ -149,30 +149,25 @@ class ChartListing:
     only_adds: bool = False
 
 
-_NO_CONSENTS = PatientConsents(bytes(16), ())
-
-
 @dataclass(frozen=True, slots=True)
 class DescribedChart:
     """The consents and consent cards that govern access to a patient's records."""
 
     pid: bytes | None
     """The patient id, or None if this is not one of the organisation's patients."""
-    held: PatientConsents = _NO_CONSENTS
-    cards: Sequence[ConsentCard] = ()
+    consents: Sequence[Consent]
+    cards: Sequence[ConsentCard]
+    held: PatientConsents | None = None
+    """The same consents with their details, and with those of merged identities."""
     is_waiting: bool = False
     """Whether the chain has yet to confirm the patient's enrolment."""
-
-    @property
-    def consents(self) -> Sequence[Consent]:
-        return self.held.consents
 
     @staticmethod
     def of_patient(description: ConsentsDescription) -> "DescribedChart":
         """Decode the custodian service's reply to `DescribeConsents`."""
         reply = description.patient
         if reply.own is None:
-            return DescribedChart(None)
+            return DescribedChart(None, (), ())
 
         def decoded(one: IdentityConsents) -> PatientConsents:
             consents = [decode_consent(data) for data in one.consents]
@@ -191,13 +186,14 @@ class DescribedChart:
             enforces_restrictions=description.enforces_restrictions,
             is_deceased=description.is_deceased,
         )
-        return DescribedChart(held.pid, held, [ConsentCard.load(text) for text in reply.cards], reply.is_waiting)
+        cards = [ConsentCard.load(text) for text in reply.cards]
+        return DescribedChart(held.pid, held.consents, cards, held, reply.is_waiting)
 
     @staticmethod
     def of(reply: ChartReply) -> "DescribedChart":
         """Decode the reply of a vault service of release 0.2.0."""
-        held = PatientConsents(reply.pid or _NO_CONSENTS.pid, [decode_consent(data) for data in reply.consents])
-        return DescribedChart(reply.pid, held, [ConsentCard.load(text) for text in reply.cards])
+        consents = [decode_consent(data) for data in reply.consents]
+        return DescribedChart(reply.pid, consents, [ConsentCard.load(text) for text in reply.cards])
 
 
 @dataclass(frozen=True, slots=True)

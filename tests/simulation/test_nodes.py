@@ -55,7 +55,7 @@ def test_whole_nodes_keep_every_invariant(seed: int) -> None:
 def test_a_long_run_meets_upgrades_expiry_thinning_and_state_sync() -> None:
     """The faults force these situations, whatever the seed."""
     hazards = Hazards(power_cuts=1.0, damages_log=1.0, down_s=(0.05, 0.1))
-    trouble = Trouble(0.5, 75, kills=3.0, hazards=hazards, has_small_limits=True, tidy=4, has_absence=True)
+    trouble = Trouble(0.5, heights=75, kills=3.0, hazards=hazards, has_small_limits=True, tidy=4, has_absence=True)
     trouble = replace(trouble, has_forger=True)
     reached = run_trouble(0, 4, trouble, PARAMETERS, setup=Setup.of("upgrade")).reached
     assert reached["new rules"] == PROTOCOL_VERSION - 2

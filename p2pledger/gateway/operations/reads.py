@@ -18,7 +18,7 @@ from p2pledger.gateway.people.directory import PeopleDirectory
 from p2pledger.gateway.r4 import Interface
 from p2pledger.gateway.requests import NOBODY
 from p2pledger.gateway.search.page_orders import PageOrders
-from p2pledger.gateway.search.paging import Slice
+from p2pledger.gateway.search.paging import WHOLE
 from p2pledger.gateway.sources.ledger import LedgerRecords, authorised_pid
 from p2pledger.gateway.sources.provenance import custodian_reference
 from p2pledger.gateway.sources.source import RecordSource
@@ -73,14 +73,16 @@ class Reads:
         known, ours = await self.directory.identifiers(source), self.directory.people
         patient = next((value for system, value in known if system == ours), NOBODY)
         try:
-            page = await self.records.search(query, ("Patient",), patient, (), Slice(0, 1))
+            page = await self.records.search(query, ("Patient",), patient, (), WHOLE)
         except RequestError as failure:
             raise (RequestError(NOT_FOUND) if failure.fault.status == 403 else failure) from failure
         if not page.records:
             raise RequestError(NOT_FOUND)
+        # The identifiers come from our own record, which another custodian's consent does not open.
+        is_ours_open = await self.directory.pid(patient) in {one.grant.pid for one in page.records}
         found: list[dict[str, Any]] = [
             {"name": "targetIdentifier", "valueIdentifier": {"system": system, "value": value}}
-            for system, value in known
+            for system, value in (known if is_ours_open else ())
             if system != ours and f"{system}|{value}" != source and (not systems or system in systems)
         ]
         if not systems:

@@ -31,6 +31,7 @@ from p2pledger.gateway.single_flight import SingleFlight
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.consent.evaluator import EvaluationContext, Reader
+from p2pledger.health.consent.patient_consents import PatientConsents
 from p2pledger.health.identity.directory import Organisation
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
@@ -287,7 +288,7 @@ class MemberDirectory:
 def chart_from_reply(found: DescribedChart, ledger: LedgerClient, custodian: CustodianClient) -> Chart:
     """Build the state that decides access to a patient from the custodian service's reply."""
     policy = ledger.epochs.charters.newest.parameters.default_policy
-    held, policies = found.held, None
+    held, policies = found.held or PatientConsents(found.pid or _NOBODY, found.consents), None
     setting = EvaluationContext(policy, ledger.time.now_ms(), held.is_deceased)
     if held.has_policies:
         binds_every_basis = held.outage_rule is not None or held.has_conditional_restrictions

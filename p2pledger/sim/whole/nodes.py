@@ -203,7 +203,7 @@ class Nodes:
         for machine in self.machines:
             machine.wall_offset_ms = chance.randint(-trouble.skew_ms, trouble.skew_ms)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(world.work, senders)
+            nursery.start_soon(world.work, senders, trouble.lanes)
             nursery.start_soon(readers.read_logs, self.clients, self.testimony, chance)
             watched = chance.choice(self.machines)
             nursery.start_soon(readers.watch_leases, self.clients, self.testimony, watched, world.keys)

@@ -45,8 +45,6 @@ class Trouble:
     """The faults to inject until the world heals. Probabilities are per second, and times are in seconds."""
 
     lasts_s: float = 4.0
-    heights: int = 0
-    """The height that the chain should reach before the world heals. After `lasts_s`, the faults ease until then."""
     delay_s: tuple[float, float] = (0.001, 0.01)
     resets: float = 0.0
     """The probability that a connection is reset."""
@@ -55,16 +53,20 @@ class Trouble:
     partitions: float = 0.0
     """The probability that a partition into two groups starts or ends. Half of the partitions are one-way."""
     kills: float = 0.0
-    stops: float = 0.0
-    """The probability that a node is shut down cleanly, and started again."""
-    blackouts: float = 0.0
-    """The probability that all machines lose power at once."""
     slow: float = 1.0
     """The factor by which one node's outgoing latency is multiplied."""
     skew_ms: int = 0
     jumps: float = 0.0
     """The probability that a wall clock jumps to a new error of up to `skew_ms`."""
     hazards: Hazards = CALM
+    lanes: int = 1
+    """How many of the workload's rounds are submitted at a time."""
+    heights: int = 0
+    """The height that the chain should reach before the world heals. After `lasts_s`, the faults ease until then."""
+    stops: float = 0.0
+    """The probability that a node is shut down cleanly, and started again."""
+    blackouts: float = 0.0
+    """The probability that all machines lose power at once."""
     disk_losers: int = 0
     """The number of machines, at most f, that may lose their disk when killed."""
     has_forger: bool = False

@@ -119,11 +119,12 @@ class WorkloadWorld:
         """Set the workload up."""
         self.workload.begin(cast("World", self))
 
-    async def work(self, senders: trio.Nursery) -> None:
-        """Submit one round after another until cancelled. Each transaction is followed up by a task in `senders`."""
+    async def work(self, senders: trio.Nursery, lanes: int = 1) -> None:
+        """Submit `lanes` rounds at a time until cancelled. Each transaction is followed up by a task in `senders`."""
         while True:
             await trio.sleep(self.random.randint(5, 120) / 1000)
-            self.workload.submit(cast("World", self), next(self._rounds))
+            for _ in range(lanes):
+                self.workload.submit(cast("World", self), next(self._rounds))
             while self._unsent:
                 index, transaction = self._unsent.pop(0)
                 senders.start_soon(self._send, self._members.ledgers[index], transaction)

@@ -100,6 +100,8 @@ class Oracle(Access):
             case queries.Search(type=kind, patient=patient):
                 found = self._in_charts(caller, patient, by_target=any(name == "target" for name, _ in query.filters))
                 found = {x: need if self.is_in_scope(caller, x, "s") else OPTIONAL for x, need in found.items()}
+                if kind == "Provenance":  # In R4, its parameter `patient` matches only a Patient among the targets.
+                    found = {one: OPTIONAL if one.links else need for one, need in found.items()}
                 if kind == "Patient":
                     found = {one: need if one.id == patient else OPTIONAL for one, need in found.items()}
                 return {one: need for one, need in found.items() if one.type == kind and _passes(one, query)}

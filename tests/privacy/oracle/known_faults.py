@@ -8,13 +8,13 @@ Each has a minimal case in `tests/privacy/fault_cases.py`, which fails once the 
 Then delete the fault here, and keep its case.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
 
 from tests.privacy.oracle import queries
 from tests.privacy.oracle.access import YES, Verdict
 from tests.privacy.oracle.consents import Consent
-from tests.privacy.oracle.expectations import OPTIONAL, Need, Oracle
+from tests.privacy.oracle.expectations import OPTIONAL, Need, Needs, Oracle
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.labels import Inheritance, Labels
 from tests.privacy.oracle.readers import STAFF, Caller
@@ -73,6 +73,17 @@ class _OneSidedLink(Oracle):
 class _LinkByNumber(Oracle):
     def merges(self, chart: str) -> list:
         return [one for one in super().merges(chart) if one.how != "number"]
+
+    def matches(self, caller: Caller, query: queries.Query, located: Collection[str] = ()) -> Needs:
+        return self._without_linking(super().matches(caller, query, located))
+
+    def included(self, caller: Caller, query: queries.Query, matches: Collection[Record]) -> Needs:
+        return self._without_linking(super().included(caller, query, matches))
+
+    def _without_linking(self, needs: Needs) -> Needs:
+        """The link also counts as a reference that leads nowhere, which hides the Patient that has it."""
+        linking = {f"Patient/{one.survivor}" for one in self.state.merges if one.how == "number"}
+        return {record: OPTIONAL if record.name in linking else need for record, need in needs.items()}
 
 
 @fault("a status that the staff list does not know keeps access", IDENTITY)

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import takewhile
 
 from tests.privacy.oracle import queries
-from tests.privacy.oracle.access import EITHER, NO, Verdict
+from tests.privacy.oracle.access import EITHER, NO, YES, Verdict
 from tests.privacy.oracle.judge import Finding, Judge
 from tests.privacy.oracle.records import OURS, Record
 from tests.privacy.oracle.transcript import Exchange, Transcript
@@ -134,6 +134,8 @@ def _may_lack(judges: Sequence[Judge], exchange: Exchange, absent: frozenset[str
             one.is_closed(caller, chart) for x in judges for one in x.views(exchange)
         ):
             return False
+    if _empties_a_vault(judges, exchange, absent):
+        return False
     neighbours = {name for one in state.records if one.name in absent for name in one.targets()}
     for record in state.records:
         verdict = _verdict(judges, exchange, record, ())
@@ -145,6 +147,18 @@ def _may_lack(judges: Sequence[Judge], exchange: Exchange, absent: frozenset[str
         ):
             return False
     return True
+
+
+def _empties_a_vault(judges: Sequence[Judge], exchange: Exchange, absent: frozenset[str]) -> bool:
+    """The manual admits that a vault refuses a search if the consents allow none of the chart's records."""
+    for oracle in (one for judge in judges for one in judge.views(exchange)):
+        stored = [x for x in oracle.state.current.values() if x.chart and oracle.state.settings.in_vault(x.site)]
+        verdicts = {one: oracle.may_see_in_chart(exchange.ask.caller, one) for one in stored}
+        losing = {one.chart for one in stored if one.name in absent and verdicts[one] is not NO}
+        keeping = (one for one in stored if one.name not in absent and verdicts[one] is YES)
+        if losing - {one.chart for one in keeping if oracle.is_within_limits(exchange.ask.caller, one)}:
+            return True
+    return False
 
 
 def _verdict(judges: Sequence[Judge], exchange: Exchange, record: Record, absent: Collection[str]) -> Verdict:
