@@ -1,5 +1,6 @@
 """Send one caller's requests to our gateway, directly, in a batch or through the portal, and note the responses."""
 
+import base64
 import json
 import re
 from collections.abc import Mapping
@@ -109,6 +110,10 @@ class Client:
         (answer,) = json.loads(response.body)["entry"]
         told = answer["response"]
         content, status = answer.get("resource") or told.pop("outcome", None), int(told.pop("status")[:3])
+        if (
+            content and content["resourceType"] == "Binary" and "id" not in content
+        ):  # It wraps text or an export's file.
+            return web.Response(status, base64.b64decode(content["data"]), told)
         return web.Response(status, json.dumps(content).encode() if content else b"", told)
 
     async def _by_portal(self, request: web.Request) -> web.Response:

@@ -75,7 +75,8 @@ class Oracle(Access):
 
     def may_see_entry(self, caller: Caller, entry: Mapping[str, Any]) -> bool:
         """Apply scopes and role limits to an AuditEvent or a Consent, which has none of our categories."""
-        record = Record(entry["resourceType"], "", None, day=entry.get("dateTime"))
+        day = entry.get("dateTime", "NOW")  # The client masks the times of this run as NOW.
+        record = Record(entry["resourceType"], "", None, day=None if day.startswith("NOW") else day)
         return self.is_in_scope(caller, record, "rs") and self.is_within_limits(caller, record)
 
     def _may_know_membership(self, caller: Caller, export: queries.Export, record: Record) -> Verdict:

@@ -1,5 +1,6 @@
 """A patient's emergency summary opens with the chain and without it, and stands in the log either way (F-17)."""
 
+from base64 import b64decode
 from collections.abc import AsyncIterator
 
 import httpx2
@@ -78,3 +79,18 @@ async def test_without_a_deposited_summary_the_records_are_summarised(ward: Plac
     found = await summary(ward, "ben")
     assert (found.json()["type"], (await summary(ward, "nobody")).status_code) == ("document", 404)
     assert {(line.purpose, line.decision) for line in ward.log("ben")} == {("BTG", Code.OK)}
+
+
+@pytest.mark.slow
+async def test_a_summary_in_plain_text_comes_out_of_a_batch_as_a_binary(ward: Place) -> None:
+    cem, setup, chain = ward.patient("cem"), ward.organisation, ward.chain
+    capsule = seal_summary(
+        cem, setup.organisation, chain.chain, setup.custodian.box.public, b"penicillin", chain.now_ms
+    )
+    await shelf(ward).keep(ward.running.ledger.as_account(setup.account), capsule)
+    token = ward.token("dr-weber", amr=["otp"], auth_time=chain.now_ms // 1000)
+    headers = {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious", "Content-Type": "application/fhir+json"}
+    entries = [{"request": {"method": "GET", "url": "Patient/cem/$summary"}}]
+    batch = {"resourceType": "Bundle", "type": "batch", "entry": entries}
+    (entry,) = (await ward.http.post(ward.url, json=batch, headers=token | headers)).json()["entry"]
+    assert (entry["response"]["status"], b64decode(entry["resource"]["data"])) == ("200", b"penicillin")

@@ -1,6 +1,7 @@
 """Write Bundles around the exact bytes of released records."""
 
 import json
+from base64 import b64encode
 from collections.abc import Sequence
 
 from starlette.responses import Response
@@ -80,8 +81,11 @@ def _batch_entry(answer: Response) -> bytes:
     body, headers = bytes(answer.body), answer.headers
     fields: dict[str, object] = {"status": str(answer.status_code)}
     fields |= {name: headers[name] for name in ("location", "etag") if name in headers}
-    is_resource = bool(body) and headers.get("content-type", FHIR_JSON).startswith(FHIR_JSON)
-    if answer.status_code >= 400 and is_resource:
-        fields["outcome"] = json.loads(body)
+    media_type = headers.get("content-type", FHIR_JSON)
+    if body and not media_type.startswith(FHIR_JSON):  # FHIR carries other content in a Binary.
+        content = {"resourceType": "Binary", "contentType": media_type, "data": b64encode(body).decode()}
+        body = json.dumps(content).encode()
+    elif body and answer.status_code >= 400:
+        fields["outcome"], body = json.loads(body), b""
     response = b'"response":' + json.dumps(fields).encode()
-    return b"{" + (b'"resource":' + body + b"," if is_resource and "outcome" not in fields else b"") + response + b"}"
+    return b"{" + (b'"resource":' + body + b"," if body else b"") + response + b"}"
