@@ -1,9 +1,11 @@
 """Refuse to read a store with damaged pages, which would crash the command inside LMDB, and say how to repair it."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from p2pledger.node.home.home import Home
-from p2pledger.primitives.errors import UnusableStore
+from p2pledger.primitives.errors import Divergence, UnusableStore
 from p2pledger.storage.environment import LOST_JOURNAL
 from p2pledger.storage.pages import damaged_tables
 
@@ -47,3 +49,17 @@ def require_sound_stores(home: Home, within_s: float | None = None) -> None:
     """Raise UnusableStore if the ledger store or the state store has a damaged page."""
     require_sound_ledger(home, within_s)
     require_sound_state(home, within_s)
+
+
+@contextmanager
+def blaming_damage(home: Home) -> Iterator[None]:
+    """If the state turns out to be wrong or impossible, raise UnusableStore instead where a damaged page explains it.
+
+    Looking at every page would slow down each start. The block must close the store.
+    """
+    try:
+        yield
+    except Exception as error:
+        if ExceptionGroup("", [error]).subgroup((AssertionError, Divergence)) is not None:
+            require_sound_state(home, GLANCE_S)
+        raise

@@ -13,6 +13,8 @@ from p2pledger.health import state_keys
 from p2pledger.node.home.ledger import open_ledger
 from p2pledger.node.maintenance.archives import verify_archive
 from p2pledger.node.monitoring.offline_diagnosis import diagnose_offline
+from p2pledger.node.node import opened
+from p2pledger.primitives.errors import Divergence, UnusableStore
 from p2pledger.storage.archives import archives_in
 from p2pledger.storage.pages import damaged_tables, salvaged_rows
 from tests.unit.cli.town import run, said
@@ -122,6 +124,14 @@ async def test_swapped_pages_end_each_command_with_the_remedy_and_the_remedy_wor
     assert "p2pledger node resync" in diagnose_offline(home, "")[0]
     assert "is damaged" in node("resync", "--yes", home=home)
     assert await proven_lines(home) == LINES
+
+
+async def test_a_node_that_diverges_on_swapped_pages_names_the_remedy(lived, tmp_path):
+    damaged = with_swapped_pages(lived, tmp_path / "damaged", ("state", "tree"))
+    with pytest.raises(UnusableStore, match="p2pledger node resync"), opened(damaged):
+        raise ExceptionGroup("", [Divergence("another state root")])
+    with pytest.raises(Divergence), opened(copy_of(lived, tmp_path / "sound")):
+        raise Divergence("another state root")
 
 
 async def test_lines_on_swapped_pages_are_salvaged_for_a_snapshot_that_lacks_them(archived, tmp_path):
