@@ -157,7 +157,11 @@ class Oracle(Access):
             else:
                 targets = []
             found |= {one: self._need_beside(caller, query, one) for one in targets}
-        return found
+        # The filters of a type's search scopes apply to the whole answer, also to records that could be read by id.
+        filtered = [
+            one for one in found if self.scopes(caller, one.type, "s") and not self.is_in_scope(caller, one, "s")
+        ]
+        return found | dict.fromkeys(filtered, OPTIONAL)
 
     def charts_searched(self, caller: Caller, patient: str) -> dict[str, Need]:
         """Return the charts that a search for this patient reaches."""
