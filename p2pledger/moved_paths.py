@@ -698,7 +698,6 @@ NAMES: dict[str, str] = {
     "cli.common.node_survey.chain_in_short": "cli.common.node_survey.chain_status_phrase",
     "cli.common.values.Place": "cli.common.values.CursorValue",
     "cli.common.values.Span": "cli.common.values.DurationValue",
-    "cli.consents.earlier_consents.submit_after": "cli.consents.earlier_consents.grant_and_supersede",
     "cli.consents.earlier_consents.tell_outgrown": "cli.consents.earlier_consents.warn_about_outdated_consents",
     "cli.governance.chain_recovery.lines_about": "cli.governance.chain_recovery.signing_notes",
     "cli.governance.tx.rooms": "cli.governance.tx.draft_nonce_offsets",

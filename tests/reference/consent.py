@@ -28,11 +28,8 @@ PLACES = {
 }
 """Month 0 stands for all those that no policy of the tests names."""
 CHART = [dict(zip(PLACES, values, strict=True)) for values in product(*PLACES.values())]
-WITH = {
-    (place, value): frozenset(number for number, item in enumerate(CHART) if item[place] == value)
-    for place, values in PLACES.items()
-    for value in values
-}
+_WITH = {}
+"""For the chart in use, which some tests replace: the items that have each value in each place."""
 NAMED = ("records", "authors", "encounters")
 
 COVERED = {
@@ -54,7 +51,13 @@ RECORDS_MAX = 256
 
 def having(place, values):
     """The items that have one of these values in a place."""
-    return set().union(*(WITH.get((place, value), ()) for value in values))
+    if _WITH.get("chart") is not CHART:
+        _WITH.clear()
+        _WITH["chart"] = CHART
+        for number, item in enumerate(CHART):
+            for pair in item.items():
+                _WITH.setdefault(pair, set()).add(number)
+    return set().union(*(_WITH.get((place, value), ()) for value in values))
 
 
 def asked_of(request):
