@@ -160,6 +160,8 @@ MAY_BE_OLD = {
     "records/lost_labels.py:version": CHECKED,
     "records/patient_export.py:_proof": HARMLESS,
     "trials/history.py:fetch_study_history": CHECKED,
+    "wallet/consent_client.py:_visible_consents": SHOWN,
+    "wallet/consent_client.py:grant_operations": CHECKED,
     "wallet/identities.py:as_known": SHOWN,
 }
 
