@@ -82,7 +82,7 @@ async def test_a_chart_at_two_hospitals_is_one_timeline(tmp_path: Path) -> None:
         assert B in partly.warnings[0]
         assert [item.resource["id"] for item in found.items] == ["on-2026-02-01", "on-2025-03-01", "on-2024-05-01"]
         assert at_home == {A: {"on-2024-05-01", "on-2026-02-01"}, B: {"on-2025-03-01"}}
-        assert [one.resource["agent"][0]["who"]["display"] for one in found.provenance] == [A, B, A]
+        assert [one.provenance.resource["agent"][0]["who"]["display"] for one in found.records] == [A, B, A]
 
 
 async def read_at_home(
