@@ -5,7 +5,7 @@ from contextlib import closing, contextmanager
 from threading import Lock
 
 from p2pledger.node.home.home import Home
-from p2pledger.storage.state_store import LmdbStateSnapshot, LmdbStateStore
+from p2pledger.storage.state_store import LmdbStateSnapshot, LmdbStateStore, height_of_store
 
 _OPEN = Lock()
 """LMDB lets a process open a store only once at a time, and the vault service has several tasks that read it."""
@@ -13,7 +13,10 @@ _OPEN = Lock()
 
 @contextmanager
 def home_state(home: Home) -> Iterator[LmdbStateSnapshot]:
-    """Read the state at the last checkpoint that the node has stored. Blocks, and raises StoreError."""
+    """Read the state at the last checkpoint that the node has stored. Blocks, and raises StoreError.
+
+    Calls cannot be nested: the inner one would wait for ever.
+    """
     with (
         _OPEN,
         closing(LmdbStateStore(home.state, home.founding.chain, home.map_size)) as store,
@@ -23,6 +26,6 @@ def home_state(home: Home) -> Iterator[LmdbStateSnapshot]:
 
 
 def stored_height(home: Home) -> int:
-    """Return the height of that checkpoint. Blocks, and raises StoreError."""
-    with home_state(home) as state:
-        return state.height
+    """Return the height of that checkpoint, cheaply enough for polling. Blocks, and raises StoreError."""
+    with _OPEN:
+        return height_of_store(home.state, home.founding.chain, home.map_size)
