@@ -133,8 +133,8 @@ async def gets_a_new_key(terminal: Terminal, name: str) -> Path:
     await cluster.stop(name)
     home = ("--home", cluster.member(name).home)
     done = await terminal.run("member", "consensus-key", *home, "--card", card, "--yes")
-    if done.returncode:  # On a busy machine, a validator may have been too slow for the last blocks.
-        assert b"answer and can vote" in done.stderr, done.stderr.decode()
+    if done.returncode:  # On a busy machine, one validator may have been too slow for the last blocks.
+        assert b"only 2 other validators answer and can vote" in done.stderr, done.stderr.decode()
         await terminal.types("member", "consensus-key", *home, "--card", card, "--yes", "--anyway")
     start_governed(cluster, name)
     with trio.fail_after(60):
