@@ -144,7 +144,7 @@ class Provider:
         contexts: tuple[ScopeContext, ...] = (
             ("system",) if is_service else ("user",) if patient is None else ("user", "patient")
         )
-        factor_s = _second_factor(claims.get("amr"), claims.get("auth_time"))
+        factor_s = _second_factor(claims.get("amr"), claims.get("auth_time")) or 0
         return Bearer(
             issuer=self._config.issuer,
             subject=subject,
@@ -154,7 +154,7 @@ class Provider:
             purpose=purpose if isinstance(purpose, str) else None,
             ends_s=float(claims["exp"]),
             is_service=is_service,
-            second_factor_s=factor_s if factor_s and factor_s <= self._now_s() + _SIGN_IN_AHEAD_S else None,
+            second_factor_s=float(factor_s) if 0 < factor_s <= self._now_s() + _SIGN_IN_AHEAD_S else None,
             application=next((one for one in map(claims.get, _CLIENT_CLAIMS) if isinstance(one, str)), None),
         )
 
@@ -215,7 +215,7 @@ def _second_factor(methods: object, signed_in: object) -> float | None:
         with suppress(ValueError):
             moment = datetime.fromisoformat(signed_in)
             return moment.timestamp() if moment.tzinfo else None
-    return float(signed_in) if isinstance(signed_in, int | float) else None
+    return signed_in if isinstance(signed_in, int | float) else None
 
 
 SECOND_FACTOR_MAX_AGE_S = 300

@@ -68,9 +68,11 @@ async def test_ad_fs_has_a_second_issuer_no_sub_and_no_key_id() -> None:
 
 
 @pytest.mark.parametrize(
-    ("signed_in", "expected"), [(NOW_S + 300, NOW_S + 300), (NOW_S + 301, None), (NOW_S * 1000, None)]
+    ("signed_in", "expected"),
+    [(NOW_S + 300, NOW_S + 300), (NOW_S + 301, None), (NOW_S * 1000, None), (10**400, None), (-1, None)],
+    ids=["soon", "later", "milliseconds", "huge", "negative"],
 )
-async def test_a_sign_in_in_the_future_is_no_second_factor(signed_in: int, expected: int | None) -> None:
+async def test_an_impossible_sign_in_time_is_not_a_second_factor(signed_in: int, expected: int | None) -> None:
     assert (await Login().caller(amr=["otp"], auth_time=signed_in)).second_factor_s == expected
 
 
