@@ -103,6 +103,10 @@ def _removable(judges: Sequence[Judge], exchange: Exchange) -> frozenset[str]:
         for some in (one.only, one.excludes)
         if some and state.settings.in_vault(state.chart(one.chart).site)
     }
+    for author in sorted(kept):  # It knows an author only from a record, so the first one stays.
+        roles = {one.name for one in state.current.values() if author in one.targets("practitioner")}
+        written = [one.name for one in state.current.values() if {author, *roles} & set(one.targets("author"))]
+        kept |= {*roles, *written[:1]}
     # The manual admits that the export of a Group tells that it exists.
     names = {one.name for one in hidden if one.type != "Patient" and (one.type != "Group" or not one.members)} - kept
     groups = _connected(names, state.current.values())
