@@ -64,6 +64,7 @@ def test_an_invited_patient_allows_looks_and_stops_by_keyboard(world: World, vis
     assert world.doctor_asks(pid, card=card) == Code.OK
     assert world.doctor_asks(pid, card=card, labels=[bytes(16)]) == Code.E_LABEL
     patient.page.reload()
+    patient.can_use("Whom?")  # Its heading takes the focus when the screen has loaded.
     reach(patient, "Who may look")
     patient.can_use("Stop access")
     reach(patient, "Stop access")
@@ -139,7 +140,7 @@ def test_records_open_unless_changed_and_one_is_erased(world: World, patient: Vi
     patient.can_use("Delete 1 record?")
     patient.press("No, go back")
     patient.misses("Delete 1 record?")
-    patient.page.locator("tbody button").first.click()
+    patient.press("Perennial allergic rhinitis")  # Later tests count this patient's allergies.
     patient.choose("Mark for deletion")
     patient.press("Close")
     patient.press("Ask for deletion")
