@@ -128,5 +128,5 @@ def test_the_simulator_notices_a_node_that_believes_its_peers(monkeypatch: pytes
 
     monkeypatch.setattr(copies.GapFiller, "_verify", believes)
     world = World(0, parameters=PARAMETERS, workload=Clinic(), adversaries={1: LineForger()})
-    with pytest.raises(InvariantBroken, match="I14: node . has a wrong line"):
+    with pytest.raises(InvariantBroken, match=r"I14: node \d has a wrong line"):
         returns_after_a_pruning(world, AWAY, crash=0)
