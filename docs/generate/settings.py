@@ -92,6 +92,8 @@ def _allowed(shape: shapes.Type) -> str:
             return f"list of {_allowed(shape.item_type)}"
         case shapes.DictType():
             return f"table of {_allowed(shape.value_type)}"
+        case shapes.UnionType():
+            return " or ".join(_allowed(one) for one in shape.types if not isinstance(one, shapes.NoneType))
         case shapes.BoolType():
             return "`true`, `false`"
         case shapes.StrType():
@@ -103,4 +105,4 @@ def _default(field: shapes.Field) -> str:
     if field.required:
         return "required"
     value = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
-    return f"`{json.dumps(value)}`"
+    return "not set" if value is None else f"`{json.dumps(value)}`"

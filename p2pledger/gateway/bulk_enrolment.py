@@ -16,6 +16,7 @@ from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.people.enrolment import UpstreamPatients, entry_of, has_ignored_links, is_fhir_id
 from p2pledger.gateway.search.references import comma_lists
 from p2pledger.gateway.upstream.client import ResultPage
+from p2pledger.gateway.upstream.notices import failures_among
 from p2pledger.http.errors import RequestError
 from p2pledger.node.home.home import read_bounded, replace_file
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError, Unavailable
@@ -95,8 +96,8 @@ class BulkEnrolment:
         upstream, path = self.patients.upstream, self.folder / POSITION
         with suppress(FileNotFoundError, msgspec.DecodeError, RequestError):  # There is no position, or it has expired.
             position = msgspec.json.decode(read_bounded(path, _POSITION_BYTES_MAX), type=Position)
-            if position.upstream == upstream.base:
-                page = await upstream.next_page(ResultPage("Patient", [], 0, False, position.next_url, frozenset()))
+            if position.upstream == upstream.base and position.next_url is not None:
+                page = await upstream.page_at("Patient", position.next_url)
                 if page is not None:
                     return position, page
         return Position(upstream=upstream.base), await upstream.first_page(("Patient",))
@@ -122,7 +123,8 @@ class BulkEnrolment:
             with started:
                 try:
                     while (page := await self.patients.upstream.next_page(batch)) is not None:
-                        if len(batch.items) + len(page.items) <= _BATCH and batch.size + page.size <= _BATCH_BYTES:
+                        fits = len(batch.items) + len(page.items) <= _BATCH and batch.size + page.size <= _BATCH_BYTES
+                        if fits and not page.is_restart:
                             batch = _joined(batch, page)
                         else:
                             await start(batch)
@@ -194,7 +196,9 @@ class BulkEnrolment:
         """Report a finished batch's findings, and store the position after it."""
         if result.failure is not None:
             raise result.failure
-        findings = [Finding("Patient", False, warning) for warning in result.page.warnings]
+        if result.page.is_restart:  # Every record comes again, and is counted and reported then.
+            position.seen = position.failed = position.noted = 0
+        findings = [Finding("Patient", False, warning) for warning in failures_among(result.page.warnings)]
         for number, item in enumerate(result.page.items, start=position.seen + 1):
             if not _is_enrollable(item):
                 findings.append(Finding(f"result {number}", False, "this is not a Patient with a valid id"))
@@ -217,7 +221,8 @@ def _joined(first: ResultPage, second: ResultPage) -> ResultPage:
         second,
         items=first.items + second.items,
         size=first.size + second.size,
-        is_incomplete=first.is_incomplete or second.is_incomplete,
+        warnings=tuple(dict.fromkeys((*first.warnings, *second.warnings))),
+        is_restart=first.is_restart,
     )
 
 

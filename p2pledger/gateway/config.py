@@ -10,6 +10,7 @@ import msgspec
 from msgspec import Meta
 
 from p2pledger.gateway.r4 import OVERLAY
+from p2pledger.gateway.upstream.traits import ServerSection
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.vocabulary import Role
 from p2pledger.http.auth.settings import TokensSection
@@ -81,6 +82,7 @@ class OverlaySection(_Section, frozen=True):
     seconds and after a 401, so another program can renew the token.
     """
     oauth: OAuthSection | None = None
+    server: ServerSection = ServerSection()
     enrol: bool = True
     """Whether the gateway enrols the upstream server's patients at first sight and follows `Patient.link`. If not, it
     serves only the patients in your identifier table.
@@ -279,6 +281,7 @@ def validate_config(settings: dict[str, Any], source: str) -> GatewayConfig:
     if config.overlay is not None:
         _check_url("overlay.upstream", config.overlay.upstream, ("https", "http"))
         _check_credentials(config.overlay)
+        config.overlay.server.check()
     elif config.mode == "overlay":
         raise ConfigError(
             "overlay.upstream is missing: set it (--upstream) to the base URL of your FHIR server, or set mode to vault"

@@ -22,6 +22,7 @@ from p2pledger.gateway.federation.exchange import NO_REMOTE_GATEWAY
 from p2pledger.gateway.people.changed_links import ChangedLinks
 from p2pledger.gateway.people.staff_keys import GATEWAY
 from p2pledger.gateway.upstream.client import SEARCH_REFUSED, Upstream
+from p2pledger.gateway.upstream.notices import failures_among
 from p2pledger.gateway.wiring import (
     GatewaySetup,
     RunningGateway,
@@ -109,9 +110,9 @@ async def _read_metadata(upstream: Upstream) -> None:
 async def _read_chart(upstream: Upstream, resource_types: Sequence[str], patient: str) -> None:
     """Search for every type of a chart, through all pages, and name the types that the server refuses."""
     found = await upstream.records_of(resource_types, patient or _NOBODY)
-    if found.warnings:
+    if failures := failures_among(found.warnings):
         hint = [] if patient else ["This was a made-up patient id; set overlay.test_patient to try a real one."]
-        raise RequestError(NO_UPSTREAM, " ".join([*found.warnings, *hint]))
+        raise RequestError(NO_UPSTREAM, " ".join([*failures, *hint]))
 
 
 async def staff_report(setup: GatewaySetup) -> StaffReport | None:

@@ -194,7 +194,8 @@ class GatewaySetup:
             return
         async with client(limits.upstream_s, upstream_auth(self.folder, settings, http, self.now_s)) as own:
             cache = RecordCache(limits.memory_mib * 2**20 // 8)
-            yield Upstream(own, settings.upstream.rstrip("/"), limits.records, cache=cache, public_base=self.urls.base)
+            base, traits = settings.upstream.rstrip("/"), settings.server.traits()
+            yield Upstream(own, base, limits.records, cache=cache, public_base=self.urls.base, traits=traits)
 
 
 @dataclass(frozen=True, slots=True)

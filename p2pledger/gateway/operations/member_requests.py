@@ -47,6 +47,7 @@ from p2pledger.gateway.search.references import name_of, referred_to
 from p2pledger.gateway.sources.directory import DirectoryRecords
 from p2pledger.gateway.upstream.charts import ChartRecord, patient_records
 from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.gateway.upstream.notices import failures_among
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
@@ -258,7 +259,7 @@ class MemberRequests:
             referenced = await directory.referenced(
                 query, page.records, kind, {name for one, name in targets if one == kind}
             )
-            if referenced.warnings:
+            if failures_among(referenced.warnings):
                 raise RequestError(NO_UPSTREAM)
             found += referenced.records
         return found

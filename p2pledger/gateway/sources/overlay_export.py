@@ -29,6 +29,7 @@ from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.sources.source import MERGED_NOT_COVERED
 from p2pledger.gateway.upstream.charts import read_if_exists
 from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, ResultPage, UpstreamResult
+from p2pledger.gateway.upstream.notices import failures_among
 from p2pledger.http.errors import Fault, RequestError
 
 _BATCH_RECORDS, _BATCH_BYTES = 2_000, 8 * 1024 * 1024
@@ -249,7 +250,7 @@ class OverlayExport:
         results = [await directory.split_by_label(UpstreamResult([*items]))]
         for some in comma_lists(str(item.resource.get("id")) for item in items):
             results.append(await directory.search(items[0].resource_type, [("_id", some)]))
-        if any(one.warnings for one in results):
+        if any(failures_among(one.warnings) for one in results):
             raise RequestError(NO_UPSTREAM)
         labelled = {name_of(item) for one in results for item in one.labelled}
         return [name_of(item) not in labelled for item in items]

@@ -111,11 +111,22 @@ async def fetch_by_id(upstream: Upstream, names: Collection[Name]) -> dict[Name,
     for resource_type, wanted in ids.items():
         for some in comma_lists(wanted):
             try:
-                found |= {_name(one): one for one in (await upstream.find((resource_type,), [("_id", some)])).items}
+                found |= {_name(one): one for one in await _with_ids(upstream, resource_type, some)}
             except RequestError as failure:
                 if failure.fault not in (NOT_FOUND, FORBIDDEN_UPSTREAM, SEARCH_REFUSED):
                     raise
     return found
+
+
+async def _with_ids(upstream: Upstream, resource_type: str, ids: str) -> list[ExtractedResource]:
+    """Search for a comma-separated list of ids, or read each record if the server cannot search by id."""
+    if upstream.traits.can_search(resource_type, "_id"):
+        try:
+            return (await upstream.find((resource_type,), [("_id", ids)])).items
+        except RequestError as failure:
+            if failure.fault is not SEARCH_REFUSED:
+                raise
+    return [item for one in ids.split(",") for item in await read_if_exists(upstream, f"{resource_type}/{one}")]
 
 
 async def read_if_exists(upstream: Upstream, name: str) -> list[ExtractedResource]:

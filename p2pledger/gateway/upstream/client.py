@@ -2,28 +2,39 @@
 
 The gateway trusts the content of the server's records, but not that a search returns only the patient it asked for.
 The caller's token is never sent upstream. The server's error texts may mention hidden records, so they are never passed
-on; only the meaning of its status is.
+on; only the meaning of its status is. The client works around the server's lasting traits (`traits.py`) by itself.
 
 One thing in a record is changed: a reference under the gateway's own base URL gets the server's, so that the rest of
 the gateway knows only one address for a record. Responses change it back (`urls.py`).
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+import json
+import re
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
-from urllib.parse import quote, urlencode, urljoin, urlsplit
+from urllib.parse import parse_qsl, quote, urlencode, urljoin, urlsplit
 
 import httpx2
 import trio
 
-from p2pledger.fhir.code_tables import codings
 from p2pledger.fhir.spans import BundleEnd, ExtractedResource, LeftOut
 from p2pledger.fhir.subjects import UNKNOWN, subjects_inside, subjects_of
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.search.definitions import patient_filter, values_at
+from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.gateway.search.references import with_references_moved
+from p2pledger.gateway.upstream.notices import (
+    BY_CATEGORY,
+    WITHHELD,
+    Notice,
+    failures_among,
+    incomplete_warning,
+    notices_in,
+)
 from p2pledger.gateway.upstream.record_cache import RESPONSE_BYTES_MAX, RecordCache
+from p2pledger.gateway.upstream.traits import USUAL_CATEGORIES, ServerTraits
 from p2pledger.http.client import get_with_headers
 from p2pledger.http.errors import FHIR_JSON, TOO_MANY, Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput
@@ -47,24 +58,19 @@ _FAULTS = {
     503: _UNAVAILABLE,
 }
 _UNAUTHORISED = "the upstream server refuses the gateway's credentials; check overlay.oauth or overlay.authorization"
-_PAGE = 500
+CONSISTENT = {"x-amz-fhir-history-consistency-level": "strong"}
+"""Without this header, HealthLake leaves a changed record out of all searches until it is indexed again. Other servers
+ignore the header, so it is always sent and no setting can be forgotten.
+"""
 _SEARCHES_AT_ONCE = 4
 _SHORT = 256 * 1024
 """A response below this size is parsed in milliseconds, so it needs no thread."""
 _REDIRECTS = (301, 302, 303, 307, 308)
 _REDIRECTS_MAX = 3
 _STATEMENT_S, _STATEMENT_RETRY_S = 600.0, 10.0
-_INCOMPLETE = frozenset(
-    {"incomplete", "suppressed", "forbidden", "too-costly", "timeout", "transient", "throttled", "exception"}
-    | {"not-supported"}
-)
-"""Issue types which say that a result is partial.
-
-Other warnings are not passed on. Some servers warn when a search finds nothing, and the absence of that warning would
-reveal a hidden record.
-"""
-_EPIC_INCOMPLETE = frozenset({"4119", "59204"})
-"""The detail codes with which Epic reports that it has withheld data."""
+_BY_LAST_UPDATED = ("_sort", "_lastUpdated")
+"""With this order, a server that limits offsets pages by a cursor instead."""
+_OUTCOME_BYTES_MAX = 64 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,14 +83,41 @@ class UpstreamResult:
 
 
 @dataclass(frozen=True, slots=True)
-class ResultPage:
-    """One page of a search. A server that pages by offset may repeat a record of an earlier page."""
+class _Search:
+    """One search as the server gets it, and those that must follow it to cover the other categories."""
 
-    resource_type: str
+    path: Sequence[str]
+    parameters: Sequence[tuple[str, str]]
+    categories: Sequence[str] = ()
+    """The values of `category` that the gateway adds: this search's first, then one for each further search."""
+    warnings: tuple[str, ...] = ()
+    """What the choice of categories means for the result."""
+
+    @property
+    def names(self) -> set[str]:
+        return {name for name, _ in self.parameters}
+
+    @property
+    def can_be_sorted(self) -> bool:
+        return len(self.path) == 1 and self.names.isdisjoint({"_sort", "_id", "_summary"})
+
+    def sorted(self) -> "_Search":
+        return replace(self, parameters=[*self.parameters, _BY_LAST_UPDATED])
+
+    def following(self) -> "_Search | None":
+        return replace(self, categories=self.categories[1:]) if len(self.categories) > 1 else None
+
+
+@dataclass(frozen=True, slots=True)
+class ResultPage:
+    """One page of a search. It may repeat records of earlier pages."""
+
+    search: _Search
     items: list[ExtractedResource]
     size: int
     """The length of the response in bytes."""
-    is_incomplete: bool
+    warnings: tuple[str, ...]
+    """The reasons why records may be missing. These are our texts, never the server's."""
     next_url: str | None
     urls: frozenset[str]
     """The URLs of the pages so far, to detect links that form a cycle."""
@@ -92,12 +125,14 @@ class ResultPage:
     """The number of results on all pages, if the server says."""
     searched_at: str | None = None
     """When the search ran by the server's own clock, if the server says."""
+    notices: tuple[Notice, ...] = ()
+    is_restart: bool = False
+    """Whether the search starts again with this page, because the server has refused to go on in the earlier order."""
 
     @property
-    def warnings(self) -> tuple[str, ...]:
-        """The reasons why records may be missing. These are our texts, never the server's."""
-        warning = f"The upstream server reports that its {self.resource_type} results may be incomplete."
-        return (warning,) if self.is_incomplete else ()
+    def is_incomplete(self) -> bool:
+        """Whether records are missing because something has failed, and not by a lasting trait of the server."""
+        return bool(failures_among(self.warnings))
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +140,11 @@ class _Page:
     items: list[ExtractedResource]
     end: BundleEnd | None
     """None if the response is not a Bundle."""
-    is_incomplete: bool
+    notices: tuple[Notice, ...]
+
+
+class _Withheld(RequestError):
+    """The server refuses a search with one of its standing notices."""
 
 
 @dataclass(slots=True)
@@ -130,6 +169,8 @@ class Upstream:
     cache: RecordCache = field(default_factory=RecordCache)
     public_base: str | None = None
     """The gateway's base URL. Clients copy it into records, and it may once have been the server's own."""
+    traits: ServerTraits = field(default_factory=ServerTraits)
+    _seen_categories: frozenset[str] = frozenset()
 
     @property
     def bases(self) -> tuple[str, ...]:
@@ -159,53 +200,131 @@ class Upstream:
             raise RequestError(NO_UPSTREAM)
         return page.items[0]
 
+    def including(self, categories: Iterable[str]) -> "Upstream":
+        """Return a client that also searches these categories of observations, if the server insists on one."""
+        return replace(self, _seen_categories=self._seen_categories.union(categories))
+
     async def search(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> list[ExtractedResource]:
-        """Return all results of a search that a decision depends on. Raises NO_UPSTREAM if they are incomplete."""
+        """Return all results of a search that a decision depends on. Raises NO_UPSTREAM if it has partly failed."""
         found = await self.find(path, parameters)
-        if found.warnings:
+        if failures_among(found.warnings):
             raise RequestError(NO_UPSTREAM)
         return found.items
 
     async def find(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> UpstreamResult:
-        """Return the results on all pages of a search, with a warning if the server says that they are incomplete.
+        """Return the results on all pages of a search, with warnings if records may be missing.
 
         Raises NOT_FOUND only for the first page, where it means that the server does not have this type.
         """
-        found, size, warnings = dict[object, ExtractedResource](), 0, tuple[str, ...]()
+        found, size, warnings = dict[object, ExtractedResource](), 0, dict[str, None]()
         page: ResultPage | None = await self.first_page(path, parameters)
+        is_split = page is not None and page.search.following() is not None
         while page is not None:
             for item in page.items:  # A server that pages by offset repeats a record when another one is added.
                 found[len(found) if path[-1] == "_history" else (item.resource_type, item.resource.get("id"))] = item
-            size, warnings = size + page.size, warnings or page.warnings
+            size += page.size
+            warnings.update(dict.fromkeys(page.warnings))
             if len(found) > self.records_max or size > RESPONSE_BYTES_MAX:
                 raise RequestError(TOO_MANY)
             page = await self.next_page(page)
-        return UpstreamResult([*found.values()], warnings)
+        result = UpstreamResult([*found.values()], tuple(warnings))
+        return _in_one_order(result, path[0], parameters) if is_split else result
 
     async def first_page(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> ResultPage:
-        """Start a search that is read page by page, and so may be of any size. Raises NOT_FOUND as `find` does."""
-        url = f"{self._address(path)}?{urlencode([*parameters, ('_count', str(_PAGE))])}"
-        return await self._result_page(path[0], url, await self._get(url), frozenset())
+        """Start a search that is read page by page, and so may be of any size. Raises NOT_FOUND as `find` does.
+
+        If the server insists on a category and the search has none, the pages go through all known categories.
+        """
+        search, kind = _Search(path, parameters), path[0]
+        if self.traits.offset_limit and search.can_be_sorted:
+            search = search.sorted()
+        is_required = kind in self.traits.required_categories
+        if len(path) > 1 or not search.names.isdisjoint({"category", "_id"}):
+            return await self._start(_one_category_at_a_time(search) if is_required else search)
+        if not is_required or "code" in search.names:
+            try:
+                return await self._start(search)
+            except RequestError as failure:
+                if failure.fault is not SEARCH_REFUSED or not (is_required or kind in USUAL_CATEGORIES):
+                    raise
+        return await self._start(self._in_all_categories(search))
 
     async def next_page(self, page: ResultPage) -> ResultPage | None:
         """Return the page after this one, or None after the last."""
-        url = page.next_url
-        if url is None:
-            return None
+        url, search = page.next_url, page.search
         if url in page.urls:
             raise RequestError(NO_UPSTREAM)
-        return await self._result_page(page.resource_type, url, await self._get_later_page(url), page.urls)
+        try:
+            if url is None:
+                following = search.following()
+                return None if following is None else await self._start_further(following)
+            try:
+                return await self._result_page(search, url, page.urls)
+            except RequestError as failure:
+                if failure.fault is not SEARCH_REFUSED or not search.can_be_sorted:
+                    raise
+            return replace(await self._start(search.sorted()), is_restart=True)
+        except RequestError as failure:  # An expired search is a failure, not an empty result or a bad request.
+            if failure.fault in (NOT_FOUND, SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
+                raise RequestError(NO_UPSTREAM, "the upstream server refuses a later page of a search") from failure
+            raise
 
-    async def _result_page(self, resource_type: str, url: str, data: bytes, earlier: frozenset[str]) -> ResultPage:
+    async def page_at(self, resource_type: str, url: str) -> ResultPage | None:
+        """Continue a list of all records of a type at the `next_url` of one of its pages."""
+        search = _Search((resource_type,), ())
+        is_sorted = _BY_LAST_UPDATED in parse_qsl(urlsplit(url).query)
+        return await self.next_page(ResultPage(search.sorted() if is_sorted else search, [], 0, (), url, frozenset()))
+
+    def _in_all_categories(self, search: _Search) -> _Search:
+        kind = search.path[0]
+        seen = sorted(map(_escaped, self._seen_categories)) if kind == "Observation" else []
+        if (required := self.traits.required_categories.get(kind)) is not None:
+            known = {code.rpartition("|")[2] for one in required for code in one.split(",")}
+            categories = [*required, *(one for one in seen if one not in known)]
+            return replace(search, categories=categories, warnings=(BY_CATEGORY,))
+        # Only for observations do the usual categories cover enough for a decision to rest on them.
+        warning = BY_CATEGORY if kind == "Observation" else incomplete_warning(kind)
+        return replace(search, categories=[",".join(sorted({*USUAL_CATEGORIES[kind], *seen}))], warnings=(warning,))
+
+    async def _start(self, search: _Search) -> ResultPage:
+        """Fetch a first page. A category that the server always withholds gives an empty one, with a warning."""
+        category = [("category", one) for one in search.categories[:1]]
+        query = urlencode([*search.parameters, *category, ("_count", str(self.traits.page_size))])
+        try:
+            return await self._result_page(search, f"{self._address(search.path)}?{query}", frozenset())
+        except _Withheld:
+            if not search.categories:
+                raise
+            return ResultPage(search, [], 0, (*search.warnings, WITHHELD), None, frozenset())
+
+    async def _start_further(self, search: _Search) -> ResultPage:
+        """Go on with another category. If the server refuses that one, the others are still shown."""
+        try:
+            return await self._start(search)
+        except RequestError as failure:
+            if failure.fault not in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
+                raise
+            return ResultPage(search, [], 0, (incomplete_warning(search.path[0]),), None, frozenset())
+
+    async def _result_page(self, search: _Search, url: str, earlier: frozenset[str]) -> ResultPage:
+        data = await self._get(url)
         page = await _parse(data, self.cache)
         if page.end is None:
             raise RequestError(NO_UPSTREAM)
-        following, stated = self._next_url(url, page.end), page.end.head.get("total")
-        total = stated if isinstance(stated, int) else None
-        meta, urls = page.end.head.get("meta"), earlier | {url}
-        time = meta.get("lastUpdated") if isinstance(meta, dict) else None
-        searched_at = time if isinstance(time, str) else None
-        return ResultPage(resource_type, page.items, len(data), page.is_incomplete, following, urls, total, searched_at)
+        standing, failed = self.traits.standing_notices, incomplete_warning(search.path[0])
+        said = (WITHHELD if one.is_among(standing) else failed for one in page.notices)
+        total, time = page.end.head.get("total"), next(values_at(page.end.head, ["meta", "lastUpdated"]), None)
+        return ResultPage(
+            search,
+            page.items,
+            len(data),
+            tuple(dict.fromkeys((*search.warnings, *said))),
+            self._next_url(url, page.end),
+            earlier | {url},
+            total if isinstance(total, int) else None,
+            time if isinstance(time, str) else None,
+            page.notices,
+        )
 
     async def records_of(
         self, resource_types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]] = ()
@@ -240,7 +359,7 @@ class Upstream:
             raise failures[0]
         results = [found[name] for name in resource_types if name in found]
         items = [item for one in results for item in one.items]
-        return UpstreamResult(items, tuple(warning for one in results for warning in one.warnings))
+        return UpstreamResult(items, tuple(dict.fromkeys(warning for one in results for warning in one.warnings)))
 
     def owners(self, item: ExtractedResource) -> frozenset[str]:
         """Return the ids of the patients that a record, or anything contained in it, is about.
@@ -267,15 +386,6 @@ class Upstream:
             raise RequestError(NO_UPSTREAM) from error
         return there._replace(scheme=ours.scheme, netloc=ours.netloc).geturl()
 
-    async def _get_later_page(self, url: str) -> bytes:
-        """Fetch a page after the first. An expired search is a failure, not an empty result or a bad request."""
-        try:
-            return await self._get(url)
-        except RequestError as failure:
-            if failure.fault in (NOT_FOUND, SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
-                raise RequestError(NO_UPSTREAM) from failure
-            raise
-
     async def _get(self, url: str) -> bytes:
         """Return the body of a successful response. Redirects are followed only below the server's base URL."""
         for _ in range(_REDIRECTS_MAX + 1):
@@ -284,6 +394,8 @@ class Upstream:
                 return body if self.public_base is None else self._with_own_base(body)
             if status == 401:
                 raise RequestError(NO_UPSTREAM, _UNAUTHORISED)
+            if status in (400, 403) and _is_standing_refusal(body, self.traits.standing_notices):
+                raise _Withheld(_FAULTS[status])
             if status not in _REDIRECTS:
                 raise RequestError(upstream_fault(status, headers))
             url = urljoin(url, headers.get("location", ""))
@@ -296,7 +408,7 @@ class Upstream:
 
     async def _request(self, url: str) -> tuple[int, Mapping[str, str], bytes]:
         # Ask the server to refuse parameters that it would otherwise ignore, and not to reuse an earlier result.
-        headers = {"Accept": FHIR_JSON, "Prefer": "handling=strict", "Cache-Control": "no-cache"}
+        headers = {"Accept": FHIR_JSON, "Prefer": "handling=strict", "Cache-Control": "no-cache", **CONSISTENT}
         return await get_with_headers(self.http, url, headers, NO_UPSTREAM)
 
 
@@ -328,15 +440,36 @@ def _read(data: bytes, cache: RecordCache) -> _Page:
         raise RequestError(NO_UPSTREAM) from error
     end = next((one for one in seen if isinstance(one, BundleEnd)), None)
     found = [one for one in seen if isinstance(one, ExtractedResource)]
-    issues = (issue for one in seen if isinstance(one, LeftOut) for issue in _issues(one))
-    return _Page(found, end, any(map(_means_incomplete, issues)))
+    notices = (notice for one in seen if isinstance(one, LeftOut) for notice in notices_in(one.outcome))
+    return _Page(found, end, tuple(notices))
 
 
-def _issues(entry: LeftOut) -> Iterator[Mapping[str, Any]]:
-    return (issue for issue in values_at(entry.outcome, ["issue"]) if isinstance(issue, dict))
+def _is_standing_refusal(body: bytes, standing: frozenset[str]) -> bool:
+    """Return whether every reason that an error response gives is a standing notice."""
+    try:
+        notices = [*notices_in(json.loads(body[:_OUTCOME_BYTES_MAX]))]
+    except (ValueError, RecursionError):
+        return False
+    return bool(notices) and not any(standing.isdisjoint(one.codes) for one in notices)
 
 
-def _means_incomplete(issue: Mapping[str, Any]) -> bool:
-    if issue.get("severity") in ("error", "fatal") or str(issue.get("code")) in _INCOMPLETE:
-        return True
-    return any(code in _EPIC_INCOMPLETE for _, code in codings(issue.get("details")))
+def _one_category_at_a_time(search: _Search) -> _Search:
+    """Split a list of categories. Servers that insist on a category do not all find every one of a list."""
+    lists = [value for name, value in search.parameters if name == "category"]
+    if len(lists) != 1 or "," not in lists[0]:
+        return search
+    others = [(name, value) for name, value in search.parameters if name != "category"]
+    return replace(search, parameters=others, categories=[*dict.fromkeys(re.split(r"(?<!\\),", lists[0]))])
+
+
+def _in_one_order(found: UpstreamResult, kind: str, parameters: Sequence[tuple[str, str]]) -> UpstreamResult:
+    """Sort the results for several categories as one search would."""
+    try:
+        order = LocalSearch.of(kind, [(name, value) for name, value in parameters if name == "_sort"])
+    except RequestError:
+        return replace(found, warnings=(*found.warnings, "The records of each category are sorted separately."))
+    return replace(found, items=order.results(found.items, lambda one: one.resource))
+
+
+def _escaped(code: str) -> str:
+    return re.sub(r"[\\,$|]", r"\\\g<0>", code)

@@ -35,7 +35,8 @@ from p2pledger.gateway.search.paging import WHOLE
 from p2pledger.gateway.search.references import addresses_in, binaries_in, name_of
 from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.upstream.charts import ChartRecord
-from p2pledger.gateway.upstream.client import Upstream, upstream_fault
+from p2pledger.gateway.upstream.client import CONSISTENT, Upstream, upstream_fault
+from p2pledger.gateway.upstream.notices import failures_among
 from p2pledger.gateway.writes.overlay_patients import PatientWriter, without_id
 from p2pledger.gateway.writes.sent_bundles import MALFORMED_BUNDLE, EntryRequest, SentBundle, SentEntry
 from p2pledger.gateway.writes.stored import (
@@ -382,7 +383,7 @@ class OverlayWriter:
         return Stored(None if location_match is None else location_match[1], tag if ETAG.fullmatch(tag) else None)
 
     def _headers(self) -> dict[str, str]:
-        return {"Content-Type": FHIR_JSON, "Accept": FHIR_JSON, "Prefer": "return=minimal"}
+        return {"Content-Type": FHIR_JSON, "Accept": FHIR_JSON, "Prefer": "return=minimal", **CONSISTENT}
 
 
 def _with_version(name: str, tag: str | None) -> str:
@@ -416,7 +417,7 @@ async def _existing(query: RecordQuery, found: Page, condition: str) -> Stored |
         await gate.release(query, LogEntry("search-type", f"If-None-Exist: {condition}"), found)
         version = meta_version(found.items[0])
         return Stored(str(found.items[0].resource.get("id")), version and f'W/"{version}"', is_new=False)
-    if found.warnings:
+    if failures_among(found.warnings):
         raise RequestError(NO_UPSTREAM)
     return None
 

@@ -185,7 +185,7 @@ async def test_a_job_that_a_restart_interrupted_runs_again_when_its_owner_polls(
 async def test_a_chart_is_exported_in_batches_whatever_the_limit_of_a_search(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("p2pledger.gateway.upstream.client._PAGE", 4)
+    object.__setattr__(place.running.upstream.traits, "page_size", 4)
     monkeypatch.setattr(overlay_export, "_BATCH_RECORDS", 8)
     monkeypatch.setattr(export_files, "FILE_LINES", 7)
     assert place.running.upstream is not None
