@@ -1,23 +1,31 @@
-"""Propagate sensitivity labels between records: from what a record refers to, and from what it is part of.
+"""Propagate sensitivity labels between records. The gateway and `record ingest` both use this one rule.
 
-A bill for a sensitive condition is as sensitive as the condition, and a scanned letter as the record that presents it.
-People and places pass on no labels, or a whole chart would be as sensitive as its patient. An encounter is as sensitive
-as the diagnoses made during it. It passes its labels to its documents, questionnaires, assessments, prescriptions,
-orders, care plans and bills, but not to measurements and other diagnoses, since a body weight, for example, reveals
-nothing about the ward.
+Labels spread in three steps, and what a record gains in one step is not passed on by an earlier one:
 
-`inherited` applies these rules to records that are at hand. `links` and `REFERRERS` tell a caller that has only some
-records of a chart which others it must fetch first.
+1. `DIRECT`. A record has the labels of what it refers to, and a result those of its report or panel. A visit passes on
+   what is sensitive about the visit itself: its security labels, its service and its ward. People and other places pass
+   on nothing, or a whole chart would be as sensitive as its patient.
+2. `DIAGNOSIS`. A visit gains the labels of its diagnoses and reasons. They go on to its letters, orders and bills, and
+   to what refers to those, but never into ordinary care. A delirium must not hide the potassium of the same stay, not
+   even by way of the laboratory order.
+3. `SHARED`. What exists only for a record shares its labels: its order, specimen, study, booking and file. This comes
+   last, so that a blood sample does not carry the labels of one test to another.
+
+A hospital can choose the wide rule, under which ordinary care is not exempt from the second step.
+
+`inherited` applies the rule to records that are at hand. `links`, `steps_from_target` and `steps_from_referrer` tell a
+caller that has only some records of a chart which others it must fetch first.
 """
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from enum import IntEnum
 from functools import cache
 from typing import Any
 from urllib.parse import parse_qs
 
-from p2pledger.fhir.resources import local_id, objects_in, server_of
+from p2pledger.fhir.resources import local_id, objects_in
 from p2pledger.fhir.sensitivity import Label
 from p2pledger.fhir.spans import ExtractedResource, Resource
 from p2pledger.moved import names_of
@@ -26,35 +34,29 @@ _PASS_NOTHING = frozenset(
     {"Patient", "RelatedPerson", "Person", "Group", "Practitioner", "PractitionerRole", "Organization", "Location"}
     | {"OrganizationAffiliation", "HealthcareService", "Endpoint"}
 )
-_ENCOUNTERS = frozenset({"Encounter", "EpisodeOfCare"})
-_IN_WORDS = frozenset(
+_VISITS = frozenset({"Encounter", "EpisodeOfCare"})
+_MEDICINES = frozenset({"MedicationRequest", "MedicationDispense", "MedicationAdministration", "MedicationStatement"})
+_TELL_OF_THE_VISIT = frozenset(
     {"Composition", "DocumentReference", "DocumentManifest", "DiagnosticReport", "ClinicalImpression", "Communication"}
-    | {"Binary", "Bundle"}
+    | {"Binary", "Bundle", "QuestionnaireResponse", "RiskAssessment", "Flag", "List", "CommunicationRequest", "Media"}
+    | {"ServiceRequest", "DeviceRequest", "NutritionOrder", "RequestGroup", "CarePlan", "CareTeam", "Goal", "Task"}
+    | {"Claim", "ClaimResponse", "ExplanationOfBenefit", "ChargeItem", "Invoice", "Encounter", "Provenance"}
+    | _MEDICINES
 )
-_OF_THE_EPISODE = frozenset(
-    {"MedicationRequest", "MedicationDispense", "MedicationAdministration", "MedicationStatement", "ServiceRequest"}
-    | {"DeviceRequest", "NutritionOrder", "RequestGroup", "CarePlan", "CareTeam", "Goal", "Task", "Provenance"}
-    | {"Claim", "ClaimResponse", "ExplanationOfBenefit", "ChargeItem", "Invoice", "Encounter"}
-    | {"QuestionnaireResponse", "RiskAssessment", "Flag", "List", "CommunicationRequest", "Media"}
-)
-"""Resource types that reveal what an encounter or episode was about, even if no table knows their codes."""
+"""Resource types that can reveal what a visit was about, even if no table knows their codes."""
+_ABOUT_THE_DIAGNOSIS = frozenset({"reasonCode", "reasonReference", "diagnosis", "hospitalization", "text"})
+"""The elements of a visit that say what was wrong with the patient, rather than which service saw the patient."""
 _CONTENTS = frozenset({"Binary", "Media", "Medication", "Substance"})
 """Resource types that are part of whatever refers to them, and reveal little on their own."""
-REFERRERS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
-    "Observation": {"DiagnosticReport": ("result",), "Observation": ("has-member", "derived-from", "focus")},
-    "Encounter": {"Condition": ("encounter",)},
-    "Media": {
-        "DiagnosticReport": ("media",),
-        "Observation": ("derived-from",),
-        "Condition": ("evidence-detail",),
-        "DocumentReference": ("related",),
-    },
+_MADE_FOR: Mapping[str, frozenset[str]] = {
+    "ServiceRequest": frozenset(
+        {"Observation", "DiagnosticReport", "Procedure", "Encounter", "ImagingStudy", "Specimen", "Appointment"}
+    ),
+    "Specimen": frozenset({"Observation", "DiagnosticReport", "ServiceRequest"}),
+    "ImagingStudy": frozenset({"Observation", "DiagnosticReport"}),
+    "Appointment": frozenset({"Encounter"}),
 }
-"""For each resource type, the types whose labels it inherits when they refer to it.
-
-Each comes with the R4 search parameters that find such references.
-"""
-_REFERENCE_MEMBERS = frozenset({"id", "extension", "reference", "type", "identifier", "display"})
+"""For orders, specimens, studies and bookings: the types of the records that they exist for, and that refer to them."""
 _PEOPLE_AND_PLACES = frozenset(
     {"actor", "asserter", "assigner", "attester", "authenticator", "author", "beneficiary", "custodian", "enterer"}
     | {"facility", "individual", "informationSource", "insurer", "interpreter", "location", "managingOrganization"}
@@ -66,6 +68,14 @@ _PEOPLE_AND_PLACES = frozenset(
 
 EarlierRecord = tuple[str, str, tuple[Label, ...]]
 """The type, the id or identifier, and the labels of a record that was ingested earlier."""
+
+
+class Step(IntEnum):
+    """The steps in which labels spread, in their order."""
+
+    DIRECT = 1
+    DIAGNOSIS = 2
+    SHARED = 3
 
 
 def nothing() -> Iterable[EarlierRecord]:
@@ -81,6 +91,8 @@ class RecordLinks:
     names: frozenset[str]
     """The ids and identifiers by which other records can refer to it."""
     references: tuple[tuple[str | None, str], ...]
+    is_ordinary_care: bool = False
+    """Whether it is a medicine, result, vaccination or allergy, which the diagnoses of its visit do not hide."""
 
     @staticmethod
     def of(item: ExtractedResource) -> "RecordLinks":
@@ -88,13 +100,59 @@ class RecordLinks:
         resource = item.resource
         names = {resource.get("id"), local_id(item.full_url or ""), *identifiers_of(resource)}
         known = frozenset(name for name in names if isinstance(name, str) and name)
-        return RecordLinks(item.resource_type, known, tuple(dict.fromkeys(_references(item))))
+        return RecordLinks(item.resource_type, known, tuple(dict.fromkeys(_references(item))), _is_ordinary_care(item))
+
+
+def _is_ordinary_care(item: ExtractedResource) -> bool:
+    """Return whether a record can be judged by its own codes. A medicine in free text cannot, and nor can a note."""
+    kind, resource = item.resource_type, item.resource
+    if kind in _MEDICINES:
+        return "medicationReference" in resource or _is_coded(resource.get("medicationCodeableConcept"))
+    if kind == "DiagnosticReport":  # Clinical notes are also sent as reports, with their text in `presentedForm`.
+        return bool(resource.get("result")) or (_is_coded(resource.get("code")) and "presentedForm" not in resource)
+    return kind in ("Observation", "Immunization", "AllergyIntolerance")
+
+
+def _is_coded(concept: Any) -> bool:
+    return any("code" in one for one, _ in objects_in(concept))
+
+
+def without_diagnoses(item: ExtractedResource) -> ExtractedResource:
+    """Return the part of a record whose labels spread in the step DIRECT. That is all of it, unless it is a visit."""
+    if item.resource_type not in _VISITS:
+        return item
+    rest = {name: value for name, value in item.resource.items() if name not in _ABOUT_THE_DIAGNOSIS}
+    if isinstance(inside := rest.get("contained"), list):
+        rest["contained"] = [one for one in inside if isinstance(one, dict) and one.get("resourceType") != "Condition"]
+    return ExtractedResource(item.index, item.data, rest, around=item.around)
+
+
+def steps_from_target(target: str, heir: RecordLinks, *, is_wide: bool) -> tuple[Step, ...]:
+    """Return the steps in which a record inherits from a record of the type `target` that it refers to."""
+    if target in _PASS_NOTHING:
+        return (Step.DIRECT,) if _is_ward(target, heir.kind) else ()
+    if heir.kind in _VISITS and target not in _VISITS:
+        return (Step.DIAGNOSIS,)
+    is_exempt = (heir.is_ordinary_care and not is_wide) or (target in _VISITS and heir.kind not in _TELL_OF_THE_VISIT)
+    return (Step.DIRECT,) if is_exempt else (Step.DIRECT, Step.DIAGNOSIS)
+
+
+def steps_from_referrer(referrer: str, heir: str, *, is_wide: bool) -> tuple[Step, ...]:
+    """Return the steps in which a record of the type `heir` inherits from one of the type `referrer` that names it."""
+    if heir == "Observation" and referrer in ("DiagnosticReport", "Observation"):
+        return (Step.DIRECT, Step.DIAGNOSIS) if is_wide else (Step.DIRECT,)
+    if (heir, referrer) == ("Encounter", "Condition"):
+        return (Step.DIAGNOSIS,)
+    return (Step.SHARED,) if heir in _CONTENTS or referrer in _MADE_FOR.get(heir, ()) else ()
+
+
+def _is_ward(target: str | None, source: str) -> bool:
+    return (target, source) == ("Location", "Encounter")
 
 
 def sources(item: ExtractedResource) -> frozenset[tuple[str | None, str]]:
     """Return the references from which a record can inherit labels, as (type if given, id or identifier)."""
-    record = RecordLinks.of(item)
-    return frozenset((kind, name) for kind, name in record.references if _passes(kind or "", record.kind))
+    return frozenset(one for one in RecordLinks.of(item).references if one[0] not in _PASS_NOTHING)
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,11 +162,9 @@ class Link:
     kind: str | None
     """The target's resource type, if the record gives it."""
     name: str
-    """The target's id, or its identifier as `system|value`. Empty for a conditional reference that has neither."""
-    is_required: bool
-    """Whether the target must exist. False for an attachment's URL, and for what only resembles a Reference."""
-    server: str = ""
-    """The base URL of an absolute reference."""
+    """The target's id, or its identifier as `system|value`."""
+    element: str = ""
+    """The name of the element that holds the reference."""
     also: "Link | None" = None
     """The identifier beside a literal reference. It must be followed too, unless the target has that identifier."""
 
@@ -116,29 +172,20 @@ class Link:
 def links(item: ExtractedResource) -> list[Link]:
     """Return the references from which a record can inherit labels, for a caller that has to fetch their targets."""
     found = (link for value, element in item.derived(_objects) for link in _links_in(value, element))
-    return [link for link in dict.fromkeys(found) if _passes(link.kind or "", item.resource_type)]
+    passing = (one for one in found if one.kind not in _PASS_NOTHING or _is_ward(one.kind, item.resource_type))
+    return [*dict.fromkeys(passing)]
 
 
 def _links_in(value: Mapping[str, Any], element: str) -> Iterator[Link]:
     """Yield the links in one JSON object. An identifier beside a literal reference becomes its `also`."""
-    address, stated = value.get("reference"), value.get("type", "")
-    targets = list(_literal(value)) or list(_logical(value, element))
-    if not targets and isinstance(address, str) and "?" in address:
-        targets = [(local_id(address.partition("?")[0]), "")]
-    if all(kind in _PASS_NOTHING for kind, _ in targets):
+    if element == "education":  # Immunization.education.reference is the URL of a leaflet.
         return
-    is_required = (
-        all(member.lstrip("_") in _REFERENCE_MEMBERS for member in value)
-        and isinstance(stated, str)
-        and not str(address).startswith("#")
-        and element != "education"  # Immunization.education.reference is the URL of a leaflet.
-    )
+    stated, targets = value.get("type"), list(_literal(value)) or list(_logical(value, element))
     implied = local_id(stated) if stated and isinstance(stated, str) else None
-    also = next((Link(*one, is_required=False) for one in _logical(value, element) if one not in targets), None)
+    also = next((Link(*one, element) for one in _logical(value, element) if one not in targets), None)
     for kind, name in targets:
-        known = kind or implied or ("Encounter" if element == "encounter" else None)
-        if known is not None or element not in _PEOPLE_AND_PLACES:
-            yield Link(known, name, is_required, server_of(address) if isinstance(address, str) else "", also)
+        if kind or implied or element not in _PEOPLE_AND_PLACES:
+            yield Link(kind or implied, name, element, also)
 
 
 def inherited(
@@ -146,62 +193,55 @@ def inherited(
     own: Sequence[set[Label]],
     earlier: Callable[[], Iterable[EarlierRecord]] = nothing,
     identified: Callable[[], Iterable[EarlierRecord]] = nothing,
+    *,
+    direct: Sequence[set[Label]] | None = None,
+    is_wide: bool = False,
 ) -> list[set[Label]]:
     """Return each record's `own` labels, plus those inherited from the others and from records ingested earlier.
+
+    `direct` has the own labels of each record `without_diagnoses`. By default, it is the same as `own`.
 
     `earlier` is called only if a record refers to something that is not among `records`. `identified`, which gives
     identifiers in place of ids, is called only if such a reference is by identifier.
     """
-    labels = [set(found) for found in own]
     places: dict[str, list[int]] = defaultdict(list)
     for index, record in enumerate(records):
         for name in record.names:
             places[name].append(index)
+    labels, later = [set(found) for found in (own if direct is None else direct)], [set(found) for found in own]
+    attached, heirs = set[int](), {step: defaultdict[int, list[int]](list) for step in Step}
     by_id, by_identifier = cache(lambda: _by_name(earlier())), cache(lambda: _by_name(identified()))
-    shown = set()
     for source, record in enumerate(records):
         for kind, name in record.references:
-            if name in places or not _passes(kind or "", record.kind):
+            for target in (one for one in places.get(name, ()) if kind in (None, records[one].kind)):
+                target_kind = records[target].kind
+                attached.add(target)
+                if _is_ward(target_kind, record.kind):  # A bare R says that a place is secret, not what it treats.
+                    labels[source] |= own[target] - {"R"}
+                    continue
+                for step in steps_from_target(target_kind, record, is_wide=is_wide):
+                    heirs[step][target].append(source)
+                for step in steps_from_referrer(record.kind, target_kind, is_wide=is_wide):
+                    heirs[step][source].append(target)
+            if name in places or kind in _PASS_NOTHING:
                 continue
             for known_kind, found in (by_identifier if "|" in name else by_id)().get(name, ()):
-                if kind in (None, known_kind) and _passes(known_kind, record.kind):
-                    labels[source].update(found)
-                    shown.add(source)
-    shown |= _spread_here(labels, records, places)
+                if kind in (None, known_kind) and known_kind not in _PASS_NOTHING:
+                    steps = steps_from_target(known_kind, record, is_wide=is_wide)
+                    # Stored labels do not say in which step they came. Those of a visit count as its diagnoses.
+                    if known_kind not in _VISITS and Step.DIRECT in steps:
+                        labels[source].update(found)
+                    elif Step.DIAGNOSIS in steps:
+                        later[source].update(found)
+                    attached.add(source)
+    _spread(labels, heirs[Step.DIRECT])
+    labels = [first | second for first, second in zip(labels, later, strict=True)]
+    _spread(labels, heirs[Step.DIAGNOSIS])
+    _spread(labels, heirs[Step.SHARED])
     for index, record in enumerate(records):
-        if record.kind == "Binary" and index not in shown:
+        if record.kind == "Binary" and index not in attached:
             labels[index].add("R")  # No record here refers to it, so its content could be sensitive.
     return labels
-
-
-def _spread_here(labels: list[set[Label]], records: Sequence[RecordLinks], places: Mapping[str, list[int]]) -> set[int]:
-    """Propagate labels among these records, and return the indices of those that are part of another."""
-    heirs: dict[int, list[int]] = defaultdict(list)
-    contents: dict[int, list[int]] = defaultdict(list)
-    parts = set()
-    for source, record in enumerate(records):
-        for kind, name in record.references:
-            for target in places.get(name, ()):
-                target_kind = records[target].kind
-                if kind not in (None, target_kind):
-                    continue
-                if _passes(target_kind, record.kind):
-                    heirs[target].append(source)
-                if target_kind not in _CONTENTS and record.kind in REFERRERS.get(target_kind, ()):
-                    heirs[source].append(target)
-                if target_kind in _CONTENTS:
-                    contents[source].append(target)
-                    parts.add(target)
-    _spread(labels, heirs)
-    _spread(labels, contents)  # Last, so that a medicine does not pass one prescription's labels to another.
-    return parts
-
-
-def _passes(target: str, source: str) -> bool:
-    """Return whether a record of type `source` inherits the labels of a record of type `target` that it refers to."""
-    return target not in _PASS_NOTHING and (
-        target not in _ENCOUNTERS or source in _IN_WORDS or source in _OF_THE_EPISODE
-    )
 
 
 def _spread(labels: list[set[Label]], heirs: Mapping[int, Sequence[int]]) -> None:

@@ -159,9 +159,9 @@ class LimitsSection(_Section, frozen=True):
     records: Annotated[int, Meta(ge=1, le=100_000)] = 5_000
     """The most records that the upstream server may return for one search."""
     listed_records: Annotated[int, Meta(ge=1, le=100_000)] = 499
-    """To label a result or an encounter, the gateway lists the patient's observations, reports and conditions, up to
-    this many of each. Beyond that it searches for references, which misses those in extensions. Raise it if you have
-    such references; every answer then costs more."""
+    """To label a result, visit or order, the gateway lists the patient's records that may refer to it, up to this
+    many of each type. Beyond that it searches for references, which misses those in extensions. Raise it if you have
+    such references, or a server without those searches; every answer then costs more."""
     memory_mib: Annotated[int, Meta(ge=16, le=65_536)] = 128
     """Total size of the records that all requests may hold, as sent. An eighth as much again is kept in parsed form
     between requests. The process needs several times as much memory.

@@ -75,6 +75,7 @@ from p2pledger.gateway.upstream.record_cache import RecordCache
 from p2pledger.gateway.urls import BaseUrls
 from p2pledger.gateway.writes.overlay import OverlayWriter
 from p2pledger.gateway.writes.vault import VaultWriter, VersionSupport
+from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.http.auth.tokens import Provider
 from p2pledger.http.client import client, get
 from p2pledger.http.errors import NO_PROVIDER, RequestError
@@ -253,7 +254,9 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
     ):
         links = setup.vault_links(nursery)
         custodian = CachingCustodianClient(links, setup.custodian_address, setup.card.organisation)
-        handles = CompartmentHandles(custodian.organisation, custodian.handles, upstream)
+        handles = CompartmentHandles(
+            custodian.organisation, custodian.handles, upstream, lambda: ledger.epochs.can(RecordSupersede)
+        )
         enrolment = _watching_links(setup, setup.patients(upstream, custodian))
         directory = MemberDirectory(custodian, setup.card.account, ledger, staff_keys, handles, setup.people, enrolment)
         tried, details = trio.Event(), DetailQueue(setup.journal_folder, staff_keys.details_key(), custodian)
@@ -322,7 +325,7 @@ def _overlay(
     upstream, directory, limits, base = parts.upstream, parts.directory, setup.config.limits, setup.urls.base
     if setup.config.mode != "overlay" or upstream is None:
         return None
-    labeller = Labeller(upstream, policy, limits.request_s / 2, limits.listed_records)
+    labeller = Labeller(upstream, policy, limits.request_s / 2, limits.listed_records, directory.ledger.time.now_s)
     accesses, leased = SharedAccesses(parts.decisions), LeaseLookups(parts.leases)
     authoriser = Authoriser(directory, parts.decisions, labeller, accesses, parts.leases.timing, leased)
     records, routes = OverlayReader(upstream, authoriser), list[RouteGroup]()

@@ -6,6 +6,7 @@ The organisation's files are in the folder `labels` of its home:
     HIV.*.json     a FHIR ValueSet, whose codes all get the label that the file name begins with
     ask            a program that reads one record per line and replies to each with a line of labels, such as PSY+R,
                    or with an empty line if it does not know
+    settings.toml  inheritance = "wide" lets the diagnoses of a visit label its medicines and reports too
 
 The organisation's tables override the built-in one. The program can only add labels. A record that its source marked as
 sensitive always stays restricted.
@@ -20,9 +21,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from p2pledger.client.plurals import counted
+from p2pledger.custodian.ingest.label_settings import SETTINGS, LabelSettings
 from p2pledger.fhir.code_tables import CodeTable, Labels, judge, labels_in, read_table, read_value_set
 from p2pledger.fhir.default_codes import DEFAULT_CODES
-from p2pledger.fhir.inheritance import EarlierRecord, RecordLinks, inherited, nothing
+from p2pledger.fhir.inheritance import EarlierRecord, RecordLinks, inherited, nothing, without_diagnoses
 from p2pledger.fhir.sensitivity import Label, by_reason, marks, restricted
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import FHIR_JSON
@@ -57,6 +59,8 @@ class LabellingPolicy:
 
     tables: tuple[CodeTable, ...] = (DEFAULT_CODES,)
     program: Path | None = None
+    is_wide: bool = False
+    """Whether the wide rule of inheritance applies (`fhir.inheritance`)."""
 
     @staticmethod
     def of_folder(folder: Path) -> "LabellingPolicy":
@@ -64,16 +68,17 @@ class LabellingPolicy:
         if not folder.is_dir():
             return LabellingPolicy()
         paths = [path for path in sorted(folder.iterdir()) if not path.name.startswith(".")]
-        tables = [_table(path) for path in paths if path.name != _PROGRAM]
+        tables = [_table(path) for path in paths if path.name not in (_PROGRAM, SETTINGS)]
         program = folder / _PROGRAM
         if program in paths and not os.access(program, os.X_OK):
             raise InvalidInput(f"{program} is not executable; run: chmod 700 {program}")
-        return LabellingPolicy((*tables, DEFAULT_CODES), program if program in paths else None)
+        is_wide = LabelSettings.of_folder(folder).inheritance == "wide"
+        return LabellingPolicy((*tables, DEFAULT_CODES), program if program in paths else None, is_wide)
 
     @property
     def names(self) -> tuple[str, ...]:
         """The names under which a manifest records the tables and the program that labelled it."""
-        tables = tuple(table.name for table in self.tables)
+        tables = (*(table.name for table in self.tables), *(["wide-inheritance"] if self.is_wide else []))
         if self.program is None:
             return tables
         return (f"{_PROGRAM}@{hashlib.sha256(self.program.read_bytes()).hexdigest()[:16]}", *tables)
@@ -89,13 +94,15 @@ class LabellingPolicy:
         Raises InvalidInput as `ask` does.
         """
         own, related, unjudged = list[set[Label]](), list[RecordLinks](), set[int]()
+        direct = list[set[Label]]()
         for item, answer in zip(items, self.ask(items), strict=True):
             found, is_unjudged = self.own_labels(item, answer)
             own.append(found)
+            direct.append(self.direct_labels(item, answer, found))
             related.append(RecordLinks.of(item))
             if is_unjudged:
                 unjudged.add(len(related) - 1)
-        judged = inherited(related, own, earlier, identified)
+        judged = inherited(related, own, earlier, identified, direct=direct, is_wide=self.is_wide)
         return LabellingResult([*map(restricted, judged)], frozenset(unjudged), [*map(by_reason, judged)])
 
     def own_labels(self, item: ExtractedResource, answer: Labels | None) -> tuple[set[Label], bool]:
@@ -106,6 +113,11 @@ class LabellingPolicy:
         found, is_unjudged = item.derived(_by_content, self.tables)
         marked = marks({"meta": item.around["meta"]}) if "meta" in item.around else set()
         return marked.union(found, answer or ()) - {"N"}, is_unjudged and answer is None
+
+    def direct_labels(self, item: ExtractedResource, answer: Labels | None, own: set[Label]) -> set[Label]:
+        """Return those of a record's `own` labels that are not due to the diagnoses that a visit lists."""
+        part = without_diagnoses(item) if own else item
+        return own if part is item else own & self.own_labels(part, answer)[0]
 
     def ask(self, items: Sequence[ExtractedResource]) -> Sequence[Labels | None]:
         """Run the organisation's labelling program, and return its labels for each record.

@@ -18,6 +18,7 @@ _EXPOSED = (
     "Last-Modified",
     "Location",
     "Retry-After",
+    "Sensitive-Records",
     "Warning",
     "WWW-Authenticate",
     "X-Progress",

@@ -5,7 +5,7 @@ the custodian service and waits as long, except where a decision needs further r
 """
 
 from collections.abc import Hashable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NoReturn
 
 import trio
@@ -187,8 +187,9 @@ class Authoriser:
         requester, chart, index = prediction.requester, prediction.chart, await prediction.index_for(places)
         outcome = await self._outcome(query, Visit(requester, patient), chart.rules, index)
         basis = Basis.JOURNAL if outcome.is_journalled else Basis.DECISION
+        grant = Grant(basis, chart.pid, requester.purpose, outcome.access_ids, outcome.leases)
         return Verdict(
-            Grant(basis, chart.pid, requester.purpose, outcome.access_ids, outcome.leases),
+            replace(grant, covers_sensitive=chart.rules.opens_all_sensitive(requester)),
             frozenset(place for at, place in enumerate(places) if at in outcome.places),
             is_refusal=not outcome.places and bool(chart.rules.predict(requester, index)),
         )

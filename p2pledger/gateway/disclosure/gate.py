@@ -66,6 +66,8 @@ class Page:
     """False if the total counts patients whose logs do not record this search."""
     is_merged: bool = False
     """Whether several sources were searched, so that the reader needs each record's Provenance."""
+    spans_charts: bool = False
+    """Whether the search names no patient, so that it covers charts for which the reader has no grant."""
 
     @property
     def items(self) -> list[ExtractedResource]:
@@ -89,6 +91,8 @@ class Released:
     warnings: tuple[str, ...]
     is_journalled: bool
     """Whether the chain has yet to decide one of the accesses."""
+    may_lack_sensitive: bool
+    """Whether the reader's permission may leave out sensitive records. It does not say whether there are any."""
     document: bytes
     """Content that is not a stored record, such as a report on a patient's log."""
     key: InitVar[object]
@@ -184,9 +188,11 @@ async def release(
         if lease.trust_s and not await lease.confirm() and lease.is_denied:
             raise RequestError(DENIED)
     is_journalled = any(grant.basis is Basis.JOURNAL for grant in trail.grants)
+    is_limited = page.spans_charts or any(grant.may_leave_out_sensitive for grant in trail.grants)
+    may_lack = is_limited and not query.caller.is_patient and query.named_purpose != "BTG"
     await trail.shown(entry, records)
     total = page.total if page.may_tell_total else None
-    return Released(page.records, tuple(included), total, page.warnings, is_journalled, document, _KEY)
+    return Released(page.records, tuple(included), total, page.warnings, is_journalled, may_lack, document, _KEY)
 
 
 async def release_document(query: RecordQuery, entry: LogEntry, grant: Grant, document: bytes) -> Released:

@@ -36,6 +36,7 @@ class Basis(Enum):
 
 
 _LOGGED = (Basis.DECISION, Basis.JOURNAL, Basis.OWN_CHART)
+_BY_CONSENT = (Basis.DECISION, Basis.JOURNAL, Basis.OTHER_CUSTODIAN, Basis.EXPORTED)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -51,6 +52,8 @@ class Grant:
     """The leases among those accesses, which the gate confirms once more."""
     names: frozenset[str] = frozenset()
     """The names of the granted records, in the form that `logged_name` returns."""
+    covers_sensitive: bool = False
+    """Whether the consents are known to open all of the chart's sensitive records. It depends on no record."""
 
     def __post_init__(self) -> None:
         if self.basis in (Basis.DECISION, Basis.JOURNAL):
@@ -60,6 +63,11 @@ class Grant:
     def is_logged_here(self) -> bool:
         """Whether the gateway writes an access detail into the patient's log."""
         return self.basis in _LOGGED and self.pid is not None
+
+    @property
+    def may_leave_out_sensitive(self) -> bool:
+        """Whether the chart may have sensitive records that the consents do not open to this reader."""
+        return self.basis in _BY_CONSENT and not self.covers_sensitive
 
     def for_records(
         self, items: Sequence[ExtractedResource], patient: str | None = None, keys: Sequence[str] = ()

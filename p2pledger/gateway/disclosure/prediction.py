@@ -17,7 +17,6 @@ from p2pledger.health.consent.contracts import Consent
 from p2pledger.records.chart_index import ChartIndex
 
 _Labels = Sequence[str]
-LOOKUP_FAILED = "Records may be missing, because a lookup needed to check them against consent has failed."
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -33,7 +32,7 @@ class Prediction:
     hidden: Sequence[tuple[ExtractedResource, _Labels]] = ()
     """The other records, with the labels that are known of them."""
     warnings: tuple[str, ...] = ()
-    """A warning, if a record is hidden that might have been shown had a lookup of labels not failed."""
+    """A warning, if a record is hidden that might have been shown had its labels been resolved."""
 
     async def index_for(self, places: Sequence[int]) -> ChartIndex:
         """Return the index of the records at these positions, or that of the ordinary record if there are none."""
@@ -91,8 +90,8 @@ class PatientChart:
         allowed = rules.predict(requester, index)
         unresolved = [places[at] for at, own in enumerate(labels) if UNRESOLVED in own and at not in allowed]
         # A warning about a record that is hidden whatever it inherits, for example by its class, would reveal it.
-        is_incomplete = lookup.has_failed and bool(await self._allowed_by_own_labels(requester, lookup, unresolved))
-        warnings, hidden = (LOOKUP_FAILED,) if is_incomplete else (), list[tuple[ExtractedResource, _Labels]]()
+        is_incomplete = lookup.warnings and bool(await self._allowed_by_own_labels(requester, lookup, unresolved))
+        warnings, hidden = lookup.warnings if is_incomplete else (), list[tuple[ExtractedResource, _Labels]]()
         if len(allowed) < len(lookup.items):
             known = dict(enumerate(lookup.own)) | dict(zip(places, labels, strict=True))
             hidden = [(lookup.items[place], known[place]) for place in known.keys() - {places[at] for at in allowed}]

@@ -26,6 +26,7 @@ from p2pledger.gateway.precheck.chart import NamedByConsents
 from p2pledger.gateway.single_flight import SingleFlight
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.health.consent.contracts import Consent, PolicyException
+from p2pledger.health.consent.record_versions import explained
 from p2pledger.health.records.commitments import AUTHORS_MAX, RecordRef
 from p2pledger.health.vocabulary import Months
 from p2pledger.primitives.crypto import sha256
@@ -55,7 +56,15 @@ MakeHandles: TypeAlias = Callable[[bytes, Sequence[HandleName]], Awaitable[Seque
 class CompartmentHandles:
     """Computes the index entries of one organisation's records."""
 
-    def __init__(self, organisation: bytes, make: MakeHandles, upstream: Upstream | None = None) -> None:
+    def __init__(
+        self,
+        organisation: bytes,
+        make: MakeHandles,
+        upstream: Upstream | None = None,
+        tells_reasons: Callable[[], bool] = bool,
+    ) -> None:
+        """`tells_reasons` says whether the chain distinguishes implied labels (`sensitivity.by_reason`)."""
+        self._tells_reasons = tells_reasons
         self._organisation, self._make, self._upstream = organisation, make, upstream
         self._charts = LRUCache[bytes, dict[HandleName, bytes]](_CHARTS_MAX)
         """The cached handles, by pid. A handle never changes."""
@@ -84,6 +93,7 @@ class CompartmentHandles:
             origins,
             limits_classes(consents),
             named,
+            self._tells_reasons(),
         )
         entries = builder.entries(items, labels, self._organisation)
         names = sorted(builder.missing) or [_DUMMY_NAME]
@@ -156,9 +166,8 @@ class CompartmentHandles:
         return await self.plain_index(pid, [_ordinary(resource_type)], (), [("N",)])
 
     def _plain_builder(self, pid: bytes, consents: Sequence[Consent]) -> "_EntryBuilder":
-        return _EntryBuilder(
-            self._handles(pid), set(), (), (), _denials(consents), None, limits_classes(consents), _NOTHING_NAMED
-        )
+        handles, denials, is_limited = self._handles(pid), _denials(consents), limits_classes(consents)
+        return _EntryBuilder(handles, set(), (), (), denials, None, is_limited, _NOTHING_NAMED, self._tells_reasons())
 
     def _handles(self, pid: bytes) -> dict[HandleName, bytes]:
         return self._charts.setdefault(pid, {})
@@ -230,6 +239,7 @@ class _EntryBuilder:
     """None if the entries need no authors and encounters."""
     limits_classes: bool
     named: NamedByConsents
+    tells_reasons: bool
 
     def of(self, kind: HandleKind, name: str) -> bytes:
         if len(name) > HANDLE_NAME_MAX:
@@ -248,11 +258,13 @@ class _EntryBuilder:
     def entry(self, item: ExtractedResource, labels: Sequence[str], organisation: bytes) -> IndexEntry:
         resource_class, months = item.derived(_class_and_months)
         first, last = months or _this_month()
+        # Consents name the compartments of upstream records by their labels in capitals.
+        reasons, labels = labels, sorted(label.upper() for label in labels)
         compartment = self.of("compartment", compartment_name(resource_class, labels))
         further = list(self._exclusion_handles(item, first, last)) if self.excluded or self.excluded_months else []
         related = RELATED_CLASSES.get(item.resource_type, ()) if self.limits_classes else ()
         further += (self.of("compartment", compartment_name(one, labels)) for one in related)
-        label_handles = {self.of("label", label) for label in labels if label != "N"}
+        label_handles = {self._label(label) for label in reasons if label != "N"}
         if UNRESOLVED in labels:  # It could have any label, so every exception for a label or compartment applies.
             label_handles.update(one.labels[0] for one in self.denials if one.labels)
             further += (one.compartments[0] for one in self.denials if one.compartments)
@@ -267,6 +279,11 @@ class _EntryBuilder:
             month=first,
             related_classes=tuple(self.of("class", one) for one in related),
         )
+
+    def _label(self, label: str) -> bytes:
+        """Return a label's handle. An implied label has one of its own, so that a permission for PSY needs no R."""
+        handle = self.of("label", label.upper())
+        return explained(handle) if self.tells_reasons and label.islower() else handle
 
     def _ref(self, item: ExtractedResource) -> RecordRef:
         """Return a reference for the record.

@@ -179,6 +179,11 @@ class Chart:
         query = ReachQuery(self.forecast.rule, requester.reader, requester.purpose, self.setting)
         return query.normal().extent != "none" or query.sensitive().extent != "none"
 
+    def opens_all_sensitive(self, requester: Requester) -> bool:
+        """Return whether the reader is certain to be allowed every sensitive record. This depends on no record."""
+        query = ReachQuery(self.forecast.rule, requester.reader, requester.purpose, self.setting)
+        return self.policies is None and query.sensitive().extent == "all"
+
     def plan(self, requester: Requester, index: ChartIndex) -> list[Request]:
         """Return signed requests for all allowed records.
 

@@ -65,3 +65,8 @@ def name_of(item: ExtractedResource) -> str:
 def referred_to(item: ExtractedResource, base: str | None) -> frozenset[tuple[str, str]]:
     """Return the type and id of each record on the same server that a record refers to."""
     return frozenset(filter(None, (target_of(address, base) for address in addresses_in(item.resource, "reference"))))
+
+
+def any_of(values: Iterable[str]) -> str:
+    """Return the value of a search parameter that matches any of these values."""
+    return ",".join(re.sub(r"[\\,$]", r"\\\g<0>", value) for value in values)

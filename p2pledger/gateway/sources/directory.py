@@ -11,10 +11,9 @@ from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import Basis, Grant, GrantedRecord
-from p2pledger.gateway.disclosure.prediction import LOOKUP_FAILED
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, WRONG_PATIENT
-from p2pledger.gateway.labels.lookup import Labeller
+from p2pledger.gateway.labels.lookup import LOOKUP_FAILED, Labeller
 from p2pledger.gateway.r4 import supports_search
 from p2pledger.gateway.search.paging import Parameters
 from p2pledger.gateway.search.references import comma_lists, name_of, referred_to

@@ -287,7 +287,8 @@ class OverlayReader:
             )
 
         page = self._remember_targets(query, await gate.select(query, matches, part, open_page))
-        return replace(page.with_warnings(warnings), may_tell_total=not _is_long_list_of_patients(matches))
+        may_tell_total = not _is_long_list_of_patients(matches)
+        return replace(page.with_warnings(warnings), may_tell_total=may_tell_total, spans_charts=True)
 
     async def _open_each(
         self, query: RecordQuery, charts: Mapping[str, Prediction], asked: Sequence[_Match], wanted: Sequence[_Match]

@@ -58,6 +58,8 @@ _NO_DISCOVERY = Fault(
 )
 _INCOMPLETE = "The other organisation reports that these results may be incomplete."
 _DENIALS_MAX = 100_000
+_SEARCHED = Grant(Basis.OTHER_CUSTODIAN)
+"""The grant for a chart that the other member has searched, even if it has found nothing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -274,7 +276,7 @@ class RemoteGatewayReader:
             ranking.ranks.update(reply.listing)
 
         async def open_page(wanted: Sequence[Unopened], counted: Sequence[Unopened]) -> Opened:
-            return Opened(records)
+            return Opened(records, [_SEARCHED])
 
         listed = [Unopened(key) for key, _ in reply.listing]
         return (await gate.select(search.query, listed, search.part, open_page)).with_warnings(warnings)
@@ -284,13 +286,14 @@ class RemoteGatewayReader:
         if reply is None:
             return None
         records, warnings = self._granted(search, reply)
-        return gate.select_granted(search.query, search.part.ranked(records), search.part).with_warnings(warnings)
+        page = gate.select_granted(search.query, search.part.ranked(records), search.part, [_SEARCHED])
+        return page.with_warnings(warnings)
 
     def _granted(self, search: _Search, reply: ChartPage) -> tuple[list[GrantedRecord], list[str]]:
         """Return the records in a reply, each with the directory records that it refers to, and any warning."""
         items, warnings = _records(reply.page.items, search.request.types)
         keys = [listed_name(search.request.pid, name_of(item)) for item in items]
-        records = Grant(Basis.OTHER_CUSTODIAN).for_records(items, search.patient, keys)
+        records = _SEARCHED.for_records(items, search.patient, keys)
         directory = {name_of(item): item for item in _records(reply.directory, DIRECTORY)[0]}
         for place, record in enumerate(records if directory else ()):
             names = sorted(map("/".join, referred_to(record.item, self.remote.base)))

@@ -109,7 +109,9 @@ class Client:
             return response
         (answer,) = json.loads(response.body)["entry"]
         told = answer["response"]
-        content, status = answer.get("resource") or told.pop("outcome", None), int(told.pop("status")[:3])
+        outcome, status = told.pop("outcome", None), int(told.pop("status")[:3])
+        content = answer.get("resource") or (outcome if status >= 400 else None)
+        told |= {"outcome": json.dumps(outcome)} if outcome and status < 400 else {}
         if (
             content and content["resourceType"] == "Binary" and "id" not in content
         ):  # It wraps text or an export's file.

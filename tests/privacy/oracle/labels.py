@@ -1,12 +1,12 @@
 """The labels that each record has, by its own content and by inheritance.
 
 1. A record has the labels of the records that it refers to. People and places pass on none, and a reference that
-   names no record passes on none.
-2. The results in a report or panel have its labels. So does whatever exists only for a record: its order, specimen,
-   study or booking.
-3. A visit has the labels of the diagnoses made during it, and passes its labels to its letters, orders and bills.
-   Ordinary care (medicines, results, vaccinations, allergies) gets only a label that the hospital put on the visit.
-4. A file has the labels of every record that points to it. So does a medicine in a vault.
+   names no record passes on none. The results in a report or panel have its labels. A label that the hospital put on a
+   visit reaches its wards and all that belongs to them.
+2. A visit then gains the labels of the diagnoses made during it, and passes them to its letters, orders and bills.
+   They never reach ordinary care (medicines, results, vaccinations, allergies).
+3. Last, whatever exists only for a record gains its labels: its order, specimen, study, booking or file. So does a
+   medicine in a vault.
 """
 
 from collections.abc import Iterator
@@ -21,6 +21,7 @@ TELL_OF_THE_VISIT = ("DocumentReference", "Claim", "ServiceRequest", "CarePlan",
 ORDINARY_CARE = ("Observation", "MedicationRequest", "Immunization", "AllergyIntolerance")
 PARTS = ("result", "hasMember", "derivedFrom", "media")
 MADE_FOR = ("basedOn", "specimen", "imagingStudy", "appointment")
+MADE_FOR_A_RESULT = ("ServiceRequest", "Specimen", "ImagingStudy")
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +47,8 @@ class Inheritance:
     is_sure: bool = True
     only_own: bool = False
     """Whether the source keeps the labels that it has inherited itself."""
+    rounds: tuple[int, ...] = (1, 2)
+    """The rules above under which it applies. They are applied one after the other."""
 
 
 class Labelling:
@@ -67,25 +70,24 @@ class Labelling:
         if target.type == "Encounter":
             yield from self.from_visit(target, record)
             if record.type == "Condition":
-                yield Inheritance(record, target)
+                yield Inheritance(record, target, rounds=(2,))
         elif target.type not in PEOPLE_AND_PLACES:
-            yield Inheritance(target, record, only_own=target.type in ("Binary", "Medication"))
+            rounds = (2,) if record.type == "Encounter" else (1,) if record.type in ORDINARY_CARE else (1, 2)
+            yield Inheritance(target, record, only_own=target.type in ("Binary", "Medication"), rounds=rounds)
         if link.element in PARTS or (link.element == "focus" and target.type == "Observation"):
-            yield Inheritance(record, target, is_sure=link.element != "focus")
-        if link.element in MADE_FOR:
-            yield from self.to_what_was_made_for(record, target)
+            yield Inheritance(record, target, is_sure=link.element != "focus", rounds=(1,))
+        if link.element in MADE_FOR or (link.element == "focus" and target.type in MADE_FOR_A_RESULT):
+            yield Inheritance(record, target, is_sure=link.element != "focus", rounds=(3,))
         if target.type == "Binary" or (target.type == "Medication" and target.chart):
-            yield Inheritance(record, target)
-            yield Inheritance(target, record, is_sure=False)  # Does one letter get the labels of another, by the file?
+            yield Inheritance(record, target, rounds=(3,))
+            # Does one letter get the labels of another, by the file?
+            yield Inheritance(target, record, is_sure=False, rounds=(1, 2, 3))
 
     def from_visit(self, visit: Record, record: Record) -> Iterator[Inheritance]:
         if record.type in TELL_OF_THE_VISIT:
             yield Inheritance(visit, record)
         else:
-            yield Inheritance(visit, record, is_sure=record.type in ORDINARY_CARE, only_own=True)
-
-    def to_what_was_made_for(self, record: Record, order: Record) -> Iterator[Inheritance]:
-        yield Inheritance(record, order)
+            yield Inheritance(visit, record, is_sure=record.type in ORDINARY_CARE, rounds=(1,))
 
     def starting_labels(self, record: Record) -> Labels:
         """Return the labels of a current version before it inherits. A vault may keep those of earlier versions."""
@@ -101,10 +103,12 @@ class Labelling:
         links = [(one, link) for one in current.values() for link in one.links if link.target in current]
         ways = [way for one, link in links for way in self.inheritances(one, link, current[link.target])]
         own = {name: self.starting_labels(one) for name, one in current.items()}
-        found, before = dict(own), None
-        while found != before:
-            before = dict(found)
-            for way in ways:
-                passed = (own if way.only_own else found)[way.source.name]
-                found[way.heir.name] |= passed if way.is_sure else passed.in_doubt
+        found = dict(own)
+        for number in (1, 2, 3):
+            before = None
+            while found != before:
+                before = dict(found)
+                for way in (one for one in ways if number in one.rounds):
+                    passed = (own if way.only_own else found)[way.source.name]
+                    found[way.heir.name] |= passed if way.is_sure else passed.in_doubt
         return found

@@ -1,12 +1,15 @@
 """Records take labels over from what they refer to and from what presents them."""
 
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.fhir.inheritance import EarlierRecord, RecordLinks, inherited
 from p2pledger.fhir.sensitivity import Label
 from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.primitives.errors import InvalidInput
 
 PSY: set[Label] = {"PSY"}
 
@@ -44,21 +47,103 @@ def test_it_does_not_matter_how_files_are_cut() -> None:
     assert labelled([DRUG], "", ("Observation", "c", ("PSY",))) == {"d": set()}
 
 
-def test_people_pass_nothing_on_and_a_ward_only_to_what_tells_of_it() -> None:
-    weight = a("Observation", "w", subject=to("Patient/p"), encounter=to("Encounter/e"))
-    letter = a("DocumentReference", "l", context={"encounter": [to("Encounter/e")]})
-    chart = [a("Patient", "p"), a("Encounter", "e"), weight, letter]
-    assert labelled(chart, "p") == {"p": PSY, "e": set(), "w": set(), "l": set()}
-    assert labelled(chart, "e") == {"p": set(), "e": PSY, "w": set(), "l": PSY}
+def test_people_pass_nothing_on() -> None:
+    chart = [a("Patient", "p"), a("Observation", "w", subject=to("Patient/p"))]
+    assert labelled(chart, "p") == {"p": PSY, "w": set()}
 
 
-def test_a_diagnosis_labels_its_visit_and_the_prescriptions_plans_and_bills_of_that_visit() -> None:
-    """Measurements and other diagnoses of the visit stay normal, or the label would spread through the whole chart."""
-    revealing = ("MedicationRequest", "CarePlan", "Claim", "QuestionnaireResponse", "RiskAssessment", "Flag", "Media")
-    kinds = (*revealing, "Observation", "Condition")
-    chart = [a(kind, kind, encounter=to("Encounter/e")) for kind in kinds]
-    found = labelled([*chart, a("Encounter", "e"), CONDITION | {"encounter": to("Encounter/e")}], "c")
-    assert {name for name, labels in found.items() if labels} == {"c", "e", *revealing}
+def coded(system: str, code: str) -> dict[str, Any]:
+    return {"coding": [{"system": system, "code": code}]}
+
+
+DELIRIUM, LOCAL = coded("http://hl7.org/fhir/sid/icd-10", "F05"), coded("urn:local", "1")
+PSYCHIATRY = coded("http://terminology.hl7.org/CodeSystem/v3-ActCode", "PSY")
+MARKED = {"security": PSYCHIATRY["coding"]}
+_AT = {"encounter": to("Encounter/ward")}
+ORDINARY = [
+    a("MedicationRequest", "warfarin", medicationCodeableConcept=LOCAL, **_AT),
+    a("MedicationAdministration", "dose", medicationCodeableConcept=LOCAL, context=to("Encounter/ward")),
+    a("DiagnosticReport", "panel", result=[to("Observation/potassium")], basedOn=[to("ServiceRequest/order")], **_AT),
+    a("Observation", "potassium", basedOn=[to("ServiceRequest/order")], **_AT),
+    *(a(kind, kind, **_AT) for kind in ("Immunization", "AllergyIntolerance", "Procedure")),
+]
+REVEALING = [
+    a("Encounter", "ward", partOf=to("Encounter/stay")),
+    a("ServiceRequest", "order", **_AT),
+    a("MedicationRequest", "free-text", medicationCodeableConcept={"text": "the white pills"}, **_AT),
+    a("DiagnosticReport", "note", code=LOCAL, presentedForm=[{"data": "SGk="}], **_AT),
+    *(a(kind, kind, **_AT) for kind in ("DocumentReference", "CarePlan", "Claim", "QuestionnaireResponse", "Flag")),
+]
+BY_DIAGNOSIS = [
+    [a("Encounter", "stay"), a("Condition", "why", code=DELIRIUM, encounter=to("Encounter/stay"))],
+    [a("Encounter", "stay", diagnosis=[{"condition": to("Condition/why")}]), a("Condition", "why", code=DELIRIUM)],
+    [a("Encounter", "stay", reasonCode=[DELIRIUM])],
+    [a("Encounter", "stay", contained=[a("Condition", "inner", code=DELIRIUM)])],
+]
+BY_SERVICE = [
+    [a("Encounter", "stay", meta=MARKED)],
+    [a("Encounter", "stay", serviceType=PSYCHIATRY)],
+    [a("Encounter", "stay", episodeOfCare=[to("EpisodeOfCare/why")]), a("EpisodeOfCare", "why", type=[PSYCHIATRY])],
+    [a("Encounter", "stay", location=[{"location": to("Location/why")}]), a("Location", "why", meta=MARKED)],
+]
+
+
+def hidden(chart: list[dict[str, Any]], policy: LabellingPolicy | None = None) -> set[str]:
+    found = (policy or LabellingPolicy()).label([ExtractedResource(0, b"", one) for one in chart]).labels
+    return {one["id"] for one, labels in zip(chart, found, strict=True) if labels != ("N",)}
+
+
+def names(chart: list[dict[str, Any]]) -> set[str]:
+    return {one["id"] for one in chart}
+
+
+@pytest.mark.parametrize("stay", BY_DIAGNOSIS)
+def test_a_diagnosis_labels_its_visit_with_its_letters_and_bills_but_not_its_ordinary_care(stay: Any) -> None:
+    assert hidden([*stay, *ORDINARY, *REVEALING]) == names([*stay, *REVEALING])
+
+
+@pytest.mark.parametrize("stay", BY_SERVICE)
+def test_a_security_label_or_a_sensitive_service_covers_the_whole_visit(stay: Any) -> None:
+    chart = [*stay, *ORDINARY, *REVEALING]
+    assert hidden(chart) == names(chart)
+
+
+def test_a_place_that_is_merely_restricted_does_not_label_a_visit() -> None:
+    place = a("Location", "l", meta={"security": [{"system": "urn:campus", "code": "north"}]})
+    assert hidden([place, a("Encounter", "e", location=[{"location": to("Location/l")}])]) == {"l"}
+
+
+def test_one_setting_keeps_the_wide_inheritance(tmp_path: Path) -> None:
+    (tmp_path / "settings.toml").write_text('inheritance = "wide"')
+    chart, wide = [*BY_DIAGNOSIS[0], *ORDINARY, *REVEALING], LabellingPolicy.of_folder(tmp_path)
+    assert hidden(chart, wide) - hidden(chart) == {"warfarin", "dose", "panel", "potassium"}
+    assert wide.names != LabellingPolicy().names
+    for text in ('inheritance = "wider"', 'inherit = "wide"', "inheritance = wide"):
+        (tmp_path / "settings.toml").write_text(text)
+        with pytest.raises(InvalidInput, match=r"settings\.toml"):
+            LabellingPolicy.of_folder(tmp_path)
+
+
+MADE_FOR = [
+    a("ServiceRequest", "order"),
+    a("Specimen", "blood", request=[to("ServiceRequest/order")]),
+    a("Observation", "virus", meta=MARKED, specimen=to("Specimen/blood")),
+    a("ImagingStudy", "study"),
+    a("DiagnosticReport", "scan", meta=MARKED, imagingStudy=[to("ImagingStudy/study")]),
+    a("ServiceRequest", "referral"),
+    a("Appointment", "booking", basedOn=[to("ServiceRequest/referral")]),
+    a("Encounter", "visit", appointment=[to("Appointment/booking")]),
+    a("Condition", "delirium", code=DELIRIUM, encounter=to("Encounter/visit")),
+]
+BESIDE = [
+    a("Observation", "sodium", specimen=to("Specimen/blood"), basedOn=[to("ServiceRequest/order")]),
+    a("CarePlan", "plan"),
+]
+
+
+def test_what_exists_for_a_record_shares_its_labels_and_does_not_pass_them_to_other_results() -> None:
+    planned = a("Procedure", "therapy", meta=MARKED, basedOn=[to("CarePlan/plan")])
+    assert hidden([*MADE_FOR, *BESIDE, planned]) == names([*MADE_FOR, planned])
 
 
 def test_a_result_passes_on_the_labels_of_its_report() -> None:

@@ -1,8 +1,9 @@
-"""The gateway labels a record by following its references, and treats what it cannot resolve as sensitive."""
+"""The gateway labels a record by following its references, and treats a failed lookup as sensitive."""
 
 import json
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from operator import ge, le
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -16,18 +17,22 @@ from trio.testing import MockClock
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.demo.r4_server import R4Server
-from p2pledger.fhir.inheritance import RecordLinks, identifiers_of, sources
+from p2pledger.fhir.inheritance import Step, identifiers_of, steps_from_referrer
 from p2pledger.fhir.sensitivity import restricted
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.labels import lookup as chart_labels
 from p2pledger.gateway.labels.lookup import EMERGENCY_S, UNRESOLVED, Labeller
+from p2pledger.gateway.labels.referrers import REFERRERS
+from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.gateway.upstream.traits import PROFILES, ServerTraits
+from tests.unit.fhir import test_inheritance as examples
 from tests.unit.fhir.samples import PATIENTS, bundle
-from tests.unit.fhir.test_inheritance import IDENTIFIER, a, to
+from tests.unit.fhir.test_inheritance import IDENTIFIER, a, coded, to
 from tests.unit.gateway.whole_chart_labels import whole_chart_labels
 
 BASE = "https://upstream.example/fhir"
-NORMAL, HIV, DOUBTFUL = ("N",), ("HIV", "R"), ("R", UNRESOLVED)
+NORMAL, HIV, DOUBTFUL = ("N",), ("HIV", "r"), ("R", UNRESOLVED)
 _ELEMENTS = {
     "result": "result",
     "has-member": "hasMember",
@@ -37,6 +42,9 @@ _ELEMENTS = {
     "media": "media",
     "evidence-detail": "evidence",
     "related": "context",
+    "based-on": "basedOn",
+    "specimen": "specimen",
+    "appointment": "appointment",
 }
 """The element that each search parameter for references looks at."""
 
@@ -63,6 +71,7 @@ class ChartServer:
         self.bundle: dict[str, Any] = {"resourceType": "Bundle", "type": "searchset"}
         self.outcomes: list[dict[str, Any]] = []
         self.listed_max = chart_labels.SHORT_LIST
+        self.traits, self.now_s = ServerTraits(), 0.0
         self.put(*resources)
 
     def put(self, *resources: Mapping[str, Any]) -> None:
@@ -87,11 +96,14 @@ class ChartServer:
         start = int(query.get("start", 0))
         end = start + int(query["_count"])
         found = list(self.records[kind].values())
-        for parameter in query.keys() & {"_id", "identifier", *_ELEMENTS}:
+        for parameter in query.keys() & {"_id", "identifier", "category", *_ELEMENTS}:
             found = [one for one in found if _matches(one, parameter, query[parameter].split(","))]
         for parameter in (one.removesuffix(":identifier") for one in query if one.endswith(":identifier")):
             wanted = query[f"{parameter}:identifier"].split(",")
             found = [one for one in found if any(_matches(to, "identifier", wanted) for to in _logical(one, parameter))]
+        for bound in request.url.params.get_list("date"):
+            is_within = {"ge": ge, "le": le}[bound[:2]]
+            found = [one for one in found if is_within(one.get("effectiveDateTime", "")[:10], bound[2:])]
         link = [{"relation": "next", "url": str(request.url.copy_set_param("start", end))}] if end < len(found) else []
         entries = [{"resource": one} for one in (*found[start:end], *self.outcomes)]
         return httpx2.Response(200, json={**self.bundle, "link": link, "entry": entries})
@@ -108,7 +120,8 @@ class ChartServer:
         self, items: Sequence[ExtractedResource], purpose: str = "TREAT", judges: LabellingPolicy | None = None
     ) -> list[tuple[str, ...]]:
         async with httpx2.AsyncClient(transport=httpx2.MockTransport(self.answer)) as http:
-            labeller = Labeller(Upstream(http, BASE, 5_000), judges or LabellingPolicy(), 100, self.listed_max)
+            upstream = Upstream(http, BASE, 5_000, traits=self.traits)
+            labeller = Labeller(upstream, judges or LabellingPolicy(), 100, self.listed_max, lambda: self.now_s)
             lookup = await labeller.begin("ann", items, purpose)
             return await lookup.complete(range(len(items)))
 
@@ -118,6 +131,8 @@ def _matches(record: Mapping[str, Any], parameter: str, values: Sequence[str]) -
         return record["id"] in values
     if parameter == "identifier":
         return any(name in values for name in identifiers_of(record))
+    if parameter == "category":
+        return "category" not in record or record["category"][0]["coding"][0]["code"] in values
     element = record.get(_ELEMENTS[parameter])
     return element is not None and any(f'"{value}"' in json.dumps(element) for value in values)
 
@@ -185,11 +200,86 @@ async def test_a_record_read_by_id_has_the_labels_of_its_current_version_and_of_
         {"identifier": IDENTIFIER},
     ],
 )
-async def test_a_reference_that_leads_nowhere_affects_only_the_records_that_depend_on_it(reason: Any) -> None:
+async def test_a_reference_that_names_no_record_passes_on_no_label(reason: Any) -> None:
     bill = a("Claim", "bill", referral=to("ServiceRequest/lost"))
-    server = ChartServer(order("lost", reason), order("fine", to("Condition/c")), a("Condition", "c"), bill)
-    assert await server.labels("Claim/bill", "ServiceRequest/fine") == {"bill": DOUBTFUL, "fine": NORMAL}
+    server = ChartServer(order("lost", reason), a("Condition", "c"), a("Condition", "other", meta=marked()), bill)
+    assert await server.labels("Claim/bill") == {"bill": NORMAL}
     assert {url.host for url in server.asked} == {"upstream.example"}
+
+
+@pytest.mark.parametrize(
+    "reason", [to("urn:uuid:c"), {"identifier": IDENTIFIER}, to("https://alias.example/Condition/c")]
+)
+async def test_a_reference_without_a_type_is_looked_up_even_where_the_server_lacks_the_search(reason: Any) -> None:
+    claim = a("Claim", "bill", extension=[{"valueReference": reason}])
+    server = ChartServer(claim, a("Condition", "c", meta=marked(), identifier=[IDENTIFIER]))
+    assert await server.labels("Claim/bill") == {"bill": HIV}
+    server.failure = lambda url: 403 if url.path.endswith("/Goal") else 400 if "identifier" in url.params else None
+    assert await server.labels("Claim/bill") == {"bill": HIV}
+    server.failure = lambda url: 500 if "/Condition" in url.path else None
+    assert await server.labels("Claim/bill") == {"bill": DOUBTFUL}
+
+
+async def test_ordinary_care_does_not_depend_on_the_diagnoses_of_its_visit() -> None:
+    server = ChartServer(*examples.BY_DIAGNOSIS[1], *examples.ORDINARY, *examples.REVEALING)
+    server.failure = lambda url: 500 if "/Condition" in url.path else None
+    assert {*(await server.labels("Observation/potassium", "MedicationRequest/warfarin")).values()} == {NORMAL}
+    assert not any("/Condition" in url.path for url in server.asked)
+    assert await server.labels("Observation/potassium", "Claim/Claim") == {"potassium": NORMAL, "Claim": DOUBTFUL}
+    server.failure = lambda url: 500 if "/Encounter" in url.path else None
+    assert await server.labels("Observation/potassium") == {"potassium": DOUBTFUL}
+
+
+async def test_a_type_that_may_not_be_listed_does_not_hide_every_order() -> None:
+    server = ChartServer(a("ServiceRequest", "test"))
+    for status, labels in ((403, NORMAL), (500, DOUBTFUL)):
+        server.failure = lambda url, status=status: status if url.path.endswith("/Appointment") else None
+        assert await server.labels("ServiceRequest/test") == {"test": labels}
+
+
+def test_the_gateway_can_search_for_every_record_that_passes_labels_by_referring() -> None:
+    for heir in PARAMETERS.keys() - {"Binary", "Media", "Medication", "Substance"}:
+        passing = {kind for kind in PARAMETERS if steps_from_referrer(kind, heir, is_wide=True)}
+        assert passing == {*REFERRERS.get(heir, ())}, heir
+    for heir, referrers in REFERRERS.items():
+        for kind, parameters in referrers.items():
+            assert PARAMETERS[kind].keys() >= {*parameters}
+            assert {*steps_from_referrer(kind, heir, is_wide=False)} & {*Step}
+
+
+async def test_a_list_of_letters_does_not_download_them_from_a_server_that_cannot_search_files() -> None:
+    letter = a("DocumentReference", "letter", content=[{"attachment": {"url": "Binary/scan"}}])
+    server = ChartServer(letter, a("Binary", "scan", meta=marked()))
+    assert await server.labels("DocumentReference/letter") == {"letter": HIV}
+    server.failure = lambda url: 500 if url.path.endswith("/Binary") else None
+    assert await server.labels("DocumentReference/letter") == {"letter": HIV}
+    server.failure, server.asked = lambda url: 400 if url.path.endswith("/Binary") else None, []
+    assert (await server.labels("DocumentReference/letter"), len(server.asked)) == ({"letter": NORMAL}, 1)
+    server.traits, server.asked = PROFILES["medplum"], []
+    assert (await server.labels("DocumentReference/letter"), server.asked) == ({"letter": NORMAL}, [])
+
+
+async def test_a_new_result_is_held_back_while_its_report_may_be_missing_from_the_index() -> None:
+    new = {"lastUpdated": "1970-01-01T00:01:00Z"}
+    server = ChartServer(a("Observation", "count", meta=new), a("AllergyIntolerance", "nuts", meta=new))
+    for lag_s, server.now_s, labels in ((10, 69, DOUBTFUL), (10, 70, NORMAL), (0, 60, NORMAL)):
+        server.traits = ServerTraits(index_lag_s=lag_s)
+        assert await server.labels("Observation/count", "AllergyIntolerance/nuts") == {"count": labels, "nuts": NORMAL}
+
+
+def result(name: str, category: str, day: str, **members: Any) -> dict[str, Any]:
+    return a("Observation", name, category=[coded("urn:c", category)], effectiveDateTime=day, **members)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("category", "requests"), [("vital-signs", 5), ("laboratory", 6)])
+async def test_a_result_in_a_long_chart_costs_a_few_requests_without_reverse_search(category: str, requests: int):
+    panel = result("panel", "laboratory", "2024-03-05", meta=marked(), hasMember=[to("Observation/count")])
+    parts = [result(name, "laboratory", "2024-03-04T10:00:00Z") for name in ("count", "potassium")]
+    server = ChartServer(*(result(str(one), category, "2020-01-01") for one in range(5_001)), panel, *parts)
+    server.failure = lambda url: 400 if "has-member" in url.params else None
+    assert (await server.labels("Observation/potassium"), len(server.asked)) == ({"potassium": NORMAL}, requests)
+    assert await server.labels("Observation/count") == {"count": HIV}
 
 
 async def test_what_only_resembles_a_reference_needs_no_target() -> None:
@@ -279,7 +369,8 @@ async def test_an_identifier_beside_a_url_is_followed_unless_the_target_has_it()
     server = ChartServer(order, a("Condition", "flu"), a("Condition", "virus", identifier=[NUMBER], meta=marked()))
     assert await server.labels("ServiceRequest/test") == {"test": HIV}
     server = ChartServer(order, a("Condition", "flu", identifier=[NUMBER]))
-    assert (await server.labels("ServiceRequest/test"), len(server.asked)) == ({"test": NORMAL}, 1)
+    assert await server.labels("ServiceRequest/test") == {"test": NORMAL}
+    assert not any("identifier" in url.params for url in server.asked)
 
 
 @pytest.mark.slow
@@ -301,25 +392,35 @@ async def test_a_long_chart_is_listed_for_references_in_extensions_if_the_settin
     assert await server.labels("Observation/pulse-0", "Observation/pulse-1") == {"pulse-0": HIV, "pulse-1": NORMAL}
 
 
-async def check_chart(resources: Sequence[Mapping[str, Any]], answers: Iterable[Sequence[Mapping[str, Any]]]) -> int:
-    """Check the labels in each answer against ingest and against release 0.2.0. Return how many were sensitive."""
+async def check_chart(
+    resources: Sequence[Mapping[str, Any]], answers: Iterable[Sequence[Mapping[str, Any]]], *, is_wide: bool = False
+) -> int:
+    """Check each answer against ingest, and the wide rule against release 0.2.0. Return how many were sensitive."""
     server, items = ChartServer(*resources), [extracted(one) for one in resources]
-    keys = [(one["resourceType"], one["id"]) for one in resources]
-    ingested, before = dict(zip(keys, LabellingPolicy().label(items).labels, strict=True)), whole_chart_labels(items)
-    names = {name for item in items for name in RecordLinks.of(item).names}
-    sensitive, has_gaps = 0, any(name not in names for item in items for _, name in sources(item))
+    keys, policy = [(one["resourceType"], one["id"]) for one in resources], LabellingPolicy(is_wide=is_wide)
+    ingested, before = dict(zip(keys, policy.label(items).by_reason, strict=True)), whole_chart_labels(items)
+    wide, sensitive = dict(zip(keys, LabellingPolicy(is_wide=True).label(items).labels, strict=True)), 0
     for answer in answers:
-        found = await server.labels_of([extracted(one, server.bundle) for one in answer])
+        found = await server.labels_of([extracted(one, server.bundle) for one in answer], judges=policy)
         for one, labels in zip(answer, found, strict=True):
             key = one["resourceType"], one["id"]
-            assert labels == ingested[key] or (UNRESOLVED in labels and has_gaps), key
-            assert {*restricted(before.get(key, ())), *ingested[key]} - {"N"} <= set(labels), key
+            assert labels == ingested[key], key
+            assert {*restricted(before.get(key, ()))} - {"N"} <= {*wide[key]}, key
             sensitive += labels != NORMAL
     return sensitive
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("name", "sensitive"), [*zip(PATIENTS, (19, 0, 0, 0, 6, 23), strict=True)])
+async def test_visits_and_orders_are_labelled_as_by_ingest() -> None:
+    for stay, is_wide in ((examples.BY_DIAGNOSIS[0], True), *((one, False) for one in examples.BY_SERVICE[2:])):
+        chart = [*stay, *examples.ORDINARY[::3], *examples.REVEALING[:3]]
+        assert await check_chart(chart, _one_by_one(chart), is_wide=is_wide)
+    chart = [*examples.MADE_FOR, *examples.BESIDE]
+    assert await check_chart(chart, _one_by_one(chart)) == len(examples.MADE_FOR)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name", "sensitive"), [*zip(PATIENTS, (19, 0, 0, 0, 6, 27), strict=True)])
 async def test_the_sample_charts_are_labelled_as_by_ingest_and_no_less_than_before(name: str, sensitive: int) -> None:
     resources = [item.resource for item in R4Server([bundle(name)]).records.values()]
     kinds = {one["resourceType"] for one in resources}
@@ -328,10 +429,20 @@ async def test_the_sample_charts_are_labelled_as_by_ingest_and_no_less_than_befo
 
 
 _REFERRING = {
-    "Observation": {"hasMember": "Observation", "derivedFrom": "Observation Media", "basedOn": "ServiceRequest"},
+    "Observation": {
+        "hasMember": "Observation",
+        "derivedFrom": "Observation Media",
+        "basedOn": "ServiceRequest",
+        "encounter": "Encounter",
+    },
     "DiagnosticReport": {"result": "Observation", "encounter": "Encounter", "media": "Media"},
     "Condition": {"encounter": "Encounter", "evidence": "Observation DiagnosticReport"},
-    "Encounter": {"diagnosis": "Condition", "partOf": "Encounter", "episodeOfCare": "EpisodeOfCare"},
+    "Encounter": {
+        "diagnosis": "Condition",
+        "partOf": "Encounter",
+        "episodeOfCare": "EpisodeOfCare",
+        "basedOn": "ServiceRequest",
+    },
     "EpisodeOfCare": {"diagnosis": "Condition"},
     "ServiceRequest": {"reasonReference": "Condition Observation", "encounter": "Encounter"},
     "MedicationRequest": {
@@ -340,7 +451,7 @@ _REFERRING = {
         "encounter": "Encounter",
     },
     "Claim": {"prescription": "MedicationRequest", "encounter": "Encounter"},
-    "DocumentReference": {"context": "Encounter Observation", "content": "Binary"},
+    "DocumentReference": {"related": "Encounter Observation", "content": "Binary"},
     "Provenance": {"target": "Encounter Observation Claim"},
     "Media": {},
     "Medication": {},
@@ -357,7 +468,7 @@ _SPELLINGS: Sequence[Callable[[str, str], dict[str, Any]]] = (
 
 
 def _type_if_needed(kind: str) -> dict[str, str]:
-    """An identifier without a type is not looked up among these types, so its record would be unresolved."""
+    """An identifier without a type is not looked up among these types, so it would pass on no label."""
     return {"type": kind} if kind in ("Media", "Medication", "Binary", "EpisodeOfCare") else {}
 
 

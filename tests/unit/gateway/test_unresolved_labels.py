@@ -49,7 +49,7 @@ async def label_handles(place: Place, *labels: str) -> tuple[bytes, ...]:
 
 @pytest.mark.parametrize("excluded", ["all", "all but PSY", "HIV", "nothing"])
 async def test_only_a_consent_that_excludes_nothing_shows_an_unresolved_record(place: Place, excluded: str) -> None:
-    place.patient("ann", *chart())
+    place.patient("ann", *chart(), order("scan", "broken"))
     scopes = {
         "all": Scope(labels=()),
         "all but PSY": Scope(labels=tuple(sorted(await label_handles(place, "PSY", "R")))),
@@ -58,15 +58,15 @@ async def test_only_a_consent_that_excludes_nothing_shows_an_unresolved_record(p
     }
     place.consent("ann", scope=scopes[excluded])
     is_shown = excluded == "nothing"
-    assert ids(await place.get(ORDERS)) == (["swab", "lost"] if is_shown else ["swab"])
-    assert (await place.get("ServiceRequest/lost")).status_code == (200 if is_shown else 404)
+    assert ids(await place.get(ORDERS)) == ["swab", "lost", "scan" if is_shown else "incomplete"]
+    assert (await place.get("ServiceRequest/scan")).status_code == (200 if is_shown else 404)
 
 
 async def test_an_answer_says_that_it_is_incomplete_if_a_lookup_has_failed(place: Place) -> None:
     place.patient("ann", *chart(), order("scan", "broken"))
     place.consent("ann")
     found = [entry["resource"] for entry in (await place.get(ORDERS)).json()["entry"]]
-    assert [one["id"] for one in found if one["resourceType"] == "ServiceRequest"] == ["swab"]
+    assert [one["id"] for one in found if one["resourceType"] == "ServiceRequest"] == ["swab", "lost"]
     assert [issue["code"] for one in found for issue in one.get("issue", ())] == ["incomplete"]
     (errors,) = (await finished(place, await place.get("Patient/ann/$export"))).json()["error"]
     assert "incomplete" in str(await lines(place, errors))
@@ -104,7 +104,8 @@ async def test_allergies_cost_the_same_requests_with_ten_observations_and_with_a
     place: Place, frozen_time: FrozenTime
 ) -> None:
     allergy = {"resourceType": "AllergyIntolerance", "id": "nuts", "patient": {"reference": "Patient/ann"}}
-    place.patient("ann", allergy | {"encounter": {"reference": "Encounter/stay"}})
+    stay = {"resourceType": "Encounter", "id": "stay"}
+    place.patient("ann", stay, allergy | {"encounter": {"reference": "Encounter/stay"}})
     place.consent("ann")
     await place.get("metadata")
     costs, peer_activity = [], observation("pulse", subject={"reference": "Patient/ann"})
@@ -114,7 +115,7 @@ async def test_allergies_cost_the_same_requests_with_ten_observations_and_with_a
         place.behind.asked.clear()
         assert ids(await place.get("AllergyIntolerance?patient=ann")) == ["nuts"]
         costs.append(len(place.behind.asked))
-    assert costs == [4, 4]  # The Patient, those that link to it or have changed, and the allergies.
+    assert costs == [5, 5]  # The Patient, those that link to it or have changed, the allergies, and their visit.
 
 
 async def test_a_failed_lookup_does_not_reveal_a_record_that_its_class_hides(place: Place) -> None:
@@ -123,3 +124,19 @@ async def test_a_failed_lookup_does_not_reveal_a_record_that_its_class_hides(pla
         "ann", scope=Scope(classes=await place.running.directory.custodian.handles(ann.did, [("class", "allergy")]))
     )
     assert ids(await place.get(ORDERS)) == []
+
+
+async def test_every_answer_says_that_sensitive_records_are_left_out_unless_the_permission_covers_them(place: Place):
+    """The patient has none, so the notice reveals nothing."""
+    place.patient("ann", observation("pulse"))
+    paths = ("Observation?patient=ann", "Flag?patient=ann", "Patient/ann/$everything", "Patient/ann/$summary")
+    batch = {"resourceType": "Bundle", "type": "batch", "entry": [{"request": {"method": "GET", "url": "Patient/ann"}}]}
+    for scope, is_limited in ((Scope(labels=()), True), (Scope(), False)):
+        place.consent("ann", scope=scope)
+        for path in (*paths, "Observation/pulse"):
+            answer = await place.get(path)
+            assert (answer.status_code, "sensitive-records" in answer.headers) == (200, is_limited), path
+            assert ("sensitive-left-out" in answer.text) == (is_limited and path in paths), path
+        answer = await place.http.post(place.url, json=batch, headers=place.token())
+        assert (answer.status_code, "sensitive-left-out" in answer.text) == (200, is_limited)
+    assert "sensitive-left-out" in (await place.get("Observation?_id=unknown")).text

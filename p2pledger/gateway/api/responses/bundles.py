@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from starlette.responses import Response
 
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.api.responses.reply import HttpReply, headers_of
+from p2pledger.gateway.api.responses.reply import NOTICE_HEADER, SENSITIVE_NOTICE, HttpReply, headers_of, tags_of
 from p2pledger.gateway.operation_outcomes import issues_of, outcome
 from p2pledger.gateway.operations.search import ReleasedPage
 from p2pledger.gateway.search.references import name_of
@@ -44,7 +44,7 @@ def page_reply(urls: BaseUrls, page: ReleasedPage) -> HttpReply:
     links = [("self", page.own_url), *([("next", page.next_url)] if page.next_url else [])]
     head = {
         "resourceType": "Bundle",
-        "meta": {"tag": [_BY_CONSENT]},
+        "meta": {"tag": [_BY_CONSENT, *tags_of(released)]},
         "type": "history" if page.is_history else "searchset",
         **({} if released.total is None else {"total": released.total}),
         "link": [{"relation": relation, "url": url} for relation, url in links],
@@ -87,5 +87,8 @@ def _batch_entry(answer: Response) -> bytes:
         body = json.dumps(content).encode()
     elif body and answer.status_code >= 400:
         fields["outcome"], body = json.loads(body), b""
+    if NOTICE_HEADER in headers:  # An entry has no headers.
+        issue = {"severity": "information", "code": "informational", "details": {"coding": [SENSITIVE_NOTICE]}}
+        fields["outcome"] = {"resourceType": "OperationOutcome", "issue": [issue]}
     response = b'"response":' + json.dumps(fields).encode()
     return b"{" + (b'"resource":' + body + b"," if body else b"") + response + b"}"

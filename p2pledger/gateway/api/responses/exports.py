@@ -10,7 +10,7 @@ from p2pledger.client.times import instant
 from p2pledger.gateway.api.export_request import (
     NDJSON,
 )
-from p2pledger.gateway.api.responses.reply import HttpReply
+from p2pledger.gateway.api.responses.reply import HttpReply, headers_of
 from p2pledger.gateway.export_terms import OUTCOMES, PROOFS
 from p2pledger.gateway.operations.export_files import ExportFile, ExportManifest
 from p2pledger.gateway.operations.export_jobs import Download
@@ -23,7 +23,8 @@ def file_reply(urls: BaseUrls, download: Download) -> HttpReply:
     """Return one file of an export, as NDJSON."""
     released = download.released
     data = released.document or b"\n".join((*(one.item.data for one in released.matches), b""))
-    return HttpReply(urls.rewritten(data), {} if download.is_whole else _WITHHELD, media_type=NDJSON[0])
+    headers = headers_of(released) | ({} if download.is_whole else _WITHHELD)
+    return HttpReply(urls.rewritten(data), headers, media_type=NDJSON[0])
 
 
 def manifest_reply(urls: BaseUrls, job: str, manifest: ExportManifest, expires_s: int) -> HttpReply:

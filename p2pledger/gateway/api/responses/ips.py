@@ -18,7 +18,7 @@ from p2pledger.client.times import instant
 from p2pledger.fhir.clinical_dates import clinical_date
 from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import ExtractedResource, Resource
-from p2pledger.gateway.api.responses.reply import HttpReply, headers_of
+from p2pledger.gateway.api.responses.reply import HttpReply, headers_of, tags_of
 from p2pledger.gateway.disclosure.grants import GrantedRecord
 from p2pledger.gateway.editing import editable, objects_in
 from p2pledger.gateway.operations.summary import ReleasedSummary, SectionContent
@@ -68,9 +68,10 @@ class _Document:
             {"fullUrl": urls.url((one["resourceType"], str(one.get("id")))), "resource": one}
             for one in (composition, *resources)
         ]
+        tags = tags_of(self.summary.released)
         bundle = {
             "resourceType": "Bundle",
-            "meta": {"profile": [BUNDLE_PROFILE]},
+            "meta": {"profile": [BUNDLE_PROFILE], **({"tag": tags} if tags else {})},
             "identifier": {"system": "urn:p2pledger:summary", "value": composition["id"]},
             "type": "document",
             "timestamp": instant(self.summary.now_ms),

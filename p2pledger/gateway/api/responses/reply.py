@@ -7,6 +7,13 @@ from p2pledger.gateway.disclosure.gate import Released
 from p2pledger.http.errors import FHIR_JSON, Fault
 
 _LATER = {"Warning": '199 - "The ledger cannot decide just now; this access is logged later"'}
+NOTICE_HEADER = "Sensitive-Records"
+SENSITIVE_NOTICE = {
+    "system": "urn:p2pledger:gateway",
+    "code": "sensitive-left-out",
+    "display": "Sensitive records that your permission does not cover are left out, if there are any",
+}
+"""A Bundle's tag for this notice. An OperationOutcome would add an entry that many clients mistake for a result."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,4 +38,10 @@ def refusal_reply(fault: Fault) -> HttpReply:
 
 def headers_of(released: Released) -> dict[str, str]:
     """Return the headers that every response with these records has."""
-    return dict(_LATER) if released.is_journalled else {}
+    notice = {NOTICE_HEADER: "left-out-if-any"} if released.may_lack_sensitive else {}
+    return notice | _LATER if released.is_journalled else notice
+
+
+def tags_of(released: Released) -> list[Mapping[str, str]]:
+    """Return the tags that every Bundle with these records has."""
+    return [SENSITIVE_NOTICE] if released.may_lack_sensitive else []

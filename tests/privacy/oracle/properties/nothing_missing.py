@@ -117,9 +117,7 @@ def _refusals(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         return
     if all(one.is_closed(caller, chart) for one in views for chart in one.charts_searched(caller, query.patient)):
         yield _finding("closed chart looks empty", exchange)
-    elif (
-        isinstance(query, queries.Search) and not caller.is_patient and caller.purpose != "BTG" and not exchange.issues
-    ):
+    elif not caller.is_patient and caller.purpose != "BTG" and not _has_notice(exchange):
         bases = [
             basis
             for one in views
@@ -128,6 +126,12 @@ def _refusals(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
         ]
         if bases and all(one is None or one.labels is not None for one in bases):
             yield _finding("no notice about sensitive records", exchange)
+
+
+def _has_notice(exchange: Exchange) -> bool:
+    """Return whether the first Bundle says that sensitive records are left out."""
+    tags = (tag for one in exchange.replies[0].documents for tag in one.get("meta", {}).get("tag", ()))
+    return any(tag["code"] == "sensitive-left-out" for tag in tags)
 
 
 def _ledger(judge: Judge, exchange: Exchange) -> Iterator[Finding]:

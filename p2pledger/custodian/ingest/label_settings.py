@@ -1,0 +1,26 @@
+"""Read the settings in a `labels` folder, which a gateway and a vault's custodian interpret alike."""
+
+from pathlib import Path
+from typing import Literal
+
+import msgspec
+
+from p2pledger.primitives.errors import InvalidInput
+
+SETTINGS = "settings.toml"
+
+
+class LabelSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The contents of `labels/settings.toml`."""
+
+    inheritance: Literal["standard", "wide"] = "standard"
+    """With `wide`, the diagnoses of a visit also label its medicines, its reports and their results."""
+
+    @staticmethod
+    def of_folder(folder: Path) -> "LabelSettings":
+        """Return the folder's settings, or the defaults if it has none. Raise InvalidInput for a malformed file."""
+        path = folder / SETTINGS
+        try:
+            return msgspec.toml.decode(path.read_bytes(), type=LabelSettings) if path.exists() else LabelSettings()
+        except (msgspec.DecodeError, UnicodeDecodeError, OSError) as error:
+            raise InvalidInput(f'{path}: {error}; the only setting is inheritance = "standard" or "wide"') from error

@@ -1,0 +1,289 @@
+"""Fetch the related records that the labels of one answer depend on, within limits, and asking for nothing twice.
+
+`lookup` decides which records are needed. This module finds them with the searches that the server has, and tells a
+record that does not exist from a lookup that has failed.
+"""
+
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import TypeAlias, TypeVar
+
+import trio
+
+from p2pledger.fhir.inheritance import RecordLinks, identifiers_of
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, TOO_SLOW
+from p2pledger.gateway.labels.referrers import REFERRERS, Filters, narrowed
+from p2pledger.gateway.r4 import DIRECTORY, OVERLAY
+from p2pledger.gateway.search.definitions import patient_filter, values_at
+from p2pledger.gateway.search.references import any_of
+from p2pledger.gateway.upstream.client import FORBIDDEN_UPSTREAM, SEARCH_REFUSED, Upstream
+from p2pledger.http.errors import TOO_MANY, Fault, RequestError
+from p2pledger.http.turns import Turn
+from p2pledger.primitives.errors import InvalidInput
+
+T = TypeVar("T")
+Key: TypeAlias = tuple[str, str]
+"""A resource type, and an id or an identifier (`system|value`)."""
+_Found: TypeAlias = list[ExtractedResource] | Fault
+
+_REQUESTS_MAX = 1_000
+"""The most lookups for one answer. The referrers of 5,000 observations take about half as many."""
+_REQUESTS_AT_ONCE = 4
+_NAMES_AT_ONCE = 40
+"""The most ids in one search. Forty ids of the greatest length keep the URL below 4 KiB."""
+_QUICK_BYTES = 128 * 1024
+"""Records up to this total size are processed without switching to a thread."""
+_OPTIONAL_REFERRERS = frozenset({"Appointment", "ImagingStudy", "Procedure", "ServiceRequest", "Specimen"})
+"""The referring types that are skipped if the server does not let the gateway list them. Many servers do not."""
+
+
+@dataclass(slots=True)
+class Wanted:
+    """What has to be looked up among the records of one type."""
+
+    names: set[str] = field(default_factory=set)
+    """Ids and identifiers."""
+    guesses: set[str] = field(default_factory=set)
+    """Ids and identifiers from references that give no type."""
+    referring_to: list[ExtractedResource] = field(default_factory=list)
+
+
+class Fetcher:
+    """Makes the upstream requests for one answer. No method raises because a request has failed."""
+
+    def __init__(self, upstream: Upstream, patient: str, time_limit_s: float, listed_max: int) -> None:
+        self._upstream, self._patient, self._listed_max = upstream, patient, listed_max
+        self._deadline = trio.current_time() + time_limit_s
+        self._requests_left, self._slots = _REQUESTS_MAX, trio.Semaphore(_REQUESTS_AT_ONCE)
+        self._finds_identifiers = True
+        """False once the server has failed a search with the modifier `:identifier`, which is optional in FHIR."""
+        self._named: dict[Key, list[ExtractedResource] | None] = {}
+        """The records that were found for each id or identifier. None if the lookup has failed."""
+        self._referrers = defaultdict[Key, list[tuple[str | None, ExtractedResource]]](list)
+        """The records of a type that refer to a name, each with the type that its reference gives."""
+        self._unknown_referrers = set[tuple[str, Key]]()
+        """Each type that could not be searched for references to a record, with that record."""
+        self._lists: dict[str, _Found] = {}
+        """For each type that was tried, all of the patient's records, or the reason why they were not listed."""
+        self._searched: dict[tuple[str, Filters, int | None], _Found] = {}
+
+    async def fetch(self, wanted: Mapping[str, Wanted]) -> None:
+        """Look up records by type, so that `named` and `referring` can answer for them."""
+        await _run_concurrently([partial(self._fetch_type, kind, some) for kind, some in wanted.items()])
+
+    def named(self, key: Key) -> Sequence[ExtractedResource] | None:
+        """Return the records with this id or identifier, or None if the lookup has failed."""
+        return self._named[key]
+
+    def referring(self, kind: str, target: ExtractedResource) -> Sequence[ExtractedResource] | None:
+        """Return the records of one type that refer to the target, or None if the lookup has failed."""
+        if self._unknown_referrers and (kind, key_of(target)) in self._unknown_referrers:
+            return None
+        found = (one for name in target.derived(RecordLinks.of).names for one in self._referrers.get((kind, name), ()))
+        return [item for stated, item in found if stated in (None, target.resource_type)]
+
+    async def _fetch_type(self, kind: str, wanted: Wanted) -> None:
+        if wanted.referring_to:
+            await self._find_referrers(kind, wanted.referring_to)
+        elif len(wanted.names) > _NAMES_AT_ONCE and kind in OVERLAY.chart_types:  # One list saves several searches.
+            await self._list(kind, max(self._listed_max, 2 * len(wanted.names)))
+        names, guesses = (
+            {one for one in some if (kind, one) not in self._named}
+            for some in (wanted.names, wanted.guesses - wanted.names)
+        )
+        identifiers = {one for one in names | guesses if "|" in one}
+        lookups = [partial(self._find_by_id, kind, some) for some in _batches(names - identifiers)]
+        lookups += (partial(self._find_in_chart, kind, "identifier", some) for some in _batches(identifiers))
+        lookups += (partial(self._find_in_chart, kind, "_id", some) for some in _batches(guesses - identifiers))
+        await _run_concurrently(lookups)
+        if _is_refusal(self._lists.get(kind)):  # Nothing says that these are of a type that the gateway cannot list.
+            self._named.update({(kind, one): [] for one in guesses if self._named[kind, one] is None})
+
+    # The targets of references
+
+    async def _find_by_id(self, kind: str, ids: Sequence[str]) -> None:
+        """Search for several records at once, and read those that the search does not return one by one."""
+        found: _Found = SEARCH_REFUSED
+        if self._upstream.traits.can_search(kind, "_id"):
+            parameters = [("_id", ",".join(ids)), *([("_summary", "true")] if kind == "Binary" else [])]
+            search = replace(self._upstream, records_max=len(ids)).search  # The server might ignore `_id`.
+            found = await self._request(partial(search, (kind,), parameters))
+        if kind == "Binary" and (found is SEARCH_REFUSED or found is NOT_FOUND):
+            # A read would download the whole file. Its own labels are checked when somebody opens it.
+            self._named.update({(kind, name): [] for name in ids})
+            return
+        by_key = {} if isinstance(found, Fault) else {key_of(item): item for item in found}
+        self._named.update({(kind, name): [by_key[kind, name]] for name in ids if (kind, name) in by_key})
+        await _run_concurrently([partial(self._read, kind, name) for name in ids if (kind, name) not in by_key])
+
+    async def _read(self, kind: str, name: str) -> None:
+        found = await self._request(partial(self._upstream.read, kind, name))
+        if isinstance(found, Fault):
+            self._named[kind, name] = [] if found is NOT_FOUND else None
+        else:
+            self._named[kind, name] = [found] if key_of(found) == (kind, name) else None
+
+    async def _find_in_chart(self, kind: str, parameter: str, names: Sequence[str]) -> None:
+        """Find records by `identifier` or `_id`, in the list of their type if the server has no such search."""
+        found, filters = self._lists.get(kind), ((parameter, any_of(names)),)
+        if kind in DIRECTORY or kind == "Substance":
+            found = await self._request(partial(self._upstream.search, (kind,), filters))
+        elif not isinstance(found, list):
+            found = await self._search_chart(kind, filters)
+            if _is_refusal(found):
+                found = await self._list(kind, self._upstream.records_max)
+        named = defaultdict[str, list[ExtractedResource]](list)
+        for item in () if isinstance(found, Fault) else found:
+            for name in (key_of(item)[1], *identifiers_of(item.resource)):
+                named[name].append(item)
+        self._named.update({(kind, name): None if isinstance(found, Fault) else named[name] for name in names})
+
+    # The records that refer to others
+
+    async def _find_referrers(self, kind: str, targets: Sequence[ExtractedResource]) -> None:
+        """Find the records of one type that refer to the targets.
+
+        A short list of all such records is best: it takes one request, and also reveals references in extensions and
+        by identifier, which no search parameter finds. In a longer chart we search for the references. If the server
+        cannot do that, we list the part of the chart in which they should be.
+        """
+        short = max(self._listed_max, 2 * len(targets))
+        listed = self._lists[kind] if kind in self._lists else await self._list(kind, short)
+        if isinstance(listed, list) or (kind in _OPTIONAL_REFERRERS and _is_refusal(listed)):
+            return
+        by_type = defaultdict[str, list[ExtractedResource]](list)
+        for item in targets:
+            by_type[item.resource_type].append(item)
+        for some in by_type.values():
+            fault = await self._search_referrers(kind, some)
+            # A passing failure must not narrow the search. A server that ignores the parameter finds too much.
+            if listed is TOO_MANY and (fault is SEARCH_REFUSED or fault is TOO_MANY):
+                fault = await self._search_nearby(kind, some, short)
+            if fault is not None and isinstance(await self._list(kind, self._upstream.records_max), Fault):
+                self._unknown_referrers.update((kind, key_of(item)) for item in some)
+
+    async def _search_referrers(self, kind: str, targets: Sequence[ExtractedResource]) -> Fault | None:
+        """Search by each parameter that can refer to the targets, which are of one type. Return the first failure."""
+        parameters = REFERRERS[targets[0].resource_type][kind]
+        if not parameters or not all(self._upstream.traits.can_search(kind, one) for one in parameters):
+            return SEARCH_REFUSED
+        for parameter in parameters:
+            for batch in _batches({"/".join(key_of(item)) for item in targets}):
+                if isinstance(found := await self._search_chart(kind, ((parameter, ",".join(batch)),)), Fault):
+                    return found
+        identifiers = {name for item in targets for name in identifiers_of(item.resource)}
+        for parameter in parameters:
+            for batch in _batches(identifiers):
+                if self._finds_identifiers:
+                    filters = ((f"{parameter}:identifier", any_of(batch)),)
+                    found = await self._search_chart(kind, filters, self._listed_max)
+                    self._finds_identifiers &= not isinstance(found, Fault)
+        return None
+
+    async def _search_nearby(self, kind: str, targets: Sequence[ExtractedResource], short: int) -> Fault | None:
+        """List the part of a long chart in which the targets' referrers should be. Return the first failure."""
+        *wider, narrowest = narrowed(kind, targets, self._upstream.traits)
+        for searches, count_max in (*((one, short) for one in wider), (narrowest, self._upstream.records_max)):
+            results = [await self._search_chart(kind, filters, count_max) for filters in searches]
+            fault = next((one for one in results if isinstance(one, Fault)), None)
+            if fault is not TOO_MANY:
+                return fault
+        return TOO_MANY
+
+    # Requests
+
+    async def _list(self, kind: str, count_max: int) -> _Found:
+        self._lists[kind] = found = await self._search_chart(kind, (), count_max)
+        return found
+
+    async def _search_chart(self, kind: str, filters: Filters, count_max: int | None = None) -> _Found:
+        """Return and index the patient's matching records. More than `count_max` are the fault TOO_MANY."""
+        if (kind, filters, count_max) in self._searched:
+            return self._searched[kind, filters, count_max]
+        if not all(self._upstream.traits.can_search(kind, name) for name, _ in (("", ""), *filters)):
+            return SEARCH_REFUSED
+        upstream = self._upstream if count_max is None else replace(self._upstream, records_max=count_max)
+
+        async def search() -> list[ExtractedResource]:
+            try:
+                return await upstream.search((kind,), [patient_filter(kind, self._patient), *filters])
+            except RequestError as failure:
+                if failure.fault is not NOT_FOUND:
+                    raise
+                if kind in values_at(await upstream.capabilities(), ["rest", "resource", "type"]):
+                    raise
+                return []  # The server does not have this type.
+
+        found = await self._request(search)
+        if not isinstance(found, Fault):
+            await self._index(found)
+        self._searched[kind, filters, count_max] = found
+        return found
+
+    async def _index(self, items: Sequence[ExtractedResource]) -> None:
+        """Index records by their ids and by the names that they refer to."""
+        new = [item for item in items if not item.has_derived(_referrals)]
+        found = await compute(lambda: [item.derived(_referrals) for item in items], new)
+        for item, (key, referrals) in zip(items, found, strict=True):
+            self._named.setdefault(key, [item])
+            for kind, name in referrals:
+                self._referrers[key[0], name].append((kind, item))
+
+    async def _request(self, send: Callable[[], Awaitable[T]]) -> T | Fault:
+        async with Turn(self._slots):
+            self._requests_left -= 1
+            return await self.attempt(send) if self._requests_left >= 0 else TOO_SLOW
+
+    async def attempt(self, call: Callable[[], Awaitable[T]]) -> T | Fault:
+        """Return the call's result, or its fault if it fails or the time for this answer's lookups is up."""
+        if trio.current_time() < self._deadline:
+            with trio.move_on_at(self._deadline):
+                try:
+                    return await call()
+                except RequestError as failure:
+                    return failure.fault
+                except InvalidInput:
+                    return NO_UPSTREAM
+        return TOO_SLOW
+
+
+def key_of(item: ExtractedResource) -> Key:
+    """Return a record's type and id."""
+    return item.resource["resourceType"], str(item.resource.get("id"))
+
+
+async def compute(function: Callable[[], T], items: Collection[ExtractedResource]) -> T:
+    """Return the result of a computation over records, in a thread if it would hold up other requests."""
+    is_quick = sum(len(item.data) for item in items) <= _QUICK_BYTES
+    return function() if is_quick else await trio.to_thread.run_sync(function)
+
+
+def _is_refusal(found: _Found | None) -> bool:
+    return found is SEARCH_REFUSED or found is FORBIDDEN_UPSTREAM
+
+
+def _referrals(item: ExtractedResource) -> tuple[Key, list[tuple[str | None, str]]]:
+    """Return a record's key, and those of its references along which it may pass its labels on."""
+    references = item.derived(RecordLinks.of).references
+    return key_of(item), [
+        one for one in references if one[0] is None or item.resource_type in REFERRERS.get(one[0], ())
+    ]
+
+
+def _batches(names: Iterable[str]) -> Iterator[Sequence[str]]:
+    ordered = sorted(names)
+    return (ordered[start : start + _NAMES_AT_ONCE] for start in range(0, len(ordered), _NAMES_AT_ONCE))
+
+
+async def _run_concurrently(lookups: Sequence[Callable[[], Awaitable[None]]]) -> None:
+    """Run lookups concurrently. Most answers need one or none, which saves the cost of tasks."""
+    if len(lookups) == 1:
+        await lookups[0]()
+    elif lookups:
+        async with trio.open_nursery() as nursery:
+            for lookup in lookups[1:]:
+                nursery.start_soon(lookup)
+            await lookups[0]()
