@@ -73,6 +73,7 @@ class SshSession:
         given: dict[str, Any] = {"username": user, "port": port}
         if self._host.identity:
             given["client_keys"] = [self._host.identity]
+            given["ignore_encrypted"] = True  # If the key has a passphrase, the SSH agent signs with it.
         async with asyncssh.connect(
             name,
             known_hosts=self._host.known_hosts,
