@@ -8,6 +8,7 @@ import httpx2
 import pytest
 import trio
 
+from p2pledger.gateway.api.responses.metadata import configuration
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.matching import can_evaluate
@@ -145,6 +146,20 @@ async def test_programs_learn_where_tokens_come_from(place: Place) -> None:
     security = (await place.get("metadata")).json()["rest"][0]["security"]
     uris = {one["url"]: one["valueUri"] for one in security["extension"][0]["extension"]}
     assert uris == {"token": "https://login/t", "authorize": "https://login/a"}
+
+
+@pytest.mark.parametrize("missing", [{}, {"code_challenge_methods_supported": None, "grant_types_supported": []}])
+def test_the_lists_that_smart_requires_are_there_with_entra_id(missing: dict[str, Any]) -> None:
+    entra = {
+        "authorization_endpoint": "https://login/a",
+        "token_endpoint": "https://login/t",
+        "token_endpoint_auth_methods_supported": ["client_secret_post", "private_key_jwt", "client_secret_basic"],
+    }
+    found = configuration(entra | missing)
+    assert found["code_challenge_methods_supported"] == ["S256"]
+    assert found["grant_types_supported"] == ["authorization_code", "client_credentials"]
+    own = configuration(entra | {"grant_types_supported": ["authorization_code"]})
+    assert own["grant_types_supported"] == ["authorization_code"]
 
 
 async def test_vaults_list_no_updates_where_the_ledger_knows_no_versions(tmp_path: Any) -> None:

@@ -1,7 +1,8 @@
 """Write the responses that describe the gateway: its CapabilityStatement, and how SMART applications get tokens.
 
 The identity provider does the launching, so the gateway promises only what the provider's discovery document or the
-settings say.
+settings say. SMART requires two lists that OpenID Connect does not, and that Entra ID leaves out: the PKCE methods
+and the grant types. If they are missing, the gateway announces what SMART's own flows use.
 """
 
 import json
@@ -19,7 +20,6 @@ _COPIED_FIELDS = (
     "registration_endpoint",
     "introspection_endpoint",
     "revocation_endpoint",
-    "grant_types_supported",
     "response_types_supported",
     "scopes_supported",
     "token_endpoint_auth_methods_supported",
@@ -49,20 +49,27 @@ _OAUTH_URIS = "http://fhir-registry.smarthealthit.org/StructureDefinition/oauth-
 def configuration(discovery: Mapping[str, Any], declared: Sequence[str] = ()) -> dict[str, Any]:
     """Build `.well-known/smart-configuration` from the provider's document and the capabilities in the settings."""
     found = {name: discovery[name] for name in _COPIED_FIELDS if name in discovery}
-    found["code_challenge_methods_supported"] = [
-        one for one in discovery.get("code_challenge_methods_supported", ()) if one != "plain"
+    methods = _listed(discovery, "token_endpoint_auth_methods_supported") or ["client_secret_basic"]
+    challenges = _listed(discovery, "code_challenge_methods_supported") or ["S256"]
+    found["code_challenge_methods_supported"] = [one for one in challenges if one != "plain"]
+    found["grant_types_supported"] = _listed(discovery, "grant_types_supported") or [
+        *(["authorization_code"] if "authorization_endpoint" in discovery else []),
+        *(["client_credentials"] if "private_key_jwt" in methods or "authorization_endpoint" not in discovery else []),
     ]
-    methods = discovery.get("token_endpoint_auth_methods_supported", ("client_secret_basic",))
     found["capabilities"] = [
         *_GATEWAY_CAPABILITIES,
         *(capability for method, capability in _CLIENTS.items() if method in methods),
     ]
-    if "fhirUser" in (*discovery.get("claims_supported", ()), *discovery.get("scopes_supported", ())):
+    if "fhirUser" in (*_listed(discovery, "claims_supported"), *_listed(discovery, "scopes_supported")):
         found["capabilities"].append("sso-openid-connect")
-    listed = discovery.get("capabilities")
-    theirs = [one for one in listed if str(one).startswith(_PROVIDER_CAPABILITIES)] if isinstance(listed, list) else []
+    theirs = [one for one in _listed(discovery, "capabilities") if one.startswith(_PROVIDER_CAPABILITIES)]
     found["capabilities"] = [*dict.fromkeys([*found["capabilities"], *theirs, *declared])]
     return found
+
+
+def _listed(discovery: Mapping[str, Any], name: str) -> list[str]:
+    values = discovery.get(name)
+    return [one for one in values if isinstance(one, str)] if isinstance(values, list) else []
 
 
 def security(discovery: Mapping[str, Any], has_cors: bool = False) -> dict[str, Any]:
