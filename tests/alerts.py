@@ -1,4 +1,4 @@
-"""What a node shows of each fault that has an alert, when all is well and when the fault is there.
+"""What a service shows of each fault that has an alert, when all is well and when the fault is there.
 
 Tests provoke the faults and compare the node's metrics with this (`shows`); promtool fires the rules on the same values
 (tests/system/test_alerts.py). So each rule can fire, and for the fault that it is about.
@@ -16,7 +16,7 @@ WELL = 20
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """Each series with its value when all is well and with the fault; of a counter (`_total`) its gain in a step."""
+    """Each series with its value when all is well and with the fault; of a counter its gain in a step."""
 
     series: dict[str, tuple[float, float]]
     steps: int = 30
@@ -26,11 +26,12 @@ class Fault:
     def values(self, series: str) -> str:
         """In promtool's notation, a value for each step."""
         well, ill = self.series[series]
-        if series.endswith("_total"):
-            return f"0+{well:g}x{WELL} {ill:g}+{ill:g}x{self.steps}"
+        if series.partition("{")[0].endswith(("_total", "_count", "_bucket")):
+            return f"0+{well:g}x{WELL} {well * WELL + ill:g}+{ill:g}x{self.steps}"
         return f"{well:g}x{WELL} {ill:g}x{self.steps}"
 
 
+_REQUESTS = "p2pledger_gateway_request_seconds"
 FAULTS = {
     "InternalError": Fault({"p2pledger_execution_internal_errors_total": (0, 1)}),
     "Equivocation": Fault({"p2pledger_consensus_equivocations_total": (0, 1)}),
@@ -55,6 +56,24 @@ FAULTS = {
     "EnrolmentHeld": Fault({"p2pledger_vault_enrolment_held": (0, 1)}),
     "VaultAuditFailed": Fault({"p2pledger_vault_audit_failed_holders": (0, 1)}),
     "VaultNotAudited": Fault({"p2pledger_vault_audit_timestamp_seconds": (1, 0)}, steps=4 * 24, step="1h"),
+    "GatewayDown": Fault({'up{job="p2pledger-gateway"}': (1, 0)}),
+    "GatewayErrors": Fault(
+        {
+            _REQUESTS + '_count{route="/{type}",status="200"}': (10, 10),
+            _REQUESTS + '_count{route="/{type}",status="502"}': (0, 1),
+        }
+    ),
+    "GatewaySlow": Fault(
+        {
+            _REQUESTS + '_count{route="/{type}",status="200"}': (10, 10),
+            _REQUESTS + '_bucket{le="2.5",route="/{type}",status="200"}': (10, 8),
+        }
+    ),
+    "GatewayDegraded": Fault({"p2pledger_gateway_degraded": (0, 1)}),
+    "GatewayJournalWaiting": Fault({"p2pledger_gateway_journal": (0, 1)}, steps=40),
+    "GatewayAccessContradicted": Fault({"p2pledger_gateway_contradicted": (0, 1)}),
+    "GatewayDetailsWaiting": Fault({"p2pledger_gateway_details_waiting": (0, 1)}, steps=40),
+    "GatewayLeasesUnclosed": Fault({"p2pledger_gateway_leases_waiting": (0, 1)}, steps=40),
 }
 """By the alert's name; promtool's time begins at 0, the moment of an audit that never was."""
 

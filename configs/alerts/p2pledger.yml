@@ -1,4 +1,5 @@
-# Prometheus alerting rules for one member's node. docs/guides/monitoring.md says what to do about each.
+# Prometheus alerting rules for one member's node, vault service and gateways.
+# docs/guides/monitoring.md says what to do about each.
 groups:
   - name: p2pledger
     rules:
@@ -124,3 +125,57 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: The replicas have not been checked for three days. Run 'p2pledger vault audit'.
+  - name: p2pledger-gateway
+    rules:
+      - alert: P2PLedgerGatewayDown
+        expr: up{job="p2pledger-gateway"} == 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: The gateway, or one of its workers, does not answer on its ops port. Staff cannot read charts through it.
+      - alert: P2PLedgerGatewayErrors
+        # A single failure on a quiet night leaves the window before the alert fires.
+        expr: >-
+          sum without (route, status) (rate(p2pledger_gateway_request_seconds_count{status=~"5.."}[5m]))
+          / sum without (route, status) (rate(p2pledger_gateway_request_seconds_count[5m])) > 0.05
+        for: 10m
+        labels: {severity: page}
+        annotations:
+          summary: The gateway fails {{ $value | humanizePercentage }} of its requests. /readyz?verbose and 'p2pledger gateway check' name the service that is at fault.
+      - alert: P2PLedgerGatewaySlow
+        expr: >-
+          sum without (route, status, le) (rate(p2pledger_gateway_request_seconds_bucket{le="2.5"}[5m]))
+          / sum without (route, status) (rate(p2pledger_gateway_request_seconds_count[5m])) < 0.9
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: More than a tenth of the gateway's answers take over 2.5 seconds. Check the load on the upstream server and on the gateway.
+      - alert: P2PLedgerGatewayDegraded
+        expr: p2pledger_gateway_degraded == 1
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: The gateway gets no decisions from the chain, so it decides for its own staff and journals their accesses. Run 'p2pledger doctor'.
+      - alert: P2PLedgerGatewayJournalWaiting
+        expr: p2pledger_gateway_journal > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: The gateway's journal holds {{ $value }} accesses that patients' logs do not show yet. Keep the gateway running and keep its folder.
+      - alert: P2PLedgerGatewayAccessContradicted
+        expr: p2pledger_gateway_contradicted > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: The gateway answered {{ $value }} accesses that the chain then did not allow. The privacy officer must review them.
+      - alert: P2PLedgerGatewayDetailsWaiting
+        expr: p2pledger_gateway_details_waiting > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: The vault service has not stored the details of {{ $value }} accesses, so patients cannot see which records were read.
+      - alert: P2PLedgerGatewayLeasesUnclosed
+        expr: p2pledger_gateway_leases_waiting > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: The gateway could not close {{ $value }} leases that have ended, so patients' logs do not show how they were used.

@@ -25,8 +25,9 @@ def page() -> list[str]:
     return [
         "# Metrics",
         "Each daemon serves Prometheus metrics at `/metrics` on its ops port, which listens on loopback only. "
-        "[Alert rules](../../configs/alerts/p2pledger.yml) and a "
-        "[Grafana dashboard](../../configs/dashboards/node.json) are included.",
+        "[Alert rules](../../configs/alerts/p2pledger.yml) and Grafana dashboards for the "
+        "[node](../../configs/dashboards/node.json) and the [gateway](../../configs/dashboards/gateway.json) are "
+        "included.",
         "## Node",
         "The ops port is `ops.listen`.",
         table(_HEADINGS, _rows(node.registry)),

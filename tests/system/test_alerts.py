@@ -45,3 +45,19 @@ def test_every_alert_fires_for_its_fault_and_not_before(step: str, tmp_path: Pat
     document = {"rule_files": [str(RULES)], "evaluation_interval": step, "tests": tests}
     (tmp_path / "test.yml").write_text(json.dumps(document))  # JSON is YAML
     promtool("test", "rules", tmp_path / "test.yml")
+
+
+def test_one_failed_request_on_a_quiet_night_pages_nobody(tmp_path: Path) -> None:
+    series = {"series": 'p2pledger_gateway_request_seconds_count{status="503"}', "values": "0x10 1x30"}
+    silent = [{"alertname": "P2PLedgerGatewayErrors", "eval_time": f"{minute}m"} for minute in range(40)]
+    tests = [{"interval": "1m", "input_series": [series], "alert_rule_test": silent}]
+    (tmp_path / "test.yml").write_text(json.dumps({"rule_files": [str(RULES)], "tests": tests}))
+    promtool("test", "rules", tmp_path / "test.yml")
+
+
+def test_prometheus_parses_the_queries_of_the_gateways_dashboard(tmp_path: Path) -> None:
+    panels = json.loads((RULES.parents[1] / "dashboards" / "gateway.json").read_text())["panels"]
+    queries = [target["expr"] for panel in panels for target in panel["targets"]]
+    rules = [{"record": f"query{number}", "expr": query} for number, query in enumerate(queries)]
+    (tmp_path / "rules.yml").write_text(json.dumps({"groups": [{"name": "dashboard", "rules": rules}]}))
+    promtool("check", "rules", tmp_path / "rules.yml")
