@@ -14,6 +14,7 @@ from p2pledger.gateway.upstream.traits import ServerSection
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.vocabulary import Role
 from p2pledger.http.auth.settings import TokensSection
+from p2pledger.http.outgoing_settings import OutgoingSection
 from p2pledger.moved import names_of
 from p2pledger.node.config import CONFIG_BYTES_MAX, Address, read_toml
 from p2pledger.node.home.home import read_bounded
@@ -70,6 +71,28 @@ class OAuthSection(_Section, frozen=True):
     """The scopes to ask for, separated by spaces, such as `system/*.cruds`."""
 
 
+class GoogleSection(_Section, frozen=True):
+    """How the gateway authenticates to Google's Cloud Healthcare API. Needs the extra `google`."""
+
+    key: str = ""
+    """A file with a service account's key, as JSON. Empty: Application Default Credentials, such as the service account
+    of this machine.
+    """
+
+
+class AwsSection(_Section, frozen=True):
+    """How the gateway signs its requests to AWS HealthLake. Needs the extra `aws`."""
+
+    region: Annotated[str, Meta(pattern="^[a-z0-9-]*$")] = ""
+    """The data store's region. Empty: the one in the host name of `overlay.upstream`."""
+    credentials: str = ""
+    """A file with access keys, in the format of `~/.aws/credentials`. Empty: wherever AWS's own tools look, such as the
+    environment or the role of this machine.
+    """
+    profile: str = ""
+    """The profile to use. Empty: the default one."""
+
+
 class OverlaySection(_Section, frozen=True):
     """The upstream FHIR server. Required in overlay mode."""
 
@@ -83,6 +106,8 @@ class OverlaySection(_Section, frozen=True):
     """
     oauth: OAuthSection | None = None
     server: ServerSection = ServerSection()
+    google: GoogleSection | None = None
+    aws: AwsSection | None = None
     enrol: bool = True
     """Whether the gateway enrols the upstream server's patients at first sight and follows `Patient.link`. If not, it
     serves only the patients in your identifier table.
@@ -176,6 +201,8 @@ class LimitsSection(_Section, frozen=True):
     """
     upstream_s: Seconds = 8.0
     """The timeout of one request to the upstream server."""
+    check_s: Seconds = 3.0
+    """How long `/readyz` and `gateway check` wait for each service. They ask all services at once."""
 
 
 class LeasesSection(_Section, frozen=True):
@@ -232,6 +259,7 @@ class GatewayConfig(_Section, frozen=True):
     """A PEM file with the TLS certificate and key. Without one, run the gateway behind a TLS proxy."""
     certificate_key: str = ""
     """A PEM file with the certificate's key, if that is not in `certificate`."""
+    outgoing: OutgoingSection = OutgoingSection()
     leases: LeasesSection = LeasesSection()
     limits: LimitsSection = LimitsSection()
     log_level: Literal["debug", "info", "warning", "error"] = "info"
@@ -326,10 +354,13 @@ def _check_merged_vaults(config: GatewayConfig) -> None:
 
 
 def _check_credentials(overlay: OverlaySection) -> None:
+    methods = [f"overlay.{name}" for name in ("authorization", "oauth", "google", "aws") if getattr(overlay, name)]
+    if len(methods) > 1:
+        raise ConfigError(f"{methods[0]} and {methods[1]} are both set; remove one of them")
+    if overlay.google is not None or overlay.aws is not None:
+        _check_url("overlay.upstream", overlay.upstream, ("https",))
     if overlay.oauth is None:
         return
-    if overlay.authorization:
-        raise ConfigError("overlay.authorization and overlay.oauth are both set; remove one of them")
     if bool(overlay.oauth.client_secret) == bool(overlay.oauth.private_key):
         raise ConfigError("overlay.oauth needs either client_secret or private_key, but not both")
     # A token endpoint may have a query (RFC 6749, section 3.2).

@@ -32,7 +32,7 @@ from p2pledger.gateway.wiring import (
 )
 from p2pledger.gateway.worker_metrics import CombinedMetrics
 from p2pledger.gateway.workers import Workers
-from p2pledger.http.client import client, get
+from p2pledger.http.client import get
 from p2pledger.http.errors import FHIR_JSON, RequestError
 from p2pledger.moved import names_of
 from p2pledger.primitives.errors import P2PLedgerError
@@ -41,7 +41,7 @@ from p2pledger.vault.custodian_wire import AllowedReply, ListAllowed
 from p2pledger.vault.staff_wire import StaffReport
 from p2pledger.vault.wire import AskStandIn
 
-_CHECK_S, _CHART_S, _WORKER_S = 3.0, 60.0, 20.0
+_CHART_S, _WORKER_S = 60.0, 20.0
 _NOBODY = "p2pledger-check"
 """The patient id that is searched for if no test patient is configured."""
 STAFF_CHECK = "staff list (vault.staff there)"
@@ -64,8 +64,17 @@ def checks(running: RunningGateway) -> Mapping[str, Check]:
 
 
 async def run_checks(running: RunningGateway, extra: Mapping[str, Check] | None = None) -> dict[str, str]:
-    """Run the readiness checks and any `extra` ones. Return `ok`, or what is wrong, for each."""
-    return {name: await _run_check(check, _CHECK_S) for name, check in {**checks(running), **(extra or {})}.items()}
+    """Run the readiness checks and any `extra` ones, all at once. Return `ok`, or what is wrong, for each."""
+    wanted = {**checks(running), **(extra or {})}
+    found = dict.fromkeys(wanted, "")
+
+    async def run(name: str) -> None:
+        found[name] = await _run_check(wanted[name], running.check_s)
+
+    async with trio.open_nursery() as nursery:
+        for name in wanted:
+            nursery.start_soon(run, name)
+    return found
 
 
 async def _run_check(check: Check, timeout_s: float) -> str:
@@ -83,28 +92,28 @@ async def _run_check(check: Check, timeout_s: float) -> str:
 
 
 async def _read_patient(upstream: Upstream, patient: str) -> None:
-    """Make the first requests that any application makes. `metadata` is public, so it does not test credentials."""
+    """Search for one Patient by its id, which tests the credentials and costs the server next to nothing."""
     try:
-        await _read_metadata(upstream)
         found = await upstream.records_of(["Patient"], patient or _NOBODY)
     except RequestError as failure:
-        # Other gateways are throttled just the same, and some servers refuse an id that they did not issue.
-        if failure.fault.status == 429 or (failure.fault is SEARCH_REFUSED and not patient):
+        if failure.fault.status == 429:  # Other gateways are throttled just the same.
+            return
+        if failure.fault in (NOT_FOUND, SEARCH_REFUSED):
+            await _require_fhir_server(upstream)
+        if failure.fault is SEARCH_REFUSED and not patient:  # Some servers refuse an id that they did not issue.
             return
         raise
     if patient and not found.items:
         raise RequestError(NOT_FOUND, "the upstream server has no patient with the id in overlay.test_patient")
 
 
-async def _read_metadata(upstream: Upstream) -> None:
+async def _require_fhir_server(upstream: Upstream) -> None:
+    """Tell a refused search from a wrong URL, by the cached CapabilityStatement. Fetching that is expensive."""
     try:
-        await upstream.read("metadata")
+        await upstream.capabilities()
     except RequestError as failure:
-        if failure.fault in (NOT_FOUND, SEARCH_REFUSED):
-            raise RequestError(
-                NO_UPSTREAM, f"{upstream.base}/metadata is not served; is this the FHIR base URL?"
-            ) from failure
-        raise
+        reason = f"{upstream.base}/metadata is not served; is this the FHIR base URL?"
+        raise RequestError(NO_UPSTREAM, reason) from failure
 
 
 async def _read_chart(upstream: Upstream, resource_types: Sequence[str], patient: str) -> None:
@@ -126,7 +135,7 @@ async def staff_report(setup: GatewaySetup) -> StaffReport | None:
 async def may_miss_merges(setup: GatewaySetup) -> bool:
     """Return whether the upstream server cannot say which Patients have changed. Other checks report its failures."""
     async with upstream_patients(setup) as patients:
-        with trio.move_on_after(_CHECK_S), suppress(RequestError):
+        with trio.move_on_after(setup.config.limits.check_s), suppress(RequestError):
             changes = None if patients is None else ChangedLinks(patients.upstream, setup.folder, 0, setup.now_s)
             return changes is not None and not await changes.is_offered()
     return False
@@ -137,7 +146,7 @@ async def check_gateway(setup: GatewaySetup) -> dict[str, str]:
 
     Raise ConfigError.
     """
-    async with open_gateway(setup) as running, open_custodian_client(setup) as custodian, client(_CHECK_S) as http:
+    async with open_gateway(setup) as running, open_custodian_client(setup) as custodian, setup.http_client() as http:
         others: dict[str, Check] = {
             f"another member's gateway (houses.{one.name})": partial(_check_remote_gateway, http, one.base)
             for one in setup.remotes
@@ -155,6 +164,8 @@ async def check_gateway(setup: GatewaySetup) -> dict[str, str]:
                 links.ask, where, AskStandIn(organisation, nothing), AllowedReply
             )
         found = await run_checks(running, others)
+        if setup.config.outgoing.certificate:
+            found["client certificate (outgoing.certificate)"] = setup.outgoing().problem(setup.now_s()) or "ok"
         if running.upstream is not None and setup.config.mode == "overlay":
             read = partial(
                 _read_chart, running.upstream, running.fhir.reads.interface.chart_types, running.test_patient
@@ -220,13 +231,13 @@ def ops_app(running: RunningGateway, workers: Workers | None = None) -> Starlett
     async def metrics(request: Request) -> Response:
         return PlainTextResponse(generate_latest(registry))
 
-    endpoints = {"/livez": livez, "/readyz": readyz, "/metrics": metrics}
-    return Starlette(
-        routes=[Route(at, one if workers is None else _across_workers(workers, one)) for at, one in endpoints.items()]
-    )
+    endpoints: dict[str, Endpoint] = {"/livez": livez, "/readyz": readyz, "/metrics": metrics}
+    if workers is not None:
+        endpoints = {at: _across_workers(workers, one, running.check_s + _WORKER_S) for at, one in endpoints.items()}
+    return Starlette(routes=[Route(at, one) for at, one in endpoints.items()])
 
 
-def _across_workers(workers: Workers, endpoint: Endpoint) -> Endpoint:
+def _across_workers(workers: Workers, endpoint: Endpoint, timeout_s: float) -> Endpoint:
     """Return an endpoint that asks every worker and fails if one fails. Partial metrics would look like a restart."""
     endpoint_id = workers.forwarding.register(endpoint)
 
@@ -236,7 +247,7 @@ def _across_workers(workers: Workers, endpoint: Endpoint) -> Endpoint:
         ]
 
         async def ask(worker: int) -> None:
-            with trio.move_on_after(_WORKER_S), suppress(RequestError):
+            with trio.move_on_after(timeout_s), suppress(RequestError):
                 found[worker] = await workers.forwarding.forward(worker, endpoint_id, request)
 
         async with trio.open_nursery() as nursery:

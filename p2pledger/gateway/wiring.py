@@ -79,6 +79,7 @@ from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.http.auth.tokens import Provider
 from p2pledger.http.client import client, get
 from p2pledger.http.errors import NO_PROVIDER, RequestError
+from p2pledger.http.outgoing import Outgoing, load_outgoing
 from p2pledger.moved import names_of
 from p2pledger.node.home.home import load_seed
 from p2pledger.primitives.errors import P2PLedgerError
@@ -186,6 +187,14 @@ class GatewaySetup:
             self.folder / "exports", self.now_s, ExportLimits(size=self.config.limits.exports_mib * 2**20)
         )
 
+    def outgoing(self) -> Outgoing:
+        """Load the proxy's login and the certificates for requests to other servers. Raise ConfigError."""
+        return load_outgoing(self.config.outgoing, self.folder)
+
+    def http_client(self) -> httpx2.AsyncClient:
+        """Create a client for any server but the upstream server. Raise ConfigError."""
+        return client(self.config.limits.upstream_s, outgoing=self.outgoing())
+
     @asynccontextmanager
     async def upstream(self, http: httpx2.AsyncClient) -> AsyncIterator[Upstream | None]:
         """Open a client with credentials for the upstream server, if there is one. Raise ConfigError."""
@@ -193,7 +202,9 @@ class GatewaySetup:
         if settings is None:
             yield None
             return
-        async with client(limits.upstream_s, upstream_auth(self.folder, settings, http, self.now_s)) as own:
+        outgoing = self.outgoing()
+        auth = upstream_auth(self.folder, settings, http, self.now_s, outgoing)
+        async with client(limits.upstream_s, auth, outgoing) as own:
             cache = RecordCache(limits.memory_mib * 2**20 // 8)
             base, traits = settings.upstream.rstrip("/"), settings.server.traits()
             yield Upstream(own, base, limits.records, cache=cache, public_base=self.urls.base, traits=traits)
@@ -217,6 +228,7 @@ class RunningGateway:
     enrolment_tried: trio.Event = field(default_factory=trio.Event)
     """Set once the gateway has tried to register its own key, which it does in the background."""
     lease_closer: LeaseCloser = field(kw_only=True)
+    check_s: float = field(kw_only=True)
 
     @property
     def details(self) -> DetailQueue:
@@ -241,15 +253,15 @@ class _Parts:
 @asynccontextmanager
 async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
     """Build all parts of a gateway and open their connections. Raises ConfigError."""
-    config, limits = setup.config, setup.config.limits
+    config = setup.config
     staff_keys, policy, journal = setup.staff_keys(), setup.labelling_policy(), Journal(setup.journal_folder)
     own = staff_keys.of("", GATEWAY)
     epochs = Epochs(setup.founding, setup.folder / "passages")
     nodes = sorted(setup.nodes, key=lambda node: node != setup.own_node)
     async with (
-        open_ledger(setup.founding, nodes, own.signing, setup.timeouts(), setup.now_s, epochs=epochs) as ledger,
-        client(limits.upstream_s) as http,
+        setup.http_client() as http,
         setup.upstream(http) as upstream,
+        open_ledger(setup.founding, nodes, own.signing, setup.timeouts(), setup.now_s, epochs=epochs) as ledger,
         trio.open_nursery() as nursery,
     ):
         links = setup.vault_links(nursery)
@@ -290,7 +302,7 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         patient, registry = "" if config.overlay is None else config.overlay.test_patient, CollectorRegistry()
         running = fhir, directory, ledger, journal, decisions, upstream, registry, exports, sender
         with closing(details):
-            yield RunningGateway(*running, patient, tried, lease_closer=closer)
+            yield RunningGateway(*running, patient, tried, lease_closer=closer, check_s=config.limits.check_s)
         nursery.cancel_scope.cancel()
 
 
@@ -439,7 +451,7 @@ async def open_custodian_client(setup: GatewaySetup) -> AsyncIterator[CustodianC
 async def upstream_patients(setup: GatewaySetup) -> AsyncIterator[UpstreamPatients | None]:
     """Connect to the upstream server and the custodian service for a command. Yield None if enrolment is off."""
     async with (
-        client(setup.config.limits.upstream_s) as http,
+        setup.http_client() as http,
         setup.upstream(http) as upstream,
         open_custodian_client(setup) as custodian,
     ):

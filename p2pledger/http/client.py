@@ -1,16 +1,16 @@
-"""Provide an HTTP client that limits the size and duration of responses, and ignores proxy environment variables."""
+"""Provide an HTTP client that limits the size and duration of responses. `outgoing.py` decides on proxies."""
 
 import re
-import ssl
 from collections.abc import Mapping
-from functools import cache
 from typing import Protocol, runtime_checkable
 
 import httpx2
 
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.memory import reserve
-from p2pledger.http.transport import PooledTransport, Reply
+from p2pledger.http.outgoing import DIRECT, NO_SETTINGS, Outgoing
+from p2pledger.http.routing import RoutingTransport, advice_for
+from p2pledger.http.transport import Reply
 
 RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 _DEFAULT_HEADERS = {
@@ -35,16 +35,16 @@ class HeaderAuth(Protocol):
 class _Client(httpx2.AsyncClient):
     """An httpx client that can hand a GET straight to its transport, which costs far less."""
 
-    def __init__(self, pool: PooledTransport, auth: httpx2.Auth | None) -> None:
-        super().__init__(auth=auth, transport=pool, follow_redirects=False, trust_env=False)
-        self._pool = pool
+    def __init__(self, routes: RoutingTransport, auth: httpx2.Auth | None) -> None:
+        super().__init__(auth=auth, transport=routes, follow_redirects=False, trust_env=False)
+        self._pool, self._outgoing = routes.direct, routes.outgoing
         self._header_auth: HeaderAuth | None = auth if isinstance(auth, HeaderAuth) else None
         self._needs_httpx = auth is not None and self._header_auth is None
 
     async def get_directly(self, url: str, headers: dict[str, str], failure: Fault) -> _Response | None:
-        """Return the response. Send nothing and return None if httpx must encode the URL, or add cookies."""
+        """Return the response. Send nothing and return None if the URL, a cookie or the route needs httpx."""
         plain = _PLAIN_URL.fullmatch(url) if len(url) <= _PLAIN_URL_MAX else None
-        if plain is None or self._needs_httpx or self.cookies:
+        if plain is None or self._needs_httpx or self.cookies or self._outgoing.route(plain[1]) != DIRECT:
             return None
         reply = await self._authenticated(plain[1], plain[2], headers)
         received = {name.decode("latin-1").lower(): text.decode("latin-1") for name, text in reply.headers}
@@ -79,15 +79,9 @@ class _Client(httpx2.AsyncClient):
         return await self._pool.get(server, target, headers | {"Authorization": newer})
 
 
-@cache
-def _tls_context() -> ssl.SSLContext:
-    """Return the certificate authorities that this machine trusts, which include the organisation's own."""
-    return ssl.create_default_context()
-
-
-def client(timeout_s: float, auth: httpx2.Auth | None = None) -> httpx2.AsyncClient:
+def client(timeout_s: float, auth: httpx2.Auth | None = None, outgoing: Outgoing = NO_SETTINGS) -> httpx2.AsyncClient:
     """Create a client with its own pool of connections."""
-    return _Client(PooledTransport(_tls_context(), timeout_s), auth)
+    return _Client(RoutingTransport(outgoing, timeout_s), auth)
 
 
 async def get(http: httpx2.AsyncClient, url: str, headers: dict[str, str], failure: Fault) -> tuple[int, bytes]:
@@ -125,7 +119,7 @@ async def _request(
         request = httpx2.Request(method, url, headers=headers, content=content or None, cookies=http.cookies)
         return await _read(await http.send(request, stream=True), failure)
     except (httpx2.HTTPError, httpx2.InvalidURL, OSError) as error:
-        raise RequestError(failure) from error
+        raise RequestError(failure, advice_for(error)) from error
 
 
 async def _read(response: httpx2.Response, failure: Fault) -> _Response:

@@ -18,8 +18,8 @@ import trio
 from p2pledger.network.streams import RECEIVE_BYTES, TcpStream
 from p2pledger.network.tracing import HEADER, call_span, current_traceparent, record_http_status
 
-CONNECTIONS_MAX, _IDLE_MAX = 100, 32
-_IDLE_S = 4.0
+CONNECTIONS_MAX, IDLE_MAX = 100, 32
+IDLE_S = 4.0
 """How long an idle connection is reused. Many servers close one after five seconds."""
 _OVERHEAD_BYTES_MAX = 128 * 1024
 """The most bytes that a server may send in a row that are not part of the body, such as headers."""
@@ -117,9 +117,9 @@ class PooledTransport(httpx2.AsyncBaseTransport):
         if not is_reusable:
             link.socket.close()
             return
-        link.usable_until = trio.current_time() + _IDLE_S
+        link.usable_until = trio.current_time() + IDLE_S
         self._idle.append(link)
-        if len(self._idle) > _IDLE_MAX:
+        if len(self._idle) > IDLE_MAX:
             self._idle.pop(0).socket.close()
 
 

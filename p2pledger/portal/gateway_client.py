@@ -10,6 +10,7 @@ from starlette.routing import Route
 
 from p2pledger.http import client as http
 from p2pledger.http.errors import Fault, RequestError
+from p2pledger.http.outgoing import NO_SETTINGS, Outgoing
 from p2pledger.http.portal_wire import (
     PORTAL_PATH,
     PORTAL_REQUEST_BYTES_MAX,
@@ -37,6 +38,7 @@ class PortalGateway:
     """A client that sends signed reads to one organisation's FHIR gateway."""
 
     base: str
+    outgoing: Outgoing = NO_SETTINGS
 
     def __post_init__(self) -> None:
         if not is_secure_url(self.base):
@@ -45,7 +47,7 @@ class PortalGateway:
     async def send(self, signed: SignedPortalRead) -> bytes:
         """Return the gateway's encoded answer. Raises Unavailable if it is down or refuses the signature."""
         try:
-            async with http.client(_TIMEOUT_S) as client:
+            async with http.client(_TIMEOUT_S, outgoing=self.outgoing) as client:
                 status, body = await http.post(
                     client, self.base.rstrip("/") + PORTAL_PATH, {}, encode(signed), _NO_GATEWAY
                 )

@@ -32,12 +32,28 @@ def check_and_show(session: CommandContext, setup: GatewaySetup | None, staff: P
         report = _report_on_file(staff)
         results[name] = report.problem or "ok"
     _show(session, results, name, report)
+    if setup is not None:
+        _show_routes(setup)
     if setup is not None and trio.run(may_miss_merges, setup):
         say(
             "warning: the upstream server cannot search Patients by _lastUpdated, so a merge whose link is only on the "
             "retired Patient may be missed. Send your merges over ADT too, or run 'p2pledger gateway enrol' nightly."
         )
     return all(said == "ok" for said in results.values())
+
+
+def _show_routes(setup: GatewaySetup) -> None:
+    """Say which servers are reached through the proxy or with the client certificate, and what may surprise."""
+    config, outgoing = setup.config, setup.outgoing()
+    for warning in outgoing.warnings(os.environ, setup.now_s()):
+        say(f"warning: {warning}")
+    if outgoing.proxy is None and outgoing.certificate is None:
+        return
+    urls = [config.tokens.issuer, *(one.base for one in config.houses.values()), *config.subscriptions]
+    if (overlay := config.overlay) is not None:
+        urls += [overlay.upstream, *([] if overlay.oauth is None else [overlay.oauth.token_url])]
+    for url in dict.fromkeys(urls):
+        say(f"{url} is reached {outgoing.describe(url)}")
 
 
 def _report_on_file(path: Path) -> StaffReport:

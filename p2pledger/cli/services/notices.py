@@ -108,6 +108,7 @@ def _run(connection: Connection, server: "MailServer", head: "Letterhead", bundl
 
     import trio
 
+    from p2pledger.cli.services.signals import cancel_on_sigterm
     from p2pledger.client.feed import open_feed
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.portal.app import serve_portal
@@ -125,6 +126,7 @@ def _run(connection: Connection, server: "MailServer", head: "Letterhead", bundl
         )
         sender = NoticeSender(ledger, feed, book, server, head, bundle_s)
         async with trio.open_nursery() as nursery:
+            nursery.start_soon(cancel_on_sigterm, nursery.cancel_scope)
             desk = PreferenceHandler(keys.organisation, ledger, book, server, head, sender.schedule_check, nursery)
             (address, *_) = await nursery.start(serve_portal, notices_app(desk), listen)
             say(f"notices: {address}")

@@ -12,13 +12,12 @@ from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.node.doctor import CERTIFICATES
 from p2pledger.cli.services.notices import notices
-from p2pledger.cli.services.staff import staff
+from p2pledger.cli.services.staff import OUTGOING, staff
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
-    import trio
-
     from p2pledger.client.ledger import LedgerClient
+    from p2pledger.http.outgoing import Outgoing
     from p2pledger.portal.servers import PortalServers
 
 _FOLDER = click.Path(file_okay=False, path_type=Path)
@@ -72,6 +71,7 @@ def portal() -> None:
     "--title", help="The name at the top of every page. [default: the home's organisation, or else the consortium]"
 )
 @click.option("--network", is_flag=True, help="Also serve the network page and its read-only API, to every visitor.")
+@OUTGOING
 @CERTIFICATES
 @with_connection
 def serve(
@@ -87,6 +87,7 @@ def serve(
     title: str | None,
     network: bool,
     certificates: tuple[str, ...],
+    outgoing_file: Path | None = None,
 ) -> None:
     """Serve the portal for patients and privacy officers until you press Ctrl-C.
 
@@ -105,18 +106,21 @@ def serve(
 
     from p2pledger.cli.records.vault import vault_address
     from p2pledger.cli.services.network import network_routes, operator_report
+    from p2pledger.cli.services.signals import cancel_on_sigterm
+    from p2pledger.http.outgoing import read_outgoing
     from p2pledger.http.websocket import forwarded_visitor_of, visitor_of
     from p2pledger.portal.app import portal_app, serve_portal
     from p2pledger.portal.console import OperatorConsole
     from p2pledger.portal.names import read_names
     from p2pledger.portal.notices.relay import forwarding_route
 
+    outgoing = read_outgoing(outgoing_file)
     connection.locator().try_refresh()
     names = [name for file in files for name in read_names(_read(file))]
     nodes, watched = connection.nodes(), [vault_address(connection, text) for text in vaults]
     console = OperatorConsole(lambda: operator_report(connection, watched, certificates)) if operator else None
-    visitor, reach = forwarded_visitor_of if proxied else None, _reach(connection, vaults, servers, gateways)
-    further = [] if sender is None else [forwarding_route(sender, visitor or visitor_of)]
+    visitor, reach = forwarded_visitor_of if proxied else None, _reach(connection, vaults, servers, gateways, outgoing)
+    further = [] if sender is None else [forwarding_route(sender, visitor or visitor_of, outgoing)]
     title = title or (None if connection.genesis_file else connection.home().card.name)
 
     async def main() -> None:
@@ -126,7 +130,7 @@ def serve(
             app = portal_app(
                 connection.founding(), nodes, names, console, visitor, reach=reach, further=routes, sender=title
             )
-            nursery.start_soon(_cancel_on_sigterm, nursery.cancel_scope)
+            nursery.start_soon(cancel_on_sigterm, nursery.cancel_scope)
             (address, *_) = await nursery.start(serve_portal, app, listen)
             say(f"patients: {address}/")
             say(f"privacy officers: {address}/?officer")
@@ -138,19 +142,12 @@ def serve(
     trio.run(main)
 
 
-async def _cancel_on_sigterm(scope: "trio.CancelScope") -> None:
-    """Stop on SIGTERM, which the first process of a container would ignore without a handler."""
-    import signal
-
-    import trio
-
-    with trio.open_signal_receiver(signal.SIGTERM) as signals:
-        await anext(signals)
-    scope.cancel()
-
-
 def _reach(
-    connection: Connection, vaults: tuple[str, ...], servers: tuple[str, ...], gateways: tuple[str, ...]
+    connection: Connection,
+    vaults: tuple[str, ...],
+    servers: tuple[str, ...],
+    gateways: tuple[str, ...],
+    outgoing: "Outgoing",
 ) -> "PortalServers":
     from p2pledger.portal.gateway_client import PortalGateway
     from p2pledger.portal.servers import PortalServers, origin_of
@@ -158,7 +155,7 @@ def _reach(
     return PortalServers(
         [connection.locator().vault(text) for text in vaults],
         {member: origin_of(url) for member, url in _urls(connection, "--server", servers).items()},
-        {member: PortalGateway(url) for member, url in _urls(connection, "--gateway", gateways).items()},
+        {member: PortalGateway(url, outgoing) for member, url in _urls(connection, "--gateway", gateways).items()},
     )
 
 

@@ -21,6 +21,12 @@ if TYPE_CHECKING:
 
 _PROVIDER_S = 10.0
 _SECRET_BYTES_MAX = 4096
+OUTGOING = click.option(
+    "--outgoing",
+    "outgoing_file",
+    type=FILE,
+    help="A TOML file whose table [outgoing] sets a proxy or a client certificate for requests to other servers.",
+)
 
 
 @click.group(cls=CommandGroup)
@@ -87,6 +93,7 @@ def staff() -> None:
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     help="A TrueType font for PDFs with letters outside Western European scripts.",
 )
+@OUTGOING
 @CERTIFICATES
 @with_connection
 def serve(
@@ -106,6 +113,7 @@ def serve(
     certificates: tuple[str, ...],
     portal: str | None = None,
     font: Path | None = None,
+    outgoing_file: Path | None = None,
 ) -> None:
     """Serve the staff consoles until you press Ctrl-C.
 
@@ -119,8 +127,10 @@ def serve(
 
     import trio
 
+    from p2pledger.cli.services.signals import cancel_on_sigterm
     from p2pledger.custodian.node_client import OwnNode
     from p2pledger.http.client import client
+    from p2pledger.http.outgoing import DIRECT, read_outgoing
     from p2pledger.http.websocket import forwarded_visitor_of
     from p2pledger.node.monitoring.logs import configure_logs
     from p2pledger.portal.app import portal_app, serve_portal
@@ -139,18 +149,22 @@ def serve(
     home, nodes, custodians = connection.home(), connection.nodes(), _vaults(connection, vaults)
     node = OwnNode(home, partial(own_node, home), connection.organisation().account)
     employer, vault = _employer(connection, node, people), vault_of(connection, connection.organisation())
-    watched = [*certificates, *(url for url in (party.base, issuer) if url.startswith("https://"))]
-    upstream = None if gateway is None else PortalGateway(gateway)
+    outgoing = read_outgoing(outgoing_file)
+    # The check of a certificate's expiry connects directly, and trusts only this machine's authorities.
+    served = [url for url in (party.base, issuer) if url.startswith("https://") and outgoing.route(url) == DIRECT]
+    watched = [*certificates, *(served if outgoing.own_trust is None else ())]
+    upstream = None if gateway is None else PortalGateway(gateway, outgoing)
     configure_logs("info", "json")
 
     async def main() -> None:
-        async with node.reached(), client(_PROVIDER_S) as http, trio.open_nursery() as nursery:
+        async with node.reached(), client(_PROVIDER_S, outgoing=outgoing) as http, trio.open_nursery() as nursery:
             flow, doctor = CodeFlow(party, http), partial(operator_report, connection, [*custodians.values()], watched)
             routes = staff_routes(employer, flow, operators, custodians, vault, doctor, portal, upstream, font=font)
             officers = OfficerCalls(employer, routes.devices, vault, home)
             visitor = forwarded_visitor_of if proxied else None
             further, sender = routes.all(officers.all()), home.card.name
             app = portal_app(connection.founding(), nodes, names, visitor=visitor, further=further, sender=sender)
+            nursery.start_soon(cancel_on_sigterm, nursery.cancel_scope)
             nursery.start_soon(routes.charts.prepare)
             await nursery.start(serve_portal, app, listen)
             say(f"staff: {party.base}/?staff")

@@ -57,7 +57,7 @@ _FAULTS = {
     429: _THROTTLED,
     503: _UNAVAILABLE,
 }
-_UNAUTHORISED = "the upstream server refuses the gateway's credentials; check overlay.oauth or overlay.authorization"
+_UNAUTHORISED = "the upstream server refuses the gateway's credentials; check them in the table [overlay]"
 CONSISTENT = {"x-amz-fhir-history-consistency-level": "strong"}
 """Without this header, HealthLake leaves a changed record out of all searches until it is indexed again. Other servers
 ignore the header, so it is always sent and no setting can be forgotten.

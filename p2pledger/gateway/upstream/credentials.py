@@ -2,15 +2,15 @@
 
 The OAuth client uses the client credentials grant (RFC 6749, section 4.4), either with a client secret or with a signed
 assertion (`private_key_jwt`, RFC 7523), as SMART Backend Services requires. Files are read again for each new token, so
-that secrets and keys can be rotated without a restart.
+that secrets and keys can be rotated without a restart. `google.py` and `aws.py` have the methods of those two clouds.
 """
 
 import json
 import re
 import secrets
 from base64 import b64encode, urlsafe_b64encode
-from collections.abc import AsyncGenerator, Callable
-from dataclasses import dataclass
+from collections.abc import AsyncGenerator, Callable, Iterator
+from contextlib import contextmanager
 from functools import lru_cache
 from math import inf
 from pathlib import Path
@@ -26,19 +26,17 @@ from joserfc import jwt
 from joserfc.errors import JoseError
 from joserfc.jwk import ECKey, RSAKey, import_key
 
+from p2pledger.extras import how_to_install
 from p2pledger.gateway.config import OAuthSection, OverlaySection
 from p2pledger.gateway.errors import NO_UPSTREAM
+from p2pledger.gateway.upstream.renewal import Renewal
 from p2pledger.http.client import post
 from p2pledger.http.errors import RequestError
-from p2pledger.http.turns import Turn
+from p2pledger.http.outgoing import NO_SETTINGS, Outgoing
 from p2pledger.primitives.errors import ConfigError
 
-_RETRY_S = 5.0
-"""The pause after a failure or a 401, so that wrong credentials do not flood the token endpoint."""
 _FILE_S = 5.0
 """How soon a rewritten token file is noticed even without a 401."""
-_EARLY_S = 60.0
-"""A token is renewed this long before it expires, or halfway through its life if that is later."""
 _LIFETIME_S = 300.0
 """The lifetime that is assumed for a token if the token endpoint does not give one."""
 _ASSERTION_S = 240
@@ -87,14 +85,34 @@ def _address(server: str) -> tuple[str, bytes]:
 
 
 def upstream_auth(
-    folder: Path, settings: OverlaySection, http: httpx2.AsyncClient, now_s: Callable[[], float]
-) -> UpstreamAuth | None:
+    folder: Path,
+    settings: OverlaySection,
+    http: httpx2.AsyncClient,
+    now_s: Callable[[], float],
+    outgoing: Outgoing = NO_SETTINGS,
+) -> httpx2.Auth | None:
     """Return the configured authentication, if any. `http` reaches the token endpoint. Raise ConfigError."""
+    if settings.aws is not None:
+        with _needing_extra("aws"):
+            from p2pledger.gateway.upstream.aws import AwsSignature
+        return AwsSignature(settings.upstream, folder, settings.aws, outgoing)
+    if settings.google is not None:
+        with _needing_extra("google"):
+            from p2pledger.gateway.upstream.google import GoogleCredentials
+        return UpstreamAuth(settings.upstream, GoogleCredentials(folder, settings.google, http))
     if settings.oauth is not None:
         return UpstreamAuth(settings.upstream, ClientCredentials(folder, settings.oauth, http, now_s))
     if settings.authorization:
         return UpstreamAuth(settings.upstream, TokenFile(folder / settings.authorization))
     return None
+
+
+@contextmanager
+def _needing_extra(name: str) -> Iterator[None]:
+    try:
+        yield
+    except ImportError as error:
+        raise ConfigError(f"overlay.{name} needs a further library: {how_to_install(name)}") from error
 
 
 class TokenFile:
@@ -122,13 +140,6 @@ class TokenFile:
         return value
 
 
-@dataclass(frozen=True, slots=True, repr=False)
-class _Token:
-    header: str
-    renew_s: float
-    ends_s: float
-
-
 class ClientCredentials:
     """An OAuth client that gets tokens for itself and renews them before they expire."""
 
@@ -137,42 +148,21 @@ class ClientCredentials:
     ) -> None:
         """Raise ConfigError if the secret or the key is unusable."""
         self._folder, self._settings, self._http, self._now_s = folder, settings, http, now_s
-        self._lock = trio.Lock()
-        self._token = _Token("", -inf, -inf)
-        self._paused_until_s, self._failure = -inf, ""
+        self._token = Renewal(self._fetch)
         self._request()
 
     async def header(self, refused: str | None = None) -> str:
         """Return a valid token. If renewal fails, the old token is used while it lasts. Raise NO_UPSTREAM."""
-        if refused is None and self._lock.locked() and trio.current_time() < self._token.ends_s:
-            return self._token.header  # Another request is renewing it, which may take long.
-        async with Turn(self._lock):
-            now_s, is_refused = trio.current_time(), refused == self._token.header
-            if (is_refused or now_s >= self._token.renew_s) and now_s >= self._paused_until_s:
-                await self._renew()
-                if is_refused or self._failure:
-                    self._paused_until_s = trio.current_time() + _RETRY_S
-            if self._failure and trio.current_time() >= self._token.ends_s:
-                raise RequestError(NO_UPSTREAM, self._failure)
-            return self._token.header
+        return await self._token.current(refused)
 
-    async def _renew(self) -> None:
-        asked_s = trio.current_time()
+    async def _fetch(self) -> tuple[str, float]:
+        headers, form = await trio.to_thread.run_sync(self._request)
         try:
-            headers, form = await trio.to_thread.run_sync(self._request)
             status, body = await post(self._http, self._settings.token_url, headers, form, NO_UPSTREAM)
-            header, lifetime_s = _granted(status, body)
-        except ConfigError as error:
-            self._failure = str(error)
         except RequestError as failure:
-            if failure.fault is not NO_UPSTREAM:  # The request that wanted the token has run out of memory.
-                raise
-            self._failure = failure.reason or "the token endpoint (overlay.oauth.token_url) does not answer"
-        else:
-            ends_s = asked_s + lifetime_s
-            self._token, self._failure = _Token(header, ends_s - min(_EARLY_S, lifetime_s / 2), ends_s), ""
-            return
-        _log.warning("upstream_token_not_renewed", reason=self._failure)
+            reason = "the token endpoint (overlay.oauth.token_url) does not answer"
+            raise RequestError(failure.fault, f"{reason}: {failure.reason}" if failure.reason else reason) from failure
+        return _granted(status, body)
 
     def _request(self) -> tuple[dict[str, str], bytes]:
         """Return the headers and the body of a token request. Raise ConfigError."""

@@ -10,6 +10,8 @@ from starlette.requests import ClientDisconnect, HTTPConnection, Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from p2pledger.http.client import client
+from p2pledger.http.outgoing import NO_SETTINGS, Outgoing
 from p2pledger.moved import names_of
 from p2pledger.node.config import Address
 from p2pledger.portal.notices.preferences import NOTICE_REQUEST_BYTES_MAX
@@ -39,21 +41,21 @@ async def read_short_body(request: Request) -> bytes:
     return body
 
 
-def forwarding_route(service: str, visitor: Callable[[HTTPConnection], str]) -> Route:
+def forwarding_route(service: str, visitor: Callable[[HTTPConnection], str], outgoing: Outgoing = NO_SETTINGS) -> Route:
     """Return the portal's route that relays requests to the notice service. Raises ConfigError.
 
     `service` is the URL that `portal notices serve` prints, or that of an HTTPS proxy in front of it.
     """
     _require_private(service)
-    limiter, tls = WindowRateLimiter(REQUESTS_PER_MINUTE, 60.0), httpx2.create_ssl_context()
+    limiter = WindowRateLimiter(REQUESTS_PER_MINUTE, 60.0)
 
     async def forward(request: Request) -> Response:
         if not limiter.take(visitor(request), trio.current_time()):
             return Response(status_code=429, headers={"retry-after": "60"})
         body = await read_short_body(request)
         try:
-            async with httpx2.AsyncClient(verify=tls, trust_env=False, timeout=REPLY_TIMEOUT_S) as client:
-                answer = await client.request(request.method, service.rstrip("/") + PATH, content=body)
+            async with client(REPLY_TIMEOUT_S, outgoing=outgoing) as http:
+                answer = await http.request(request.method, service.rstrip("/") + PATH, content=body)
         except httpx2.HTTPError:
             return Response(status_code=503)
         return Response(answer.content, answer.status_code, NO_STORE, "application/json")

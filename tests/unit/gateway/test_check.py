@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -72,6 +73,23 @@ async def test_readiness_needs_more_than_the_public_metadata(
     refuse(monkeypatch, lambda url: None if url.endswith("/metadata") else status)
     found = await run_checks(replace(place.running, test_patient=patient))
     assert says in found["upstream server (overlay.upstream)"]
+
+
+@pytest.mark.parametrize(("status", "statements"), [(None, 0), (400, 1)])
+async def test_probes_do_not_fetch_the_capability_statement_again(place, monkeypatch, status, statements):
+    asked = []
+    refuse(monkeypatch, lambda url: asked.append(url) or (None if url.endswith("/metadata") else status))
+    for _ in range(3):
+        assert {*(await run_checks(place.running)).values()} == {"ok"}
+    assert sum(url.endswith("/metadata") for url in asked) == statements
+    assert len(asked) == 3 + statements
+
+
+async def test_one_time_limit_holds_for_all_checks_together(monkeypatch, autojump_clock):
+    slow = {"slow": partial(trio.sleep, 19), "silent": trio.sleep_forever, "silent too": trio.sleep_forever}
+    monkeypatch.setattr("p2pledger.gateway.health.checks", lambda _: slow)
+    found = await run_checks(SimpleNamespace(check_s=20))
+    assert (list(found.values()), trio.current_time()) == (["ok", "no answer in time", "no answer in time"], 20)
 
 
 def refuse(monkeypatch: pytest.MonkeyPatch, status_for: Callable[[str], int | None]) -> None:
