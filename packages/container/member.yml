@@ -30,6 +30,7 @@ services:
     restart: unless-stopped
     healthcheck: {disable: true}
     # The portal is published on loopback only, for an HTTPS proxy on this machine.
+    # Add "127.0.0.1:7419:7419" for the staff consoles, and "2575:2575" for the ADT receiver.
     ports: ["7420:7420", "7421:7421", "7423:7423", "8443:8443", "127.0.0.1:7428:7428"]
 
   node:
@@ -62,6 +63,38 @@ services:
     secrets: [genesis]
     healthcheck:
       test: [CMD, /opt/p2pledger/bin/python, -c, "from urllib.request import urlopen; urlopen('http://127.0.0.1:7428/ledger.json', timeout=5)"]
+
+  # These three use the organisation's keys. Each starts only if COMPOSE_PROFILES in `.env` names it.
+  staff:
+    <<: *service
+    profiles: [staff]
+    command: portal staff serve --listen=0.0.0.0:7419 --proxied ${STAFF_OPTIONS:-}
+    environment: *settings
+    volumes: ["home:/var/lib/p2pledger"]
+    healthcheck:
+      test: [CMD, /opt/p2pledger/bin/python, -c, "from urllib.request import urlopen; urlopen('http://127.0.0.1:7419/ledger.json', timeout=5)"]
+
+  notices:
+    <<: *service
+    profiles: [notices]
+    command: portal notices serve ${NOTICES_OPTIONS:-}
+    environment:
+      <<: *settings
+      P2PLEDGER_SMTP_USER: ${SMTP_USER:-}
+      P2PLEDGER_SMTP_PASSWORD: ${SMTP_PASSWORD:-}
+    volumes: ["home:/var/lib/p2pledger"]
+    healthcheck:
+      test: [CMD, /opt/p2pledger/bin/python, -c, "from urllib.request import urlopen; urlopen('http://127.0.0.1:7429/notices', timeout=5)"]
+
+  adt:
+    <<: *service
+    profiles: [adt]
+    command: [adt, serve]
+    environment:
+      <<: *settings
+      P2PLEDGER_ADT__LISTEN: "0.0.0.0:2575"
+    volumes: ["home:/var/lib/p2pledger"]
+    healthcheck: {disable: true}
 
 volumes:
   home: {}

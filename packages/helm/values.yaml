@@ -3,7 +3,7 @@ image: p2pledger          # as built from packages/container/Containerfile and p
 imagePullSecrets: []      # names of Secrets
 founded: false            # while false, the pod idles so that you can create the node's home in it; then set it to true
 peers: {}                 # every other member, for example "Lakeside Hospital": "ledger.lakeside.example:7420"
-storage: 100Gi            # use a local disk, never a network share
+storage: 100Gi            # use a local disk, never a network share. It cannot be changed here later; see the guide
 storageClass: ""
 service: ClusterIP        # use LoadBalancer or NodePort if other members connect from outside the cluster
 resources: {}             # of the node
@@ -37,12 +37,35 @@ portal:
   enabled: false
   nodes: []               # required: every member's client port, for example "127.0.0.1:7421=City Hospital" for your own
   extraArgs: []           # further options of 'p2pledger portal serve', such as "--vault=127.0.0.1:7423=City Hospital"
+  secret: ""              # a Secret whose keys are files in /run/secrets/portal, such as the file for --outgoing
   resources: {}
   ingress:
     host: ""              # set it to create an Ingress
     tlsSecret: ""         # required with a host: the portal works only over HTTPS
     className: ""
     annotations: {}
+
+# The next three services use the organisation's keys. Put the files that their options name into the home.
+staff:
+  enabled: false
+  extraArgs: []           # required: options of 'p2pledger portal staff serve', such as --base, --issuer and --client-id
+  resources: {}
+  ingress:
+    host: ""              # set it to create an Ingress, which only your internal network should reach
+    tlsSecret: ""         # required with a host
+    className: ""
+    annotations: {}
+
+notices:
+  enabled: false          # the portal then offers e-mail notices
+  extraArgs: []           # required: options of 'p2pledger portal notices serve': --smtp, --sender and --pages
+  envSecret: ""           # a Secret with P2PLEDGER_SMTP_USER and P2PLEDGER_SMTP_PASSWORD
+  resources: {}
+
+adt:
+  enabled: false          # needs adt.systems, and adt.client_ca or adt.senders, in config.toml or under `settings`
+  service: ClusterIP      # use LoadBalancer or NodePort if the interface engine is outside the cluster
+  resources: {}
 
 metrics:
   enabled: false          # serve health checks and metrics, which have no authentication, to the cluster
@@ -55,5 +78,7 @@ networkPolicy:
   members: []             # who may reach the node and the vault service
   gateway: []
   portal: []              # allow only the ingress controller, because the portal believes its X-Forwarded-For header
+  staff: []               # the same
+  adt: []
   metrics:
     - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}

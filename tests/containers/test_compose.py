@@ -32,6 +32,16 @@ def test_the_file_for_evaluation_is_valid() -> None:
     assert len(services_in(FOLDER / "compose.yml")) == 5
 
 
+def test_a_profile_adds_its_service_with_its_options(tmp_path: Path) -> None:
+    shutil.copy(FOLDER / "member.yml", tmp_path)
+    (tmp_path / ".env").write_text(
+        f"MEMBER={MEMBER}\nCOMPOSE_PROFILES=staff,adt\nSTAFF_OPTIONS=--vault '127.0.0.1:7423={MEMBER}'\n"
+    )
+    services = services_in(tmp_path / "member.yml")
+    assert services.keys() == {"network", "node", "vault", "gateway", "portal", "staff", "adt"}
+    assert services["staff"]["command"][-2:] == ["--vault", f"127.0.0.1:7423={MEMBER}"]
+
+
 def test_one_file_starts_a_whole_member(tmp_path: Path) -> None:
     shutil.copy(FOLDER / "member.yml", tmp_path)
     (tmp_path / ".env").write_text(f"MEMBER={MEMBER}\n")

@@ -9,11 +9,21 @@ from typing import Any
 import pytest
 
 from bench.remote.kubernetes import render
-from tests.containers.pod import ROOT, Container, check_services, create_certificate, create_home, init_gateway, pod_of
+from tests.containers.pod import (
+    IMAGE_PYTHON,
+    ROOT,
+    Container,
+    check_services,
+    create_certificate,
+    create_home,
+    init_gateway,
+    pod_of,
+)
 
 pytestmark = [pytest.mark.extended("containers"), pytest.mark.timeout(1_200)]
 CHART = ROOT / "packages" / "helm"
 EVERYTHING = f"--values={Path(__file__).with_name('values.yaml')}"
+OPTIONAL = f"--values={Path(__file__).with_name('optional-values.yaml')}"
 RELEASED_VALUES = Path(__file__).with_name("released-values.yaml")
 
 
@@ -34,7 +44,9 @@ def environment_of(container: dict[str, Any]) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("version", ["1.27", ""])
-@pytest.mark.parametrize("options", [[], [EVERYTHING], [EVERYTHING, "--set=founded=false"]], ids=len)
+@pytest.mark.parametrize(
+    "options", [[], [EVERYTHING, OPTIONAL], [EVERYTHING, OPTIONAL, "--set=founded=false"]], ids=len
+)
 def test_the_manifests_fit_the_strict_schemas(options: list[str], version: str) -> None:
     subprocess.run(["helm", "lint", "--strict", CHART, *options], check=True)
     # A ServiceMonitor is the Prometheus operator's own kind, so Kubernetes has no schema for it.
@@ -125,3 +137,28 @@ def test_the_pod_runs_a_whole_member(tmp_path: Path) -> None:
             check_services(pod, tmp_path / "gateway-tls" / "tls.crt")
             for port in (7422, 7424, 7425):  # A port that listened on 127.0.0.1 alone would refuse this address.
                 assert "p2pledger_" in pod.get(f"http://127.0.0.2:{port}/metrics")
+
+
+def test_staff_consoles_notices_and_adt_run_beside_the_node(tmp_path: Path) -> None:
+    objects = manifests(EVERYTHING, OPTIONAL)
+    found = containers_of(objects)
+    assert "--notices=http://127.0.0.1:7429" in found["portal"]["args"]
+    assert [found[name]["envFrom"][0]["secretRef"]["name"] for name in ("node", "notices")] == ["bucket", "smtp"]
+    assert [objects[f"Service/city-{name}"]["spec"]["type"] for name in ("staff", "adt")] == ["ClusterIP", "NodePort"]
+    assert objects["Ingress/city-staff"]["spec"]["tls"][0]["secretName"] == "staff-tls"
+
+    create_home(tmp_path / "home")
+    connect = {
+        "exec": {"command": [IMAGE_PYTHON, "-c", "import socket; socket.create_connection(('127.0.0.2', 2575))"]}
+    }
+    containers = {
+        name: Container(
+            found[name].get("args", ["start"]),
+            environment_of(found[name]),
+            {"/var/lib/p2pledger": tmp_path},
+            found[name].get("livenessProbe", connect)["exec"]["command"],
+        )
+        for name in ("node", "staff", "notices", "adt")
+    }
+    with pod_of(containers) as pod, pod.running():
+        assert "<html" in pod.get("http://127.0.0.2:7419/")

@@ -18,6 +18,7 @@ pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 ROOT = Path(__file__).parents[2]
 UNITS = ("p2pledger.service", "p2pledger-signer.service", "p2pledger-vault.service", "p2pledger-adt.service")
 UNITS += ("p2pledger-gateway.service", "p2pledger-portal.service", "p2pledger-provisioning.service", "p2pledger.target")
+UNITS += ("p2pledger-staff.service", "p2pledger-notices.service")
 _AS_INSTALLED = 'mount --rbind "$0/opt" /opt && mount --rbind "$0/var/lib" /var/lib && exec setpriv --clear-groups "$@"'
 
 

@@ -21,6 +21,12 @@ gateway: {https: 8443}
 {{- if (.Values.portal).enabled }}
 portal: {http: 7428}
 {{- end }}
+{{- if (.Values.staff).enabled }}
+staff: {http: 7419}
+{{- end }}
+{{- if (.Values.adt).enabled }}
+adt: {mllp: 2575}
+{{- end }}
 {{- if (.Values.metrics).enabled }}
 metrics:
   node-ops: 7422
@@ -33,11 +39,12 @@ metrics:
 {{- end }}
 {{- end }}
 
-{{- /* The environment of the node and the vault service. Commands that you run in their containers get it too. */ -}}
+{{- /* The environment of the services that use the home. Commands that you run in their containers get it too. */ -}}
 {{- define "p2pledger.environment" -}}
 {{- $settings := dict "p2p" (dict "listen" "0.0.0.0:7420") "client" (dict "listen" "0.0.0.0:7421") "vault" dict }}
 {{- with .Values.peers }}{{ $_ := set $settings.p2p "peers" (deepCopy .) }}{{ end }}
 {{- if (.Values.vault).enabled }}{{ $_ := set $settings.vault "listen" "0.0.0.0:7423" }}{{ end }}
+{{- if (.Values.adt).enabled }}{{ $_ := set $settings "adt" (dict "listen" "0.0.0.0:2575") }}{{ end }}
 {{- if (.Values.metrics).enabled }}
 {{- $_ := set $settings "ops" (dict "listen" "0.0.0.0:7422" "allow_remote" true) }}
 {{- $_ = set $settings.vault "ops_listen" "0.0.0.0:7424" }}
@@ -56,8 +63,15 @@ env:
     {{- end }}
   {{- end }}
   {{- end }}
-{{- with .Values.envSecret }}
-envFrom: [{secretRef: {name: {{ . | quote }}}}]
+{{- end }}
+
+{{- /* Takes a list of the names of Secrets, some of which may be empty. */ -}}
+{{- define "p2pledger.envFrom" -}}
+{{- with compact . -}}
+envFrom:
+  {{- range . }}
+  - secretRef: {name: {{ . | quote }}}
+  {{- end }}
 {{- end }}
 {{- end }}
 

@@ -1,8 +1,8 @@
-{{- range $name, $port := dict "gateway" "https" "portal" "http" }}
+{{- range $name, $port := dict "gateway" "https" "portal" "http" "staff" "http" }}
 {{- $service := index $.Values $name | default dict }}
 {{- if and $service.enabled ($service.ingress).host }}
 {{- $ingress := $service.ingress }}
-{{- $setting := ternary "gateway.tlsSecret" "portal.ingress.tlsSecret" (eq $name "gateway") }}
+{{- $setting := ternary "gateway.tlsSecret" (printf "%s.ingress.tlsSecret" $name) (eq $name "gateway") }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress

@@ -42,6 +42,7 @@ spec:
           command: [sleep, infinity]
           {{- end }}
           {{- include "p2pledger.environment" . | nindent 10 }}
+          {{- include "p2pledger.envFrom" (list .Values.envSecret) | nindent 10 }}
           ports: [{containerPort: 7420}, {containerPort: 7421}]
           resources: {{ .Values.resources | toJson }}
           volumeMounts:
@@ -53,6 +54,7 @@ spec:
           args: [vault, serve]
           {{- include "p2pledger.alive" "7424/livez" | nindent 10 }}
           {{- include "p2pledger.environment" . | nindent 10 }}
+          {{- include "p2pledger.envFrom" (list .Values.envSecret) | nindent 10 }}
           ports: [{containerPort: 7423}]
           resources: {{ .Values.vault.resources | default dict | toJson }}
           volumeMounts:
@@ -98,6 +100,9 @@ spec:
             {{- if (.Values.portal.ingress).host }}
             - --proxied
             {{- end }}
+            {{- if (.Values.notices).enabled }}
+            - --notices=http://127.0.0.1:7429
+            {{- end }}
             {{- range .Values.portal.nodes | default (list) }}
             - {{ printf "--node=%s" . | quote }}
             {{- else }}
@@ -112,9 +117,73 @@ spec:
           # The portal faces the public, so it gets the genesis and nothing else.
           volumeMounts:
             - {name: home, mountPath: /run/genesis, subPath: home/genesis, readOnly: true}
+            {{- if .Values.portal.secret }}
+            - {name: portal-secret, mountPath: /run/secrets/portal, readOnly: true}
+            {{- end }}
+        {{- end }}
+        {{- if and .Values.founded (.Values.staff).enabled }}
+        - name: staff
+          {{- include "p2pledger.container" . | nindent 10 }}
+          args:
+            - portal
+            - staff
+            - serve
+            - --listen=0.0.0.0:7419
+            {{- if (.Values.staff.ingress).host }}
+            - --proxied
+            {{- end }}
+            {{- range .Values.staff.extraArgs | default (list) }}
+            - {{ . | quote }}
+            {{- else }}
+            {{- fail "the staff consoles need an identity provider; set staff.extraArgs" }}
+            {{- end }}
+          {{- include "p2pledger.alive" "7419/ledger.json" | nindent 10 }}
+          {{- include "p2pledger.environment" . | nindent 10 }}
+          {{- include "p2pledger.envFrom" (list .Values.envSecret) | nindent 10 }}
+          ports: [{containerPort: 7419}]
+          resources: {{ .Values.staff.resources | default dict | toJson }}
+          volumeMounts:
+            - {name: home, mountPath: /var/lib/p2pledger}
+            - {name: scratch, mountPath: /tmp, subPath: staff}
+        {{- end }}
+        {{- if and .Values.founded (.Values.notices).enabled }}
+        - name: notices
+          {{- include "p2pledger.container" . | nindent 10 }}
+          args:
+            - portal
+            - notices
+            - serve
+            {{- range .Values.notices.extraArgs | default (list) }}
+            - {{ . | quote }}
+            {{- else }}
+            {{- fail "the notices need a mail server; set notices.extraArgs" }}
+            {{- end }}
+          {{- include "p2pledger.alive" "7429/notices" | nindent 10 }}
+          {{- include "p2pledger.environment" . | nindent 10 }}
+          {{- include "p2pledger.envFrom" (list .Values.notices.envSecret) | nindent 10 }}
+          resources: {{ .Values.notices.resources | default dict | toJson }}
+          volumeMounts:
+            - {name: home, mountPath: /var/lib/p2pledger}
+            - {name: scratch, mountPath: /tmp, subPath: notices}
+        {{- end }}
+        {{- if and .Values.founded (.Values.adt).enabled }}
+        - name: adt
+          {{- include "p2pledger.container" . | nindent 10 }}
+          args: [adt, serve]
+          {{- include "p2pledger.environment" . | nindent 10 }}
+          ports: [{containerPort: 2575}]
+          resources: {{ .Values.adt.resources | default dict | toJson }}
+          volumeMounts:
+            - {name: home, mountPath: /var/lib/p2pledger}
+            - {name: scratch, mountPath: /tmp, subPath: adt}
         {{- end }}
       volumes:
         - {name: scratch, emptyDir: {}}
+        {{- if and .Values.founded (.Values.portal).enabled (.Values.portal).secret }}
+        - name: portal-secret
+          secret:
+            secretName: {{ .Values.portal.secret | quote }}
+        {{- end }}
         {{- if and .Values.founded (.Values.gateway).enabled }}
         - name: gateway-tls
           secret:

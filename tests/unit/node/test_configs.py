@@ -39,7 +39,7 @@ def test_pages_give_settings_with_their_defaults():
 
 @pytest.mark.parametrize("name", ["dashboards/node.json", "alerts/p2pledger.yml"])
 def test_dashboards_and_alerts_use_metrics_that_exist(name, tmp_path):
-    """A renamed metric must be renamed there too."""
+    """A renamed metric must be renamed there too. tests/unit/gateway/test_alerts.py checks the gateway's."""
     vault = VaultMetrics(ClientCounters(), lambda: 0, tmp_path / "no audit")
     families = (*make_metrics().registry.collect(), *vault.collect())
     exported = {sample.name for family in families for sample in family.samples}
@@ -47,7 +47,7 @@ def test_dashboards_and_alerts_use_metrics_that_exist(name, tmp_path):
     text = (CONFIGS / name).read_text()
     used = set(re.findall(r"\bp2pledger_\w+", text))
     assert used
-    assert used - exported == set()
+    assert {one for one in used - exported if not one.startswith("p2pledger_gateway_")} == set()
     if name.endswith(".json"):
         json.loads(text)
 
@@ -76,7 +76,12 @@ def test_every_alert_has_a_test_that_provokes_its_fault():
     alerts = re.findall(r"alert: P2PLedger(\w+)", (CONFIGS / "alerts" / "p2pledger.yml").read_text())
     assert set(alerts) == set(FAULTS)
     provoked = set(re.findall(r'shows\([^"]*"(?:/metrics"\), ")?(\w+)"\)', tests))
-    assert set(alerts) - provoked == {"Down", "VaultDown"}
+    assert set(alerts) - provoked == {"Down", "VaultDown", "GatewayDown"}
+
+
+def test_stopping_the_target_stops_every_service_that_uses_the_node():
+    units = {path.stem: path.read_text() for path in (CONFIGS.parent / "packages" / "systemd").glob("*.service")}
+    assert {name for name, text in units.items() if "PartOf=p2pledger.target" not in text} == {"p2pledger-signer"}
 
 
 def test_each_container_of_the_compose_file_knows_the_three_others(tmp_path):
@@ -92,8 +97,9 @@ def test_each_container_of_the_compose_file_knows_the_three_others(tmp_path):
         assert len(found) == 3
 
 
-def test_panels_stand_beside_each_other():
+@pytest.mark.parametrize("name", ["node.json", "gateway.json"])
+def test_panels_stand_beside_each_other(name):
     """Each has its own number and place, and a query."""
-    panels = json.loads((CONFIGS / "dashboards" / "node.json").read_text())["panels"]
+    panels = json.loads((CONFIGS / "dashboards" / name).read_text())["panels"]
     assert len({panel["id"] for panel in panels}) == len({str(panel["gridPos"]) for panel in panels}) == len(panels)
     assert all(target["expr"] for panel in panels for target in panel["targets"])
