@@ -16,6 +16,8 @@ from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.custodian.node_client import OwnNode
+    from p2pledger.http.outgoing import Outgoing
+    from p2pledger.portal.names import StaffName
     from p2pledger.portal.staff.organisation import Employer
     from p2pledger.vault.connection import VaultAddress
 
@@ -128,14 +130,12 @@ def serve(
     import trio
 
     from p2pledger.cli.services.signals import cancel_on_sigterm
-    from p2pledger.custodian.node_client import OwnNode
     from p2pledger.http.client import client
-    from p2pledger.http.outgoing import DIRECT, read_outgoing
+    from p2pledger.http.outgoing import read_outgoing
     from p2pledger.http.websocket import forwarded_visitor_of
     from p2pledger.node.monitoring.logs import configure_logs
     from p2pledger.portal.app import portal_app, serve_portal
     from p2pledger.portal.gateway_client import PortalGateway
-    from p2pledger.portal.names import FILE_BYTES_MAX, read_names
     from p2pledger.portal.staff.directory import NamePublisher
     from p2pledger.portal.staff.officer.calls import OfficerCalls
     from p2pledger.portal.staff.routes import staff_routes
@@ -143,16 +143,12 @@ def serve(
 
     if portal is not None and not is_secure_url(portal):
         raise InvalidInput(f"--portal {portal!r} must be an https URL; http is allowed only for localhost")
-    secret = "" if secret_file is None else _read(secret_file, _SECRET_BYTES_MAX, is_private=True).decode().strip()
+    secret, names, outgoing = _secret(secret_file), _names(files), read_outgoing(outgoing_file)
     party = RelyingParty((base or f"http://{listen}").rstrip("/"), issuer, client_id, secret, subject_claim)
-    names = [name for file in files for name in read_names(_read(file, FILE_BYTES_MAX, is_private=False))]
-    home, nodes, custodians = connection.home(), connection.nodes(), _vaults(connection, vaults)
-    node = OwnNode(home, partial(own_node, home), connection.organisation().account)
+    home, nodes, node = connection.home(), connection.nodes(), _own_node(connection)
+    custodians = _vaults(connection, vaults)
     employer, vault = _employer(connection, node, people), vault_of(connection, connection.organisation())
-    outgoing = read_outgoing(outgoing_file)
-    # The check of a certificate's expiry connects directly, and trusts only this machine's authorities.
-    served = [url for url in (party.base, issuer) if url.startswith("https://") and outgoing.route(url) == DIRECT]
-    watched = [*certificates, *(served if outgoing.own_trust is None else ())]
+    watched = [*certificates, *_watchable(outgoing, party.base, issuer)]
     upstream = None if gateway is None else PortalGateway(gateway, outgoing)
     configure_logs("info", "json")
 
@@ -161,9 +157,8 @@ def serve(
             flow, doctor = CodeFlow(party, http), partial(operator_report, connection, [*custodians.values()], watched)
             routes = staff_routes(employer, flow, operators, custodians, vault, doctor, portal, upstream, font=font)
             officers = OfficerCalls(employer, routes.devices, vault, home)
-            visitor = forwarded_visitor_of if proxied else None
-            further, sender = routes.all(officers.all()), home.card.name
-            app = portal_app(connection.founding(), nodes, names, visitor=visitor, further=further, sender=sender)
+            visitor, further = forwarded_visitor_of if proxied else None, routes.all(officers.all())
+            app = portal_app(connection.founding(), nodes, names, None, visitor, further=further, sender=home.card.name)
             nursery.start_soon(cancel_on_sigterm, nursery.cancel_scope)
             nursery.start_soon(routes.charts.prepare)
             await nursery.start(serve_portal, app, listen)
@@ -202,6 +197,32 @@ def names(connection: Connection, target: Path) -> None:
     people = [(one.did, one.name) for one in devices if one.state != "waiting"]
     write_new(target, sign_names(keys.account, keys.organisation, chain, people), 0o600)
     say(f"written to {target}; serve it with 'portal serve --names'")
+
+
+def _secret(file: Path | None) -> str:
+    return "" if file is None else _read(file, _SECRET_BYTES_MAX, is_private=True).decode().strip()
+
+
+def _names(files: Sequence[Path]) -> "list[StaffName]":
+    from p2pledger.portal.names import FILE_BYTES_MAX, read_names
+
+    return [name for file in files for name in read_names(_read(file, FILE_BYTES_MAX, is_private=False))]
+
+
+def _own_node(connection: Connection) -> "OwnNode":
+    from p2pledger.custodian.node_client import OwnNode
+
+    home = connection.home()
+    return OwnNode(home, partial(own_node, home), connection.organisation().account)
+
+
+def _watchable(outgoing: "Outgoing", *urls: str) -> list[str]:
+    """Return the URLs whose certificates `doctor` can check. It connects directly, with this machine's authorities."""
+    from p2pledger.http.outgoing import DIRECT
+
+    if outgoing.own_trust is not None:
+        return []
+    return [url for url in urls if url.startswith("https://") and outgoing.route(url) == DIRECT]
 
 
 def _employer(connection: Connection, node: "OwnNode", people: str) -> "Employer":
