@@ -54,6 +54,13 @@ class Change:
     name: str
     """`Type/id`, or only the type while a new record has no id. The writer completes it."""
     id: bytes = field(default_factory=lambda: secrets.token_bytes(16))
+    result: Result | None = None
+    """What became of this record, if the writer knows that separately from the rest of the request."""
+
+
+def result_of(fault: Fault) -> Result:
+    """Return what a failed write has done. After a server error, the record may have been stored."""
+    return "refused" if fault.status < 500 else "unknown"
 
 
 @dataclass(slots=True)
@@ -102,7 +109,7 @@ class Trail:
             yield
             result = "done"
         except RequestError as failure:
-            result = "refused" if failure.fault.status < 500 else "unknown"
+            result = result_of(failure.fault)
             raise
         finally:
             if result != "unknown":
@@ -113,7 +120,9 @@ class Trail:
     async def _changed(self, changes: Sequence[Change], result: Result) -> None:
         if self.origin is not None:
             details = [(one, self._detail(one.pid, one.action, (one.name[:NAME_MAX],))) for one in changes if one.pid]
-            await self._keep([replace(detail, id=Bytes16(one.id), result=result) for one, detail in details])
+            await self._keep(
+                [replace(detail, id=Bytes16(one.id), result=one.result or result) for one, detail in details]
+            )
 
     def _detail(self, pid: bytes, action: Action, names: tuple[str, ...]) -> AccessDetail:
         assert self.origin is not None

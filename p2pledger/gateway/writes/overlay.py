@@ -4,7 +4,6 @@ No write reveals a hidden record: the writer must be allowed to read any record 
 server's response bodies are not passed on.
 """
 
-import json
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -14,7 +13,6 @@ from typing import Any
 from urllib.parse import parse_qsl, urlencode
 from weakref import WeakValueDictionary
 
-import httpx2
 import msgspec
 import trio
 
@@ -25,7 +23,7 @@ from p2pledger.gateway.disclosure import gate
 from p2pledger.gateway.disclosure.gate import Page
 from p2pledger.gateway.disclosure.grants import versioned
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.disclosure.trail import Change, LogEntry
+from p2pledger.gateway.disclosure.trail import Change, LogEntry, result_of
 from p2pledger.gateway.errors import DENIED, NO_METHOD, NO_SCOPE, NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.r4 import OVERLAY, Interface
@@ -35,9 +33,9 @@ from p2pledger.gateway.search.paging import WHOLE
 from p2pledger.gateway.search.references import addresses_in, binaries_in, name_of
 from p2pledger.gateway.sources.overlay import OverlayReader
 from p2pledger.gateway.upstream.charts import ChartRecord
-from p2pledger.gateway.upstream.client import CONSISTENT, Upstream, upstream_fault
+from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.notices import failures_among
-from p2pledger.gateway.writes.overlay_patients import PatientWriter, without_id
+from p2pledger.gateway.writes.overlay_patients import PatientWriter
 from p2pledger.gateway.writes.sent_bundles import MALFORMED_BUNDLE, EntryRequest, SentBundle, SentEntry
 from p2pledger.gateway.writes.stored import (
     BAD_REFERENCE,
@@ -49,9 +47,9 @@ from p2pledger.gateway.writes.stored import (
     parse_resource,
     version_read,
 )
+from p2pledger.gateway.writes.upstream_replies import require_all_stored, send_record, send_transaction
 from p2pledger.http.auth.scopes import Permission
-from p2pledger.http.client import post
-from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
+from p2pledger.http.errors import Fault, RequestError
 
 _REFERENCES_MAX = 16
 _REFERENCES_OF_BUNDLE_MAX = 64
@@ -59,18 +57,14 @@ _IDENTIFIERS_MAX = 4
 """The most references by identifier in one record, because each costs a search."""
 _TEMPORARY = "urn"
 """Stands for the type of a `urn:` reference. Unless it names an entry of the same transaction, it is refused."""
-_LOCATION = re.compile(r"/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
 _REFERENCE = re.compile(r"(?:^|/)([A-Z][A-Za-z]+)/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
 _ONE_PATIENT = Fault(422, "invalid", "A record must be about exactly one patient, and an update cannot change who.")
-_REFUSED = Fault(422, "invalid", "The upstream server has rejected this resource.")
 _AMBIGUOUS = Fault(412, "conflict", "Several records match If-None-Exist. Use a more specific query.")
 _UNREADABLE = Fault(
     403,
     "forbidden",
     "If-None-Exist needs a search scope and a consent that let you read this record. Nothing was stored.",
 )
-_FAULTS = {400: _REFUSED, 422: _REFUSED, 409: VERSION_CONFLICT, 412: VERSION_CONFLICT, 405: NO_METHOD, 501: NO_METHOD}
-"""The gateway's answers to upstream statuses. The server's own texts may mention other records."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,12 +137,12 @@ class OverlayWriter:
     async def _create_patient(self, query: RecordQuery, item: ExtractedResource, chosen: str | None = None) -> Stored:
         """Create and enrol a patient, under an id of the client's choice or else of the server's."""
         if chosen is None:
-            stored = await self._send("POST", ("Patient",), without_id(item.data), {})
+            stored = await self._send(EntryRequest("POST", "Patient"), item)
         else:
-            stored = replace(await self._send("PUT", ("Patient", chosen), item.data, {}), identifier=chosen)
+            stored = await self._send(EntryRequest("PUT", f"Patient/{chosen}"), item)
         if stored.identifier is not None:
             name = _with_version(f"Patient/{stored.identifier}", stored.tag)
-            await self._patients.enrol(query, stored.identifier, [name])
+            await self._patients.enrol(query, stored.identifier, [Change(None, "create", name)])
         return replace(stored, is_created_by_put=chosen is not None)
 
     async def _require_readable(self, query: RecordQuery, patient: str, item: ExtractedResource) -> None:
@@ -188,44 +182,41 @@ class OverlayWriter:
         return stored
 
     async def transact(self, query: RecordQuery, data: bytes) -> Sequence[Mapping[str, str]]:
-        """Pass a transaction upstream, and return each entry's status, location and version."""
+        """Pass a transaction upstream, and return each entry's status, location and version if all are stored."""
         if not await self.can_transact():
             raise RequestError(NO_METHOD)
         entries, named, changes = list[dict[str, object]](), set[tuple[str, str]](), list[Change]()
-        sent = SentBundle.parse(self._with_upstream_urls(data)).entry
+        sent, requests = SentBundle.parse(self._with_upstream_urls(data)).entry, list[EntryRequest]()
         new = {_temporary_id(one) for one in sent if _creates_patient(one.request)} - {""}
         for entry in sent:
             request, referred = await self._check_entry(query, entry, new)
             named |= referred
             item = parse_resource(bytes(entry.resource), request.url.partition("/")[0])
             changes.append(await self._change(item, is_update=request.method == "PUT"))
-            url = {"fullUrl": entry.full_url} if entry.full_url else {}
-            resource = msgspec.Raw(without_id(bytes(entry.resource))) if _creates_patient(request) else entry.resource
-            entries.append({**url, "resource": resource, "request": request})
-        named -= {(_TEMPORARY, str(entry.get("fullUrl"))) for entry in entries}
+            requests.append(request)
+            entries.append(_upstream_entry(entry, request))
+        named -= {(_TEMPORARY, entry.full_url) for entry in sent}
         await self._require_visible(query, named, _REFERENCES_OF_BUNDLE_MAX)
         bundle = msgspec.json.encode({"resourceType": "Bundle", "type": "transaction", "entry": entries})
         async with query.trail.writing(changes):
-            status, body = await post(self.upstream.http, self.upstream.base, self._headers(), bundle, NO_UPSTREAM)
-            if status != 200:
-                raise RequestError(_FAULTS.get(status, NO_UPSTREAM))
-            responses = _responses(body, len(entries))
-            for change, response in zip(changes, responses, strict=True):
-                change.name = _with_version(response.get("location", change.name), response.get("etag"))
+            results = await send_transaction(self.upstream, requests, bundle)
+            for change, result in zip(changes, results, strict=True):
+                change.name = _with_version(result.location or change.name, result.tag)
+                change.result = "done" if result.fault is None else result_of(result.fault)
         await self._enrol_created(query, sent, changes)
-        return responses
+        require_all_stored(results)
+        return [one.response for one in results]
 
     async def _enrol_created(self, query: RecordQuery, sent: Sequence[SentEntry], changes: Sequence[Change]) -> None:
-        """Enrol the patients that a transaction has created, and log their new records."""
-        records = defaultdict[str, list[str]](list)
+        """Enrol the patients that a transaction has created, and log what became of their new records."""
+        records = defaultdict[str, list[Change]](list)
         for entry, change in zip(sent, changes, strict=True):
             if change.pid is None and not _creates_patient(entry.request):
                 (patient,) = self.upstream.owners(parse_resource(bytes(entry.resource), change.name.partition("/")[0]))
-                records[patient].append(change.name)
+                records[patient].append(change)
         for entry, change in zip(sent, changes, strict=True):
             if _creates_patient(entry.request) and "/" in change.name:
-                names = [change.name, *records[_temporary_id(entry)]]
-                await self._patients.enrol(query, change.name.split("/")[1], names)
+                await self._patients.enrol(query, change.name.split("/")[1], [change, *records[_temporary_id(entry)]])
 
     async def _check_entry(
         self, query: RecordQuery, entry: SentEntry, new_patients: Collection[str]
@@ -352,10 +343,10 @@ class OverlayWriter:
         change = await self._change(item, is_update=replaced is not None)
         async with query.trail.writing([change]):
             if replaced is None:
-                stored = await self._send("POST", (item.resource_type,), item.data, {})
+                stored = await self._send(EntryRequest("POST", item.resource_type), item)
                 change.name += "" if stored.identifier is None else f"/{stored.identifier}"
             else:
-                stored = await self._send("PUT", tuple(change.name.split("/")), item.data, {"If-Match": replaced})
+                stored = await self._send(EntryRequest("PUT", change.name, replaced), item)
             change.name = _with_version(change.name, stored.tag)
         return stored
 
@@ -366,47 +357,32 @@ class OverlayWriter:
         pid = await self.directory.pid(patient)
         return Change(pid, "update", name_of(item)) if is_update else Change(pid, "create", item.resource_type)
 
-    async def _send(self, method: str, path: tuple[str, ...], data: bytes, headers: dict[str, str]) -> Stored:
-        url = "/".join((self.upstream.base, *path))
-        try:
-            async with self.upstream.http.stream(
-                method, url, content=data, headers=self._headers() | headers
-            ) as answer:
-                status, returned = int(answer.status_code), answer.headers  # The body may mention other records.
-        except (httpx2.HTTPError, OSError) as error:
-            raise RequestError(NO_UPSTREAM) from error
-        if status not in (200, 201):
-            raise RequestError(
-                upstream_fault(status, returned) if status in (429, 503) else _FAULTS.get(status, NO_UPSTREAM)
-            )
-        location_match, tag = _LOCATION.search(returned.get("location", "")), returned.get("etag", "")
-        return Stored(None if location_match is None else location_match[1], tag if ETAG.fullmatch(tag) else None)
+    async def _send(self, request: EntryRequest, item: ExtractedResource) -> Stored:
+        return await send_record(self.upstream, request, _as_sent_upstream(request, item.data))
 
-    def _headers(self) -> dict[str, str]:
-        return {"Content-Type": FHIR_JSON, "Accept": FHIR_JSON, "Prefer": "return=minimal", **CONSISTENT}
+
+def _upstream_entry(entry: SentEntry, request: EntryRequest) -> dict[str, object]:
+    """Return an entry of a transaction for the server. Any `fullUrl` but a temporary one would give a create an id."""
+    has_url = entry.full_url.startswith("urn:") or (entry.full_url and request.method != "POST")
+    resource = msgspec.Raw(_as_sent_upstream(request, bytes(entry.resource)))
+    return {**({"fullUrl": entry.full_url} if has_url else {}), "resource": resource, "request": request}
+
+
+def _as_sent_upstream(request: EntryRequest, data: bytes) -> bytes:
+    """Remove the client's id from a new resource, and keep all other text.
+
+    Some servers keep that id. They would overwrite a hidden record that has it, or reveal that record by a refusal.
+    """
+    if request.method != "POST":
+        return data
+    members = msgspec.json.decode(data, type=dict[str, msgspec.Raw])
+    kept = {name: value for name, value in members.items() if name not in ("id", "_id")}
+    return data if len(kept) == len(members) else msgspec.json.encode(kept)
 
 
 def _with_version(name: str, tag: str | None) -> str:
     found = ETAG.fullmatch(tag or "")
     return versioned(name, found[1]) if found and "/" in name else name
-
-
-def _responses(data: bytes, count_max: int) -> Sequence[dict[str, str]]:
-    """Return only the status, location and version of each entry in a transaction-response."""
-    try:
-        found = [one["response"] for one in json.loads(data)["entry"]]
-        returned = [(str(one["status"]), str(one.get("location", "")), str(one.get("etag", ""))) for one in found]
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
-        raise RequestError(NO_UPSTREAM) from error
-    if len(returned) != count_max:
-        raise RequestError(NO_UPSTREAM)
-    responses = []
-    for status, location, tag in returned:
-        location_match = _REFERENCE.search(location)
-        where = {} if location_match is None else {"location": f"{location_match[1]}/{location_match[2]}"}
-        which = {"etag": tag} if ETAG.fullmatch(tag) else {}
-        responses.append({"status": "201 Created" if status.startswith("201") else "200 OK", **where, **which})
-    return responses
 
 
 async def _existing(query: RecordQuery, found: Page, condition: str) -> Stored | None:

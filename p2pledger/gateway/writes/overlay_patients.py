@@ -2,10 +2,8 @@
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, replace
 
-import msgspec
 import structlog
 
 from p2pledger.fhir.spans import ExtractedResource
@@ -103,7 +101,7 @@ class PatientWriter:
         requester = requester_for(query, await self.directory.member(query.caller), self.directory, ACCESS_MS)
         return (await PatientChart.of(self.directory, _NOBODY, "Patient")).is_open_to(requester)
 
-    async def enrol(self, query: RecordQuery, patient: str, created: Sequence[str]) -> None:
+    async def enrol(self, query: RecordQuery, patient: str, created: Sequence[Change]) -> None:
         """Enrol a patient who has just been written, and log the records that were created with her.
 
         An error would make the client repeat the write. The next request about the patient enrols her instead.
@@ -111,13 +109,7 @@ class PatientWriter:
         try:
             await self.directory.merged(patient)
             pid = await self.directory.pid(patient)
-            async with query.trail.writing([Change(pid, "create", name) for name in created]):
+            async with query.trail.writing([replace(one, pid=pid) for one in created]):
                 pass
         except (RequestError, P2PLedgerError) as error:
             _log.warning("new_patient_not_enrolled", reason=str(error))
-
-
-def without_id(data: bytes) -> bytes:
-    """Remove a resource's id and keep all other text. Some servers would overwrite the resource that has this id."""
-    members: dict[str, Any] = msgspec.json.decode(data, type=dict[str, msgspec.Raw])
-    return data if members.pop("id", None) is None else msgspec.json.encode(members)
