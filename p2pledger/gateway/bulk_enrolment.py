@@ -1,12 +1,12 @@
-"""Enrol all patients of the upstream server, in batches of pages, and continue after an interruption.
+"""Enrol the patients of the upstream server, in batches of pages, and continue after an interruption.
 
-The position is the link to the next page. Servers let such links expire; a run then starts from the first page again,
-which is harmless because enrolment is idempotent.
+In a search, the position is the link to the next page. Servers let such links expire; a run then starts from the first
+page again, which is harmless because enrolment is idempotent.
 """
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import msgspec
@@ -14,9 +14,8 @@ import trio
 
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.people.enrolment import UpstreamPatients, entry_of, has_ignored_links, is_fhir_id
-from p2pledger.gateway.search.references import comma_lists
-from p2pledger.gateway.upstream.client import ResultPage
-from p2pledger.gateway.upstream.notices import failures_among
+from p2pledger.gateway.people.patient_lists import AllPatients, PatientList, PatientPage
+from p2pledger.gateway.upstream.charts import fetch_by_id
 from p2pledger.http.errors import RequestError
 from p2pledger.node.home.home import read_bounded, replace_file
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError, Unavailable
@@ -41,7 +40,9 @@ class Position(msgspec.Struct, kw_only=True):
 
     format: str = "p2pledger/enrolment-position/1"
     upstream: str
+    """The name of the list."""
     next_url: str | None = None
+    """The position in the list."""
     seen: int = 0
     """The number of results so far."""
     new: int = 0
@@ -63,7 +64,7 @@ class Finding:
 
 @dataclass(slots=True)
 class _BatchResult:
-    page: ResultPage
+    page: PatientPage
     done: trio.Event = field(default_factory=trio.Event)
     patients: dict[str, EnrolledPatient] = field(default_factory=dict)
     failure: Exception | None = None
@@ -78,42 +79,35 @@ class BulkEnrolment:
     progress: Progress
     report: Callable[[Finding], None]
 
-    async def run(self) -> Position:
+    async def run(self, listed: PatientList | None = None) -> Position:
         """Enrol everybody from the stored position on, and return the totals once the chain has confirmed them.
 
-        Raises Unavailable if the upstream server, the custodian service or the chain fails; the position is kept.
+        The list is by default that of all patients. Raises Unavailable if the upstream server, the custodian service or
+        the chain fails; the position is kept.
         """
+        listed = listed or AllPatients(self.patients.upstream)
         try:
-            position, page = await self._resumed()
-            await self._enrol_from(page, position, await self._total())
+            position, page = await self._resumed(listed)
+            await self._enrol_from(listed, page, position)
         except RequestError as failure:
             reason = failure.reason or failure.fault.text
             raise Unavailable(f"cannot list the upstream server's patients: {reason}") from failure
         (self.folder / POSITION).unlink(missing_ok=True)
         return position
 
-    async def _resumed(self) -> tuple[Position, ResultPage]:
-        upstream, path = self.patients.upstream, self.folder / POSITION
+    async def _resumed(self, listed: PatientList) -> tuple[Position, PatientPage]:
         with suppress(FileNotFoundError, msgspec.DecodeError, RequestError):  # There is no position, or it has expired.
-            position = msgspec.json.decode(read_bounded(path, _POSITION_BYTES_MAX), type=Position)
-            if position.upstream == upstream.base and position.next_url is not None:
-                page = await upstream.page_at("Patient", position.next_url)
-                if page is not None:
-                    return position, page
-        return Position(upstream=upstream.base), await upstream.first_page(("Patient",))
+            position = msgspec.json.decode(read_bounded(self.folder / POSITION, _POSITION_BYTES_MAX), type=Position)
+            if position.upstream == listed.name and position.next_url is not None:
+                return position, await listed.start(position.next_url)
+        return Position(upstream=listed.name), await listed.start(None)
 
-    async def _total(self) -> int | None:
-        """Return the number of patients, or None if the server does not count them."""
-        with suppress(RequestError):
-            return (await self.patients.upstream.first_page(("Patient",), [("_summary", "count")])).total
-        return None
-
-    async def _enrol_from(self, first: ResultPage, position: Position, total: int | None) -> None:
+    async def _enrol_from(self, listed: PatientList, first: PatientPage, position: Position) -> None:
         """Enrol several batches concurrently, but move the position strictly in their order."""
         started, results = trio.open_memory_channel[_BatchResult](_BATCHES_AT_ONCE - 2)
-        failures = list[Exception]()
+        failures, total = list[Exception](), await listed.total()
 
-        async def start(batch: ResultPage) -> None:
+        async def start(batch: PatientPage) -> None:
             result = _BatchResult(batch)
             nursery.start_soon(self._enrol_batch, result)
             await started.send(result)
@@ -122,10 +116,10 @@ class BulkEnrolment:
             batch = first
             with started:
                 try:
-                    while (page := await self.patients.upstream.next_page(batch)) is not None:
+                    while (page := await listed.next_page()) is not None:
                         fits = len(batch.items) + len(page.items) <= _BATCH and batch.size + page.size <= _BATCH_BYTES
                         if fits and not page.is_restart:
-                            batch = _joined(batch, page)
+                            batch = batch.joined(page)
                         else:
                             await start(batch)
                             batch = page
@@ -142,11 +136,11 @@ class BulkEnrolment:
                 except (RequestError, P2PLedgerError) as error:
                     failures.insert(0, error)
                     break
-                self.progress(position.seen, max(total or 0, position.seen + (result.page.next_url is not None)))
+                self.progress(position.seen, max(total or 0, position.seen + (result.page.position is not None)))
             nursery.cancel_scope.cancel()
         if failures:
             raise failures[0]
-        if total is not None and position.seen < total:
+        if isinstance(listed, AllPatients) and total is not None and position.seen < total:
             position.failed += 1
             self.report(Finding("Patient", False, f"the server counts {total} patients but listed {position.seen}"))
 
@@ -173,9 +167,8 @@ class BulkEnrolment:
         named = {other for one in entries for other in detailed_entry(one).linked}
         known = wanted | {one.id for one in entries}
         found = list[PatientEntry](one for one in await self.patients.with_identifiers(named) if one.id not in known)
-        for ids in comma_lists(wanted):
-            items = (await self.patients.upstream.find(("Patient",), [("_id", ids)])).items
-            found += [one for one in self._entries(items) if one.id in wanted]
+        items = await fetch_by_id(self.patients.upstream, [("Patient", one) for one in wanted])
+        found += [one for one in self._entries([*items.values()]) if one.id in wanted]
         return found
 
     async def _confirmed(self, entries: Sequence[PatientEntry]) -> Sequence[EnrolledPatient]:
@@ -198,7 +191,7 @@ class BulkEnrolment:
             raise result.failure
         if result.page.is_restart:  # Every record comes again, and is counted and reported then.
             position.seen = position.failed = position.noted = 0
-        findings = [Finding("Patient", False, warning) for warning in failures_among(result.page.warnings)]
+        findings = [Finding(record, False, problem) for record, problem in result.page.problems]
         for number, item in enumerate(result.page.items, start=position.seen + 1):
             if not _is_enrollable(item):
                 findings.append(Finding(f"result {number}", False, "this is not a Patient with a valid id"))
@@ -208,22 +201,11 @@ class BulkEnrolment:
                 findings.append(Finding(f"Patient/{item.resource['id']}", True, _IGNORED_LINK))
         for finding in findings:
             self.report(finding)
-        position.next_url, position.seen = result.page.next_url, position.seen + len(result.page.items)
+        position.next_url, position.seen = result.page.position, position.seen + len(result.page.items)
         position.new += sum(one.is_new for one in result.patients.values())
         position.failed += sum(not one.is_enrolled for one in findings)
         position.noted += sum(one.is_enrolled for one in findings)
         await trio.to_thread.run_sync(replace_file, self.folder / POSITION, msgspec.json.encode(position))
-
-
-def _joined(first: ResultPage, second: ResultPage) -> ResultPage:
-    """Return two consecutive pages as one."""
-    return replace(
-        second,
-        items=first.items + second.items,
-        size=first.size + second.size,
-        warnings=tuple(dict.fromkeys((*first.warnings, *second.warnings))),
-        is_restart=first.is_restart,
-    )
 
 
 def _is_enrollable(item: ExtractedResource) -> bool:

@@ -5,9 +5,10 @@ from typing import TYPE_CHECKING
 
 import click
 
+from p2pledger.cli.common.connection import FILE
 from p2pledger.cli.common.output import CommandContext, progress_bar, say, with_session
 from p2pledger.client.plurals import counted
-from p2pledger.primitives.errors import ConfigError, Unavailable
+from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
 
 if TYPE_CHECKING:
     from p2pledger.gateway.bulk_enrolment import Finding, Position
@@ -16,25 +17,37 @@ if TYPE_CHECKING:
 @click.command("enrol")
 @click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
 @click.option("--restart", is_flag=True, help="Start from the first patient instead of continuing an interrupted run.")
+@click.option(
+    "--ids",
+    type=FILE,
+    help="Enrol the patients in this file. Each line has a FHIR id, or a Patient in JSON as in a bulk export.",
+)
+@click.option("--group", metavar="ID", help="Enrol the members of this Group on the upstream server.")
 @with_session
-def enrol(session: CommandContext, folder: Path, restart: bool) -> None:
+def enrol(session: CommandContext, folder: Path, restart: bool, ids: Path | None, group: str | None) -> None:
     """Enrol all patients of the upstream server, and follow their links.
+
+    If the server refuses to list its patients, as Epic and Oracle Health do, name them with --ids or --group.
 
     After an interruption, run the command again to continue. It lists the records that need attention, and exits with
     status 1 if any could not be enrolled. The gateway may run meanwhile.
 
     \b
-    Example:
+    Examples:
       p2pledger gateway enrol gw
+      p2pledger gateway enrol gw --group inpatients
     """
     import trio
 
     from p2pledger.cli.services.gateway import load_gateway_setup
     from p2pledger.gateway.bulk_enrolment import POSITION, BulkEnrolment
+    from p2pledger.gateway.people.patient_lists import NamedPatients, members_of
     from p2pledger.gateway.wiring import upstream_patients
     from p2pledger.storage.home_lock import exclusive_lock
 
-    setup = load_gateway_setup(session, folder)
+    if ids is not None and group is not None:
+        raise click.UsageError("give either --ids or --group")
+    named, setup = None if ids is None else _read_ids(ids), load_gateway_setup(session, folder)
 
     def report(finding: "Finding") -> None:
         result = "enrolled" if finding.is_enrolled else "not enrolled"
@@ -46,7 +59,9 @@ def enrol(session: CommandContext, folder: Path, restart: bool) -> None:
             async with upstream_patients(setup) as patients:
                 if patients is None:
                     raise ConfigError(f"{folder} enrols no patients: it needs overlay mode and overlay.enrol = true")
-                return await BulkEnrolment(patients, folder, progress, report).run()
+                listed = None if named is None else NamedPatients(patients.upstream, named)
+                listed = listed if group is None else await members_of(patients.upstream, group)
+                return await BulkEnrolment(patients, folder, progress, report).run(listed)
 
     with exclusive_lock(folder / "enrolment.lock", "another 'gateway enrol' is running for this gateway"):
         if restart:
@@ -61,3 +76,13 @@ def enrol(session: CommandContext, folder: Path, restart: bool) -> None:
     )
     if done.failed:
         raise click.exceptions.Exit(1)
+
+
+def _read_ids(path: Path) -> list[str]:
+    from p2pledger.gateway.people.patient_lists import parse_ids
+
+    with path.open(encoding="utf-8-sig", errors="replace") as lines:
+        try:
+            return parse_ids(lines)
+        except InvalidInput as error:
+            raise InvalidInput(f"{path}: {error}") from error

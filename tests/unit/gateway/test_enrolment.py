@@ -17,7 +17,7 @@ from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway import bulk_enrolment
 from p2pledger.gateway.bulk_enrolment import POSITION
 from p2pledger.gateway.disclosure.journal import sender as journal_sender
-from p2pledger.gateway.upstream import client as upstream
+from p2pledger.gateway.upstream.traits import PROFILES, ServerTraits
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import PolicyException
 from p2pledger.health.consent.proxies import is_deceased
@@ -219,7 +219,7 @@ async def test_a_bulk_run_continues_after_a_failure_and_reports_what_it_cannot_e
     place.behind.put(person("not an id"))
     place.behind.put(person("p1", id="copy"))
     place.behind.put(person("p6", link=[{"type": "replaces", "other": {"display": "an old record"}}]))
-    monkeypatch.setattr(upstream, "_PAGE", 3)
+    monkeypatch.setitem(PROFILES, "generic", ServerTraits(page_size=3))
     monkeypatch.setattr(bulk_enrolment, "_BATCH", batch)
 
     def fails_on_the_third_page(one: ExtractedResource, request: Request) -> bool:
