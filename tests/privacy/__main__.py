@@ -13,6 +13,7 @@ from tests.privacy.campaign import LONG_RUN, run_seed
 from tests.privacy.coverage import Coverage, untested_routes
 from tests.privacy.report import describe_case, explain
 from tests.privacy.runner import shrink
+from tests.vendors.mocks import MOCKS
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -21,6 +22,9 @@ def main(arguments: Sequence[str]) -> int:
     )
     parser.add_argument("--mode", type=_modes, default=[*LONG_RUN], help=f"some of {','.join(LONG_RUN)}")
     parser.add_argument("--seeds", type=_seeds, help="such as 7 or 0-49,60; by default those of the long run")
+    parser.add_argument(
+        "--vendor", choices=MOCKS, default="", help="put this vendor's mock before the upstream servers"
+    )
     parser.add_argument("--shrink", action="store_true", help="print a smaller case that fails in the same way")
     parser.add_argument("--verbose", action="store_true", help="print every case with its answers")
     options = parser.parse_args(arguments)
@@ -29,7 +33,7 @@ def main(arguments: Sequence[str]) -> int:
     runs = [(mode, seed) for mode in options.mode for seed in options.seeds or range(LONG_RUN[mode])]
     runs.sort(key=lambda run: run[1] / LONG_RUN[run[0]])
     for done, (mode, seed) in enumerate(runs, 1):
-        result = run_seed(mode, seed)
+        result = run_seed(mode, seed, options.vendor)
         if result.new and options.shrink:
             print(f"{explain(result)}\n\nShrinking ...", flush=True)
             result = shrink(result)

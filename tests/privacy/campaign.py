@@ -2,16 +2,21 @@
 
 from tests.privacy.generators.cases import generate
 from tests.privacy.runner import Result, run_case
+from tests.privacy.vendors import excuses, with_vendor
 
 SHORT_RUN = {"overlay": 5, "vault": 1, "at": 1, "merged": 2, "vaults": 1, "mixed": 1, "wallet": 1}
 LONG_RUN = {"overlay": 120, "vault": 50, "at": 20, "merged": 50, "vaults": 8, "mixed": 12, "wallet": 6}
 """The seeds of each run count from 0."""
+VENDOR_RUN = (("overlay", 0), ("overlay", 1), ("overlay", 5), ("merged", 0))
+"""The modes and seeds that run in front of each vendor's mock."""
 
 
-def run_seed(mode: str, seed: int) -> Result:
+def run_seed(mode: str, seed: int, vendor: str = "") -> Result:
     """Run one generated case. If the harness itself fails, the exception says how to replay the case."""
     try:
-        return run_case(generate(mode, seed))
+        return run_case(with_vendor(generate(mode, seed), vendor), excuses(vendor))
     except Exception as error:
-        error.add_note(f"Replay: python -m tests.privacy --mode {mode} --seeds {seed}")
+        error.add_note(
+            f"Replay: python -m tests.privacy --mode {mode} --seeds {seed}" + f" --vendor {vendor}" * bool(vendor)
+        )
         raise

@@ -13,6 +13,7 @@ def explain(result: Result) -> str:
     case, finding = result.case, result.new[0]
     more = f" (and {len(result.new) - 1} more findings)" * (len(result.new) > 1)
     replay = f"python -m tests.privacy --mode {case.start.settings.mode} --seeds {case.seed}"
+    replay += f" --vendor {case.start.settings.vendor}" * bool(case.start.settings.vendor)
     return "\n".join(
         [f"{finding.property}: {finding.kind}{more}", *_details(result, finding), f"Replay: {replay} --shrink"]
     )

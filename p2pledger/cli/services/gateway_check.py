@@ -11,6 +11,7 @@ import trio
 from msgspec.structs import asdict
 
 from p2pledger.cli.common.output import CommandContext, say
+from p2pledger.cli.services.gateway_probe import probe_and_show
 from p2pledger.custodian.service.staff_file import StaffFiles
 from p2pledger.custodian.service.staff_report import report_on
 from p2pledger.gateway.health import STAFF_CHECK, check_gateway, may_miss_merges, staff_report
@@ -39,6 +40,8 @@ def check_and_show(session: CommandContext, setup: GatewaySetup | None, staff: P
             "warning: the upstream server cannot search Patients by _lastUpdated, so a merge whose link is only on the "
             "retired Patient may be missed. Send your merges over ADT too, or run 'p2pledger gateway enrol' nightly."
         )
+    if setup is not None:
+        probe_and_show(setup)
     return all(said == "ok" for said in results.values())
 
 

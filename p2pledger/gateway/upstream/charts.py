@@ -120,13 +120,12 @@ async def fetch_by_id(upstream: Upstream, names: Collection[Name]) -> dict[Name,
 
 async def _with_ids(upstream: Upstream, resource_type: str, ids: str) -> list[ExtractedResource]:
     """Search for a comma-separated list of ids, or read each record if the server cannot search by id."""
-    if upstream.traits.can_search(resource_type, "_id"):
-        try:
-            return (await upstream.find((resource_type,), [("_id", ids)])).items
-        except RequestError as failure:
-            if failure.fault is not SEARCH_REFUSED:
-                raise
-    return [item for one in ids.split(",") for item in await read_if_exists(upstream, f"{resource_type}/{one}")]
+    try:
+        return (await upstream.find((resource_type,), [("_id", ids)])).items
+    except RequestError as failure:
+        if failure.fault is not SEARCH_REFUSED:
+            raise
+    return (await upstream.read_each(resource_type, ids.split(","))).items
 
 
 async def read_if_exists(upstream: Upstream, name: str) -> list[ExtractedResource]:

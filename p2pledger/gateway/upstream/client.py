@@ -24,9 +24,8 @@ from p2pledger.fhir.subjects import UNKNOWN, subjects_inside, subjects_of
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.matching import LocalSearch
-from p2pledger.gateway.search.references import with_references_moved
+from p2pledger.gateway.search.references import name_of, with_references_moved
 from p2pledger.gateway.upstream.notices import (
-    BY_CATEGORY,
     WITHHELD,
     Notice,
     failures_among,
@@ -34,6 +33,7 @@ from p2pledger.gateway.upstream.notices import (
     notices_in,
 )
 from p2pledger.gateway.upstream.record_cache import RESPONSE_BYTES_MAX, RecordCache
+from p2pledger.gateway.upstream.searches import BY_LAST_UPDATED, Search
 from p2pledger.gateway.upstream.traits import USUAL_CATEGORIES, ServerTraits
 from p2pledger.http.client import get_with_headers
 from p2pledger.http.errors import FHIR_JSON, TOO_MANY, Fault, RequestError
@@ -68,9 +68,8 @@ _SHORT = 256 * 1024
 _REDIRECTS = (301, 302, 303, 307, 308)
 _REDIRECTS_MAX = 3
 _STATEMENT_S, _STATEMENT_RETRY_S = 600.0, 10.0
-_BY_LAST_UPDATED = ("_sort", "_lastUpdated")
-"""With this order, a server that limits offsets pages by a cursor instead."""
 _OUTCOME_BYTES_MAX = 64 * 1024
+_ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,36 +82,10 @@ class UpstreamResult:
 
 
 @dataclass(frozen=True, slots=True)
-class _Search:
-    """One search as the server gets it, and those that must follow it to cover the other categories."""
-
-    path: Sequence[str]
-    parameters: Sequence[tuple[str, str]]
-    categories: Sequence[str] = ()
-    """The values of `category` that the gateway adds: this search's first, then one for each further search."""
-    warnings: tuple[str, ...] = ()
-    """What the choice of categories means for the result."""
-
-    @property
-    def names(self) -> set[str]:
-        return {name for name, _ in self.parameters}
-
-    @property
-    def can_be_sorted(self) -> bool:
-        return len(self.path) == 1 and self.names.isdisjoint({"_sort", "_id", "_summary"})
-
-    def sorted(self) -> "_Search":
-        return replace(self, parameters=[*self.parameters, _BY_LAST_UPDATED])
-
-    def following(self) -> "_Search | None":
-        return replace(self, categories=self.categories[1:]) if len(self.categories) > 1 else None
-
-
-@dataclass(frozen=True, slots=True)
 class ResultPage:
     """One page of a search. It may repeat records of earlier pages."""
 
-    search: _Search
+    search: Search
     items: list[ExtractedResource]
     size: int
     """The length of the response in bytes."""
@@ -143,7 +116,7 @@ class _Page:
     notices: tuple[Notice, ...]
 
 
-class _Withheld(RequestError):
+class Withheld(RequestError):
     """The server refuses a search with one of its standing notices."""
 
 
@@ -214,8 +187,40 @@ class Upstream:
     async def find(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> UpstreamResult:
         """Return the results on all pages of a search, with warnings if records may be missing.
 
+        The gateway evaluates the parameters that the server is known to lack, if the search names a patient or ids.
         Raises NOT_FOUND only for the first page, where it means that the server does not have this type.
         """
+        kind, given = path[0], dict(parameters)
+        lacking = [pair for pair in parameters if not self.traits.can_search(kind, pair[0])]
+        if not lacking or not self.traits.can_search(kind) or given.keys().isdisjoint({"patient", "_id"}):
+            return await self._all_pages(path, parameters)
+        is_read = "patient" not in given and not self.traits.can_search(kind, "_id")
+        try:
+            own = LocalSearch.of(kind, parameters if is_read else lacking)
+        except RequestError as failure:
+            raise RequestError(SEARCH_REFUSED) from failure
+        if is_read:
+            found = await self.read_each(kind, given["_id"].split(","))
+        else:
+            found = await self._all_pages(path, [pair for pair in parameters if pair not in lacking])
+        return replace(found, items=own.results(found.items, lambda one: one.resource))
+
+    async def read_each(self, resource_type: str, ids: Sequence[str]) -> UpstreamResult:
+        """Return those of these records that exist, from a server that cannot search by id."""
+        if len(ids) > self.records_max:
+            raise RequestError(TOO_MANY)
+        items = list[ExtractedResource]()
+        for identifier in filter(_ID.fullmatch, dict.fromkeys(ids)):
+            try:
+                item = await self.read(resource_type, identifier)
+            except RequestError as failure:
+                if failure.fault is not NOT_FOUND:
+                    raise
+            else:
+                items += [item] if name_of(item) == f"{resource_type}/{identifier}" else []
+        return UpstreamResult(items)
+
+    async def _all_pages(self, path: Sequence[str], parameters: Sequence[tuple[str, str]]) -> UpstreamResult:
         found, size, warnings = dict[object, ExtractedResource](), 0, dict[str, None]()
         page: ResultPage | None = await self.first_page(path, parameters)
         is_split = page is not None and page.search.following() is not None
@@ -235,19 +240,19 @@ class Upstream:
 
         If the server insists on a category and the search has none, the pages go through all known categories.
         """
-        search, kind = _Search(path, parameters), path[0]
+        search, kind = Search(path, parameters), path[0]
         if self.traits.offset_limit and search.can_be_sorted:
             search = search.sorted()
         is_required = kind in self.traits.required_categories
         if len(path) > 1 or not search.names.isdisjoint({"category", "_id"}):
-            return await self._start(_one_category_at_a_time(search) if is_required else search)
+            return await self._start(search.one_category_at_a_time() if is_required else search)
         if not is_required or "code" in search.names:
             try:
                 return await self._start(search)
             except RequestError as failure:
                 if failure.fault is not SEARCH_REFUSED or not (is_required or kind in USUAL_CATEGORIES):
                     raise
-        return await self._start(self._in_all_categories(search))
+        return await self._start(search.in_all_categories(self.traits, self._seen_categories))
 
     async def next_page(self, page: ResultPage) -> ResultPage | None:
         """Return the page after this one, or None after the last."""
@@ -269,35 +274,28 @@ class Upstream:
                 raise RequestError(NO_UPSTREAM, "the upstream server refuses a later page of a search") from failure
             raise
 
+    async def exact_page(self, resource_type: str, parameters: Sequence[tuple[str, str]]) -> ResultPage:
+        """Return the first page of exactly this search, without working around any trait."""
+        return await self._start(Search((resource_type,), parameters))
+
     async def page_at(self, resource_type: str, url: str) -> ResultPage | None:
         """Continue a list of all records of a type at the `next_url` of one of its pages."""
-        search = _Search((resource_type,), ())
-        is_sorted = _BY_LAST_UPDATED in parse_qsl(urlsplit(url).query)
+        search = Search((resource_type,), ())
+        is_sorted = BY_LAST_UPDATED in parse_qsl(urlsplit(url).query)
         return await self.next_page(ResultPage(search.sorted() if is_sorted else search, [], 0, (), url, frozenset()))
 
-    def _in_all_categories(self, search: _Search) -> _Search:
-        kind = search.path[0]
-        seen = sorted(map(_escaped, self._seen_categories)) if kind == "Observation" else []
-        if (required := self.traits.required_categories.get(kind)) is not None:
-            known = {code.rpartition("|")[2] for one in required for code in one.split(",")}
-            categories = [*required, *(one for one in seen if one not in known)]
-            return replace(search, categories=categories, warnings=(BY_CATEGORY,))
-        # Only for observations do the usual categories cover enough for a decision to rest on them.
-        warning = BY_CATEGORY if kind == "Observation" else incomplete_warning(kind)
-        return replace(search, categories=[",".join(sorted({*USUAL_CATEGORIES[kind], *seen}))], warnings=(warning,))
-
-    async def _start(self, search: _Search) -> ResultPage:
+    async def _start(self, search: Search) -> ResultPage:
         """Fetch a first page. A category that the server always withholds gives an empty one, with a warning."""
         category = [("category", one) for one in search.categories[:1]]
         query = urlencode([*search.parameters, *category, ("_count", str(self.traits.page_size))])
         try:
             return await self._result_page(search, f"{self._address(search.path)}?{query}", frozenset())
-        except _Withheld:
+        except Withheld:
             if not search.categories:
                 raise
             return ResultPage(search, [], 0, (*search.warnings, WITHHELD), None, frozenset())
 
-    async def _start_further(self, search: _Search) -> ResultPage:
+    async def _start_further(self, search: Search) -> ResultPage:
         """Go on with another category. If the server refuses that one, the others are still shown."""
         try:
             return await self._start(search)
@@ -306,7 +304,7 @@ class Upstream:
                 raise
             return ResultPage(search, [], 0, (incomplete_warning(search.path[0]),), None, frozenset())
 
-    async def _result_page(self, search: _Search, url: str, earlier: frozenset[str]) -> ResultPage:
+    async def _result_page(self, search: Search, url: str, earlier: frozenset[str]) -> ResultPage:
         data = await self._get(url)
         page = await _parse(data, self.cache)
         if page.end is None:
@@ -395,7 +393,7 @@ class Upstream:
             if status == 401:
                 raise RequestError(NO_UPSTREAM, _UNAUTHORISED)
             if status in (400, 403) and _is_standing_refusal(body, self.traits.standing_notices):
-                raise _Withheld(_FAULTS[status])
+                raise Withheld(_FAULTS[status])
             if status not in _REDIRECTS:
                 raise RequestError(upstream_fault(status, headers))
             url = urljoin(url, headers.get("location", ""))
@@ -453,15 +451,6 @@ def _is_standing_refusal(body: bytes, standing: frozenset[str]) -> bool:
     return bool(notices) and not any(standing.isdisjoint(one.codes) for one in notices)
 
 
-def _one_category_at_a_time(search: _Search) -> _Search:
-    """Split a list of categories. Servers that insist on a category do not all find every one of a list."""
-    lists = [value for name, value in search.parameters if name == "category"]
-    if len(lists) != 1 or "," not in lists[0]:
-        return search
-    others = [(name, value) for name, value in search.parameters if name != "category"]
-    return replace(search, parameters=others, categories=[*dict.fromkeys(re.split(r"(?<!\\),", lists[0]))])
-
-
 def _in_one_order(found: UpstreamResult, kind: str, parameters: Sequence[tuple[str, str]]) -> UpstreamResult:
     """Sort the results for several categories as one search would."""
     try:
@@ -469,7 +458,3 @@ def _in_one_order(found: UpstreamResult, kind: str, parameters: Sequence[tuple[s
     except RequestError:
         return replace(found, warnings=(*found.warnings, "The records of each category are sorted separately."))
     return replace(found, items=order.results(found.items, lambda one: one.resource))
-
-
-def _escaped(code: str) -> str:
-    return re.sub(r"[\\,$|]", r"\\\g<0>", code)

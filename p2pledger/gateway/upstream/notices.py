@@ -28,6 +28,7 @@ class Notice:
 
     codes: tuple[str, ...]
     """Its detail codes, or else its issue type."""
+    issue_type: str
     is_error: bool
 
     def is_among(self, standing: frozenset[str]) -> bool:
@@ -42,7 +43,7 @@ def notices_in(outcome: object) -> Iterator[Notice]:
         kind, is_error = str(issue.get("code")), issue.get("severity") in ("error", "fatal")
         codes = tuple(code for _, code in codings(issue.get("details")))
         if is_error or kind in _INCOMPLETE or not _EPIC_INCOMPLETE.isdisjoint(codes):
-            yield Notice(codes or (kind,), is_error)
+            yield Notice(codes or (kind,), kind, is_error)
 
 
 def incomplete_warning(resource_type: str) -> str:

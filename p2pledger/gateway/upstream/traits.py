@@ -1,8 +1,8 @@
 """Describe the lasting traits of an upstream server: what it always lacks or always says, unlike a passing failure.
 
 A failure hides the records that depend on it. A trait must not, or those records would be hidden for ever, so the
-gateway works around it. The traits come from a product's profile and the settings in `[overlay.server]`. `probe.py`
-finds them out, and docs/guides/upstream-servers.md explains each profile.
+gateway works around it. The traits come from a product's profile and the settings in `[overlay.server]`.
+`upstream_probe.py` finds them out, and docs/guides/upstream-servers.md explains each profile.
 """
 
 from collections.abc import Mapping
@@ -49,9 +49,11 @@ class ServerTraits:
         return self.missing_searches.isdisjoint({resource_type, f"{resource_type}.{name}"})
 
 
-_NO_REVERSE_SEARCH = frozenset(
-    {"Observation.has-member", "Observation.derived-from", "Observation.focus", "DiagnosticReport.result"}
-)
+def _all_but(resource_type: str, *parameters: str) -> frozenset[str]:
+    """Return the searches that are missing if a server has only these parameters for a type, and cannot sort it."""
+    return frozenset(f"{resource_type}.{name}" for name in {*PARAMETERS[resource_type], "_sort"} - {*parameters})
+
+
 PROFILES: Mapping[Profile, ServerTraits] = {
     "generic": ServerTraits(),
     "epic": ServerTraits(
@@ -63,7 +65,12 @@ PROFILES: Mapping[Profile, ServerTraits] = {
             "CarePlan": ("38717003", "734163000", "736271009", "736353004", "738906000", "736378000"),
         },
     ),
-    "oracle-health": ServerTraits(missing_searches=_NO_REVERSE_SEARCH | {"Binary", "Observation._id"}, page_size=200),
+    "oracle-health": ServerTraits(
+        missing_searches=_all_but("Observation", "patient", "subject", "category", "code", "date", "_lastUpdated")
+        | _all_but("DiagnosticReport", "_id", "patient", "category", "code", "date", "encounter")
+        | {"Binary"},
+        page_size=200,
+    ),
     "medplum": ServerTraits(missing_searches=frozenset({"Binary"}), offset_limit=True),
     "azure": ServerTraits(),
     # Neither vendor states how long indexing takes, so the ten seconds are our own choice.
@@ -87,7 +94,9 @@ class ServerSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
     one request, and may join several categories with commas if the server understands that.
     """
     missing_searches: tuple[str, ...] | None = None
-    """The searches that the server lacks: a type such as `Binary`, or a parameter such as `Observation.has-member`."""
+    """The searches that the server lacks: a type such as `Binary`, or a parameter such as `Observation.has-member` or
+    `Observation._sort`. Within one chart, the gateway evaluates such a parameter itself.
+    """
     offset_limit: bool | None = None
     """Whether the server stops paging at some offset unless the results are sorted by `_lastUpdated`."""
     index_lag_s: Annotated[float, Meta(ge=0, le=3600)] | None = None
@@ -111,7 +120,11 @@ class ServerSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
                 raise ConfigError(f"overlay.server.required_categories has {kind!r}, but that type has no category")
         for search in self.missing_searches or ():
             kind, dot, name = search.partition(".")
-            if (kind != "Binary" and kind not in PARAMETERS) or (dot and name not in PARAMETERS.get(kind, ())):
+            if name == "patient":
+                raise ConfigError(f"overlay.server.missing_searches has {search!r}, but the gateway needs that search")
+            if (kind != "Binary" and kind not in PARAMETERS) or (
+                dot and name not in (*PARAMETERS.get(kind, ()), "_sort")
+            ):
                 raise ConfigError(
                     f"overlay.server.missing_searches has {search!r}; name a type or one of its search parameters, "
                     "such as Binary or Observation.has-member"

@@ -110,6 +110,8 @@ def _settings_file(settings: Settings, site: str) -> dict[str, object]:
     if settings.in_vault(site):
         return found | {"mode": "vault", "vault": {"people": addresses.patients(site)}}
     overlay = {"upstream": addresses.upstream(site), "people": addresses.patients(site)}
+    if settings.vendor:  # The mocks index at once here, because the oracle allows no delay.
+        overlay["server"] = {"profile": settings.vendor, "index_lag_s": 0}
     return found | {"overlay": overlay, "vault": {"merge": settings.mode == "mixed"}}
 
 

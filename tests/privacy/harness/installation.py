@@ -1,6 +1,6 @@
 """Everything that one case runs on: the chain, one or two hospitals, and an identity provider."""
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from itertools import groupby
 from pathlib import Path
@@ -21,6 +21,7 @@ from tests.privacy.oracle.consents import Merge
 from tests.privacy.oracle.records import DIRECTORY, OURS, THEIRS, Chart, Record
 from tests.privacy.oracle.state import MODES, Outage, State
 from tests.privacy.oracle.transcript import Notification
+from tests.vendors.mocks import MOCKS
 
 _ALWAYS_SERVED = {"Patient", "Observation", "Condition", "DiagnosticReport", "DocumentReference", "Encounter", "Binary"}
 _ALWAYS_SERVED |= {*DIRECTORY, "AllergyIntolerance", "Procedure", "Provenance", "Media", "MedicationRequest", "Group"}
@@ -145,10 +146,17 @@ class Installation:
                 return web.Response(503 if self.state.outage == "other member" else 404)
             return await web.send(addresses.GATEWAY_PORTS[THEIRS], request)
 
-        servers = {addresses.UPSTREAM_PORTS[site]: one.answer for site, one in self.servers.items()}
+        servers = {addresses.UPSTREAM_PORTS[site]: self._as_vendor(one) for site, one in self.servers.items()}
         servers |= {addresses.ISSUER_PORT: provider, addresses.SUBSCRIBER_PORT: subscriber}
         for port, answer in (servers | {addresses.OLD_GATEWAY_PORT: old_gateway}).items():
             await self._nursery.start(web.serve, port, answer)
+
+    def _as_vendor(self, server: UpstreamServer) -> Callable[[web.Request], Awaitable[web.Response]]:
+        if not self.settings.vendor:
+            return server.answer
+        mock = MOCKS[self.settings.vendor](server.base, server.answer)
+        mock.page_max, mock.offset_max = 3, 3  # So that small charts meet both limits.
+        return mock.answer
 
     async def _start_gateways(self) -> None:
         self.started_s = trio.current_time()

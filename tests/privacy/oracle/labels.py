@@ -73,7 +73,9 @@ class Labelling:
                 yield Inheritance(record, target, rounds=(2,))
         elif target.type not in PEOPLE_AND_PLACES:
             rounds = (2,) if record.type == "Encounter" else (1,) if record.type in ORDINARY_CARE else (1, 2)
-            yield Inheritance(target, record, only_own=target.type in ("Binary", "Medication"), rounds=rounds)
+            # Where files cannot be searched, a file's own label is sure to hide only the file.
+            is_sure = target.type != "Binary" or self.state.settings.vendor not in ("oracle-health", "medplum")
+            yield Inheritance(target, record, is_sure, only_own=target.type in ("Binary", "Medication"), rounds=rounds)
         if link.element in PARTS or (link.element == "focus" and target.type == "Observation"):
             yield Inheritance(record, target, is_sure=link.element != "focus", rounds=(1,))
         if link.element in MADE_FOR or (link.element == "focus" and target.type in MADE_FOR_A_RESULT):

@@ -50,6 +50,8 @@ class Settings:
     """Whether the upstream servers say which types they have. If not, a whole chart costs a search for every type."""
     is_chart_long: bool = False
     """Whether `limits.listed_records` is so low that the gateway searches for the records that labels come from."""
+    vendor: str = ""
+    """The vendor whose mock stands in front of the upstream servers, if any."""
 
     def in_vault(self, site: str) -> bool:
         return MODES[self.mode].get(site) == "vault"

@@ -1,0 +1,32 @@
+"""Run the privacy test's cases with a vendor's mock as the upstream server."""
+
+from dataclasses import replace
+
+from tests.privacy.oracle.known_faults import FAULTS, Fault
+from tests.privacy.oracle.steps import Case, Join, Step
+
+_ON_DUPLICATE_ONLY = ("duplicate's link", "survivor's number")
+
+
+def with_vendor(case: Case, vendor: str) -> Case:
+    """Return the same case for a hospital that has this vendor's server, and the gateway's profile for it."""
+    start = replace(case.start, settings=replace(case.start.settings, vendor=vendor))
+    steps = tuple(map(_with_findable_merge, case.steps)) if vendor == "oracle-health" else case.steps
+    return replace(case, start=start, steps=steps)
+
+
+def excuses(vendor: str) -> list[Fault]:
+    """Return the known faults, and the one refusal that the manual announces for these vendors."""
+
+    def is_announced(_judge, finding):
+        is_refused = finding.exchange.status == 400 and "refuses to list all patients" in finding.exchange.text
+        return is_refused and finding.property == "nothing missing"
+
+    refusal = Fault("all patients cannot be exported from a server that does not list them", "", explains=is_announced)
+    return [*FAULTS, *[refusal] * (vendor in ("epic", "oracle-health"))]
+
+
+def _with_findable_merge(step: Step) -> Step:
+    """Oracle Health has no search that finds a link on the duplicate, so the manual says to report merges directly."""
+    is_hidden = isinstance(step, Join) and step.merge.how in _ON_DUPLICATE_ONLY
+    return replace(step, merge=replace(step.merge, how="desk")) if is_hidden else step
