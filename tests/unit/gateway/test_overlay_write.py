@@ -126,6 +126,8 @@ async def test_each_request_of_a_batch_is_answered_as_if_it_had_come_alone(place
     sent = {"resourceType": "Bundle", "type": "batch", "entry": entries}
     found, peer_activity, virus, made, gone, again = (await send(place, "POST", "", sent)).json()["entry"]
     assert [entry["resource"]["id"] for entry in found["resource"]["entry"]] == ["pulse"]
+    notice = peer_activity["response"].pop("outcome")["issue"][0]
+    assert notice["details"]["coding"][0]["code"] == "sensitive-left-out"
     assert (peer_activity["resource"]["id"], peer_activity["response"]) == ("pulse", {"status": "200", "etag": 'W/"1"'})
     assert (virus["response"]["status"], virus["response"]["outcome"]["resourceType"]) == ("404", "OperationOutcome")
     assert (made["response"]["status"], "Encounter/new" in made["response"]["location"]) == ("201", True)
