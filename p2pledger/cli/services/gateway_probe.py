@@ -6,7 +6,6 @@ from p2pledger.cli.common.output import say
 from p2pledger.gateway.config import FILE, OverlaySection
 from p2pledger.gateway.upstream_probe import ProbeReport, probe
 from p2pledger.gateway.wiring import GatewaySetup
-from p2pledger.http.client import client
 from p2pledger.http.errors import RequestError
 
 _PROBE_S = 180.0
@@ -38,6 +37,6 @@ def probe_and_show(setup: GatewaySetup) -> None:
 
 async def _probe(setup: GatewaySetup, overlay: OverlaySection) -> ProbeReport:
     with trio.fail_after(_PROBE_S):
-        async with client(setup.config.limits.upstream_s) as http, setup.upstream(http) as upstream:
+        async with setup.http_client() as http, setup.upstream(http) as upstream:
             assert upstream is not None
             return await probe(upstream, overlay.server, overlay.test_patient)

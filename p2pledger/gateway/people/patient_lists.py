@@ -85,8 +85,8 @@ class AllPatients:
         return _as_patients(self._page)
 
     async def next_page(self) -> PatientPage | None:
-        self._page = self._page and await self._upstream.next_page(self._page)
-        return self._page and _as_patients(self._page)
+        self._page = None if self._page is None else await self._upstream.next_page(self._page)
+        return None if self._page is None else _as_patients(self._page)
 
     async def total(self) -> int | None:
         with suppress(RequestError):
