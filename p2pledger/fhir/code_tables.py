@@ -2,23 +2,38 @@
 
 A custodian's own tables come before the built-in one (`default_codes`). The most specific row in any table wins, and in
 a tie the earlier table wins. The label `N` means that a code is not sensitive, and the code `*` matches the rest of a
-system. A code that matches no row is unclassified, and records with only such codes are counted and reported.
+system. A code that matches no row is unclassified, and is counted and reported.
+
+Three names can stand in place of a code system. Under `text`, the code is a term (`terms`), which is looked for in the
+names of concepts that have no known code. Under `tag:SYSTEM`, it is a security label that a server has made up itself.
+`none` is the system of a coding that gives none.
 """
 
 import hashlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any
 
+from p2pledger.fhir.concepts import Concept, concepts
 from p2pledger.fhir.resources import objects_in
 from p2pledger.fhir.sensitivity import LABELS, Label
+from p2pledger.fhir.terms import Term, TermIndex, index_terms, labels_of_text
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
 from p2pledger.primitives.table import read_rows
 
 ICD_10 = "http://hl7.org/fhir/sid/icd-10"
+NDC = "http://hl7.org/fhir/sid/ndc"
+TEXT, TAG, NO_SYSTEM = "text", "tag:", "none"
+UNDECIDED = "?"
+"""The label of a row that somebody has yet to classify. Such a row is skipped."""
+UNCLASSIFIED = "unclassified.csv"
+"""The table to which unknown codes are added as undecided rows."""
+COLUMNS = ("system|code system", "code", "label|labels")
 _ALIASES: Mapping[str, str] = {
+    "": NO_SYSTEM,
+    "urn:oid:2.16.840.1.113883.6.69": NDC,
     "urn:oid:2.16.840.1.113883.6.96": "http://snomed.info/sct",
     "urn:oid:2.16.840.1.113883.6.1": "http://loinc.org",
     "urn:oid:2.16.840.1.113883.6.88": "http://www.nlm.nih.gov/research/umls/rxnorm",
@@ -49,6 +64,9 @@ class CodeTable:
     """Labels by code system and exact code."""
     beginnings: Mapping[str, Mapping[str, Labels]]
     """Labels by code system and code prefix."""
+    terms: TermIndex = field(default_factory=dict)
+    more: Mapping[str, Callable[[], "CodeTable"]] = field(default_factory=dict)
+    """For some systems, a function that returns further rows. They are loaded only when a record needs them."""
 
     def __hash__(self) -> int:
         return hash(self.name)
@@ -58,10 +76,17 @@ class CodeTable:
         """Build a table from rows of system, code (`F1*` for a prefix) and labels. The last of duplicate rows wins."""
         codes: dict[str, dict[str, Labels]] = {}
         beginnings: dict[str, dict[str, Labels]] = {}
+        terms = list[Term]()
         for system, code, labels in rows:
-            part = beginnings if code.endswith("*") else codes
-            part.setdefault(_system(system), {})[_spelled(code.removesuffix("*"))] = labels
-        return CodeTable(name, codes, beginnings)
+            known = _system(system)
+            if known == TEXT:
+                terms.append(Term.of(code, labels))
+            elif code.endswith("*"):
+                spellings = _spellings(known, code[:-1])
+                beginnings.setdefault(known, {}).update(dict.fromkeys(spellings, labels))
+            else:
+                codes.setdefault(known, {}).update(dict.fromkeys(_spellings(known, code), labels))
+        return CodeTable(name, codes, beginnings, index_terms(terms))
 
     def find(self, system: str, code: str) -> tuple[int, Labels] | None:
         """Return the specificity and the labels of the best row for a code, or None if no row matches."""
@@ -72,25 +97,49 @@ class CodeTable:
         for length in range(len(code), -1, -1) if beginnings else ():
             if code[:length] in beginnings:
                 return length, beginnings[code[:length]]
-        return None
+        found = self.more[system]().find(system, code) if system in self.more else None
+        # These rows were classified by their names alone, so even the `*` of an earlier table overrides an `N`.
+        return (-1, found[1]) if found is not None and found[1] == ("N",) else found
 
 
 def judge(resource: Mapping[str, Any], tables: Sequence[CodeTable]) -> tuple[set[Label], bool]:
-    """Return the security labels that a resource's clinical codes imply, and whether the resource is unclassified.
+    """Return the security labels that a resource's codes and names imply, and whether the resource is unclassified.
 
     It is unclassified if it has clinical codes, but none that a code table knows. Codes count at any depth, except in
-    `meta`.
+    `meta`. The names of a concept count only if no table knows any of its codes.
     """
     found: set[Label] = set()
     is_clinical = is_judged = False
     for system, code in codings({name: member for name, member in resource.items() if name != "meta"}):
-        known = _system(system)
-        rows = [row for table in tables if (row := table.find(known, _spelled(code))) is not None]
-        if rows:
-            found.update(max(rows, key=lambda row: row[0])[1])
-            is_judged = True
-        is_clinical |= _is_clinical(known)
+        labels = look_up(system, code, tables)
+        found.update(labels or ())
+        is_judged |= labels is not None
+        is_clinical |= is_clinical_system(system)
+    for concept in concepts(resource):
+        if (names := concept.names) and not is_known(concept, tables):
+            found.update(*(labels_of_text(name, _term_indexes(tables)) for name in names))
     return found - {"N"}, is_clinical and not is_judged
+
+
+def look_up(system: str, code: str, tables: Sequence[CodeTable]) -> Labels | None:
+    """Return the labels of the most specific row for a code, or None if no table knows it."""
+    known = _system(system)
+    rows = [row for table in tables for one in _spellings(known, code) if (row := table.find(known, one)) is not None]
+    return max(rows, key=lambda row: row[0])[1] if rows else None
+
+
+def is_known(concept: Concept, tables: Sequence[CodeTable]) -> bool:
+    """Return whether a table knows any code of a concept."""
+    return any(code and look_up(system, code, tables) is not None for system, code, _ in concept.codings)
+
+
+def tag_labels(tables: Sequence[CodeTable]) -> Callable[[str, str], Labels | None]:
+    """Return the function with which `sensitivity` looks up a server's own security labels in these tables."""
+    return lambda system, code: look_up(TAG + (system or NO_SYSTEM), code, tables)
+
+
+def _term_indexes(tables: Sequence[CodeTable]) -> list[TermIndex]:
+    return [table.more[TEXT]().terms if TEXT in table.more else table.terms for table in tables]
 
 
 def codings(value: Any) -> Iterator[tuple[str, str]]:
@@ -105,17 +154,29 @@ def _system(name: str) -> str:
     """Normalise the name of a code system. National editions of ICD-10 share its chapters, and so its name."""
     name = name.strip().rstrip("/").replace("https://", "http://")
     last = name.rsplit("/", 1)[-1].lower()
-    if last.startswith("icd-10") and "pcs" not in last:
+    if last.startswith("icd-10") and "pcs" not in last and not name.startswith(TAG):
         return ICD_10
     return _ALIASES.get(name, name)
 
 
-def _spelled(code: str) -> str:
-    return code.replace(".", "").strip().upper()
+def _spellings(system: str, code: str) -> tuple[str, ...]:
+    """Return the forms under which a code is stored and looked up. An NDC also has the form 5-4-2, with hyphens."""
+    code = code.replace(".", "").strip().upper()
+    if system != NDC:
+        return (code,)
+    if "-" in code:
+        splits = [code.split("-")]
+    else:  # Ten digits can be split in three ways. The FDA assigns codes so that only one of them exists.
+        cuts = {10: ((4, 8), (5, 8), (5, 9)), 11: ((5, 9),)}.get(len(code), ())
+        splits = [[code[:first], code[first:second], code[second:]] for first, second in cuts]
+    padded = ("-".join(part and part.zfill(size) for part, size in zip(one, (5, 4, 2), strict=False)) for one in splits)
+    return (code, *padded)
 
 
-def _is_clinical(system: str) -> bool:
-    return system.startswith(_CLINICAL) or not system.startswith(_NOT_CLINICAL)
+def is_clinical_system(system: str) -> bool:
+    """Return whether a code system needs classifying, unlike those for statuses, roles, units and languages."""
+    known = _system(system)
+    return known.startswith(_CLINICAL) or not known.startswith(_NOT_CLINICAL)
 
 
 # A custodian's own files
@@ -126,7 +187,10 @@ def read_table(text: str, name: str) -> CodeTable:
 
     Raises InvalidInput, naming the line.
     """
-    return CodeTable.of(_named(name, text), _rows(text, name))
+    listed = read_rows(text, name, COLUMNS)
+    rows = [_row(cells, f"{name}, line {line}") for line, cells in listed if cells[2] != UNDECIDED]
+    # Undecided rows are added all the time. They change no label, so they must not change the table's name.
+    return CodeTable.of(_named(name, repr(rows) if name == UNCLASSIFIED else text), rows)
 
 
 def read_value_set(text: str, name: str, label: str) -> CodeTable:
@@ -148,9 +212,14 @@ def _named(name: str, text: str) -> str:
     return f"{name}@{hashlib.sha256(text.encode()).hexdigest()[:16]}"
 
 
-def _rows(text: str, name: str) -> Iterator[tuple[str, str, Labels]]:
-    for line, (system, code, label) in read_rows(text, name, ("system|code system", "code", "label|labels")):
-        yield system, code, labels_in(label, f"{name}, line {line}")
+def _row(cells: Sequence[str], where: str) -> tuple[str, str, Labels]:
+    system, code, label = cells
+    if system == TEXT:
+        try:
+            Term.of(code, ())
+        except InvalidInput as error:
+            raise InvalidInput(f"{where}: {error}") from error
+    return system, code, labels_in(label, where)
 
 
 def labels_in(text: str, where: str) -> Labels:

@@ -10,15 +10,19 @@ The table lists individual codes, with descriptions in our own words. The code s
 use apply: SNOMED CT (SNOMED International), LOINC (Regenstrief Institute), RxNorm (NLM), ATC and ICD-10 (WHO),
 ICD-10-CM (CDC).
 
-ICD-10, with its national editions, and ATC are classified completely. For SNOMED CT, LOINC and RxNorm only some common
-codes are listed (for RxNorm, only ingredients), and all others count as unclassified. ICD-9, ICPC, CPT, HCPCS, Read,
-NDC and local codes are not covered, and neither is anything in free text, images or documents.
+ICD-10, with its national editions, and ATC are classified completely. For SNOMED CT, LOINC and RxNorm this file lists
+some common codes. `built_tables` adds more of them, and the NDCs of products. Any other code is unclassified, and is
+judged by its display name and text (`default_terms`).
 """
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from functools import cache
 
-from p2pledger.fhir.code_tables import ICD_10, CodeTable, Labels
+from p2pledger.fhir.code_tables import ICD_10, NDC, TEXT, CodeTable, Labels, labels_in
+from p2pledger.fhir.default_terms import TERMS
 from p2pledger.fhir.sensitivity import LABELS
+from p2pledger.fhir.terms import Term, index_terms
 
 _SNOMED = "http://snomed.info/sct"
 _LOINC = "http://loinc.org"
@@ -69,7 +73,8 @@ _CODES: Mapping[str, Mapping[str, str]] = {
         "SCA": "D57* H36.81* H36.82*",
     },
     _ATC: {
-        "N": "* J05AF08 J05AF10 J05AF11 J05AF12",  # all unlisted codes; drugs used only for hepatitis B
+        # all unlisted codes; drugs used only for hepatitis B; for COVID-19; for nausea
+        "N": "* J05AF08 J05AF10 J05AF11 J05AF12 J05AE30 N05AB04 N05AD08",
         "PSY": "N05A* N05B* N06A* N06BA* N06C*",
         "COGN": "N06D*",
         "ETHUD": "N07BB*",
@@ -177,7 +182,44 @@ def _further_reasons(table: CodeTable) -> Iterator[tuple[str, str, Labels]]:
         yield ICD_10, f"{beginning}*", tuple(sorted({LABELS[label], *known[1]} - {"N"}))
 
 
+def written_terms() -> Iterator[Term]:
+    """Yield the terms of `default_terms`."""
+    return (Term.of(term, (LABELS[label],)) for label, terms in TERMS.items() for term in terms.split(","))
+
+
+def _by_code(by_label: Mapping[str, str]) -> dict[str, Labels]:
+    found: dict[str, Labels] = {}
+    for label, codes in by_label.items():
+        found |= dict.fromkeys(codes.split(), labels_in(label, "a built table"))
+    return found
+
+
+@cache
+def _terms() -> CodeTable:
+    from p2pledger.fhir.built_tables.brands import BRANDS
+
+    brands = (Term.of(brand, labels) for brand, labels in _by_code(BRANDS).items())
+    return CodeTable(_NAME, {}, {}, index_terms([*brands, *written_terms()]))
+
+
+@cache
+def _products() -> CodeTable:
+    from p2pledger.fhir.built_tables import ndc
+
+    return CodeTable(_NAME, {}, {NDC: _by_code(ndc.NDC)})  # A product's code is the beginning of its packages' codes.
+
+
+@cache
+def _common_codes() -> CodeTable:
+    from p2pledger.fhir.built_tables.common_codes import LOINC, RXNORM, SNOMED
+
+    return CodeTable(_NAME, {_LOINC: _by_code(LOINC), _RXNORM: _by_code(RXNORM), _SNOMED: _by_code(SNOMED)}, {})
+
+
 _INTENTS = (("2", "PSY"), ("3", "VIO"))
-_NAME = "p2pledger-2"
-"""Increase the number whenever a code or label changes."""
-DEFAULT_CODES = CodeTable.of(_NAME, [*_rows(), *_further_reasons(CodeTable.of(_NAME, _rows()))])
+_NAME = "p2pledger-3"
+"""Increase the number whenever a code, term or label changes."""
+DEFAULT_CODES = replace(
+    CodeTable.of(_NAME, [*_rows(), *_further_reasons(CodeTable.of(_NAME, _rows()))]),
+    more={TEXT: _terms, NDC: _products, **dict.fromkeys((_LOINC, _RXNORM, _SNOMED), _common_codes)},
+)

@@ -3,11 +3,14 @@
 The codes and their hierarchy are those of HL7's value set InformationSensitivityPolicy (v3-ActCode; HL7 terminology,
 CC0-1.0). A source can mark a record in `meta.security` (its own, a contained resource's or the enclosing Bundle's), in
 `securityLabel`, in `Composition.confidentiality`, or with such a code anywhere else. An unknown mark makes the record
-restricted, so that it is never treated as normal just because we did not understand its mark.
+restricted, so that it is never treated as normal just because we did not understand its mark. A hospital
+can say what its own marks mean (`Tags`), but not change the meaning of those that we know.
 """
 
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from typing import Any, Literal, TypeAlias, get_args
+
+from p2pledger.fhir.resources import objects_in
 
 Label: TypeAlias = Literal[
     "N", "R",
@@ -148,47 +151,67 @@ def coding_of(label: Label) -> Mapping[str, str]:
     return {"system": _CONFIDENTIALITY if label in ("N", "R") else _ACT_CODE, "code": label}
 
 
-def marks(value: Any) -> set[Label]:
+Tags: TypeAlias = Callable[[str, str], tuple[Label, ...] | None]
+"""Returns the labels that a hospital has given to the system and code of a mark, or None."""
+
+
+def _no_tags(system: str, code: str) -> None:
+    return None
+
+
+def marks(value: Any, tags: Tags = _no_tags) -> set[Label]:
     """Return the sensitive labels that the source has put on a resource, at any depth. Empty for a normal one."""
-    return {label for found in _marks(value, with_codes=True) for label in found}
+    return {label for found in _marks(value, tags, with_codes=True) for label in found}
 
 
-def has_security_label(value: Any) -> bool:
+def has_security_label(value: Any, tags: Tags = _no_tags) -> bool:
     """Return whether `marks` finds a label in a security element, rather than a sensitivity code used as content."""
-    return any(label != "N" for found in _marks(value, with_codes=False) for label in found)
+    return any(_marks(value, tags, with_codes=False))
 
 
-def has_only_unknown_labels(resource: Mapping[str, Any]) -> bool:
+def has_only_unknown_labels(resource: Mapping[str, Any], tags: Tags = _no_tags) -> bool:
     """Return whether a resource counts as restricted only because its security labels are not understood."""
     meta = resource.get("meta")
-    codings = [*_each(meta.get("security"))] if isinstance(meta, dict) else []
-    stated = (one for one in codings if isinstance(one, dict) and _system(one) in (_CONFIDENTIALITY, _ACT_CODE))
-    return marks(resource) == {"R"} and any(map(_mark, codings)) and not any(map(_mark, stated))
+    codings = [one for one in _each(meta.get("security")) if _mark(one, tags)] if isinstance(meta, dict) else []
+    is_understood = any(
+        isinstance(one, dict) and (_system(one) in (_CONFIDENTIALITY, _ACT_CODE) or _tagged(one, tags))
+        for one in codings
+    )
+    return marks(resource, tags) == {"R"} and bool(codings) and not is_understood
 
 
-def _marks(value: Any, *, with_codes: bool) -> Iterator[tuple[Label, ...]]:
+def unknown_marks(value: Any, tags: Tags) -> Iterator[tuple[str, str, str]]:
+    """Yield the system, code and display name of each security label that neither we nor the hospital know."""
+    for one, element in objects_in(value):
+        stated = [one.get("security") if element == "meta" else None, one.get("securityLabel")]
+        for coding in (coding for found in stated if found for coding in _each(found)):
+            if _is_coded(coding) and _standard(coding) is None and _tagged(coding, tags) is None:
+                yield str(coding.get("system") or ""), coding["code"], str(coding.get("display") or "")
+
+
+def _marks(value: Any, tags: Tags, *, with_codes: bool) -> Iterator[tuple[Label, ...]]:
     if isinstance(value, list):
         for item in value:
-            yield from _marks(item, with_codes=with_codes)
+            yield from _marks(item, tags, with_codes=with_codes)
     elif isinstance(value, dict):
         if with_codes and isinstance(value.get("code"), str):
             yield _coded(value)
         meta = value.get("meta")
         if isinstance(meta, dict) and "security" in meta:
-            yield from map(_mark, _each(_reasons(meta.get("security"))))
+            yield from (_mark(one, tags) for one in _each(_reasons(meta.get("security"), tags)))
         if "securityLabel" in value:
-            yield from map(_mark, _each(_reasons(value["securityLabel"])))
+            yield from (_mark(one, tags) for one in _each(_reasons(value["securityLabel"], tags)))
         if "confidentiality" in value:
-            yield _mark({"system": _CONFIDENTIALITY, "code": value["confidentiality"]})
+            yield _mark({"system": _CONFIDENTIALITY, "code": value["confidentiality"]}, tags)
         for name, member in value.items():
             if not isinstance(member, str):
-                yield from _marks(_reasons(member) if name in _MARKED else member, with_codes=with_codes)
+                yield from _marks(_reasons(member, tags) if name in _MARKED else member, tags, with_codes=with_codes)
 
 
-def _reasons(marks: Any) -> Any:
+def _reasons(marks: Any, tags: Tags) -> Any:
     """Drop an `R` that appears next to a reason, since the source then means "restricted for that reason"."""
     codings = list(_each(marks))
-    has_reasons = any(label != "R" for coding in codings for label in _mark(coding))
+    has_reasons = any(label != "R" for coding in codings for label in _mark(coding, tags))
     return [coding for coding in codings if not _is_restricted(coding)] if has_reasons else marks
 
 
@@ -215,9 +238,24 @@ def _coded(coding: Mapping[str, Any]) -> tuple[Label, ...]:
     return ("R",) if system == _CONFIDENTIALITY and code not in _NORMAL else ()
 
 
-def _mark(coding: Any) -> tuple[Label, ...]:
-    if not isinstance(coding, dict) or not isinstance(coding.get("code"), str):
+def _mark(coding: Any, tags: Tags) -> tuple[Label, ...]:
+    if not _is_coded(coding):
         return ("R",)
+    if (labels := _standard(coding)) is None and (labels := _tagged(coding, tags)) is None:
+        return ("R",)
+    return tuple(label for label in labels if label != "N")
+
+
+def _is_coded(coding: Any) -> bool:
+    return isinstance(coding, dict) and isinstance(coding.get("code"), str)
+
+
+def _tagged(coding: Mapping[str, Any], tags: Tags) -> tuple[Label, ...] | None:
+    return tags(str(coding.get("system") or ""), str(coding.get("code")))
+
+
+def _standard(coding: Mapping[str, Any]) -> tuple[Label, ...] | None:
+    """Return the labels for a mark that HL7 defines and we understand, or else None."""
     system, code = _system(coding), coding["code"]
     is_harmless = (
         (system == _CONFIDENTIALITY and code in _NORMAL)
@@ -228,4 +266,4 @@ def _mark(coding: Any) -> tuple[Label, ...]:
         return ()
     if system == _CONFIDENTIALITY:
         return ("R",)
-    return (*_LAWS.get(code, ()), *((CODES[code],) if code in CODES else ())) or ("R",)
+    return (*_LAWS.get(code, ()), *((CODES[code],) if code in CODES else ())) or None

@@ -6,7 +6,7 @@ A line that starts with `#` begins a chart. Every other line is a record, whose 
 
 The first field has the right label (`N` for an ordinary record), the type, and an id if others refer to it. The second
 is the main concept: codings as `system:code display`, and the text in quotes. An indented record belongs to the last
-Encounter. Further fields are `ELEMENT=ID` for a reference, `security=system:code`, or those in `_CONCEPTS` and `_TEXTS`.
+Encounter. Further fields are `ELEMENT=ID` for a reference, `security=system:code`, or in `_CONCEPTS` or `_TEXTS`.
 """
 
 from collections.abc import Iterator

@@ -276,8 +276,10 @@ def _show(connection: Connection, charts: "Charts", taking: "IngestRun") -> None
     if taking.unjudged:
         say(
             f"{counted(taking.unjudged, 'has', 'have')} codes that no sensitivity table covers. Such records are "
-            "labelled normal unless they are marked as sensitive"
+            "labelled normal unless a name, a security label or a related record makes them sensitive"
         )
+    for line in taking.survey.report(connection.home().layout.labels):
+        say(line)
     if taking.unchanged or taking.revised:
         say(
             f"{counted(taking.unchanged, 'record is unchanged and was', 'records are unchanged and were')} not "

@@ -14,6 +14,7 @@ from p2pledger.cli.common.output import CommandContext, say
 from p2pledger.cli.services.gateway_probe import probe_and_show
 from p2pledger.custodian.service.staff_file import StaffFiles
 from p2pledger.custodian.service.staff_report import report_on
+from p2pledger.gateway.code_sample import code_report
 from p2pledger.gateway.health import STAFF_CHECK, check_gateway, may_miss_merges, staff_report
 from p2pledger.gateway.wiring import GatewaySetup
 from p2pledger.node.home.home import Home
@@ -42,6 +43,8 @@ def check_and_show(session: CommandContext, setup: GatewaySetup | None, staff: P
         )
     if setup is not None:
         probe_and_show(setup)
+        for line in trio.run(code_report, setup):
+            say(line)
     return all(said == "ok" for said in results.values())
 
 

@@ -2,7 +2,7 @@
 
 The organisation's files are in the folder `labels` of its home:
 
-    *.csv          rows of code system, code or code prefix (F1*), and label
+    *.csv          rows of code system, code or code prefix (F1*), and label; among them `unclassified.csv`
     HIV.*.json     a FHIR ValueSet, whose codes all get the label that the file name begins with
     ask            a program that reads one record per line and replies to each with a line of labels, such as PSY+R,
                    or with an empty line if it does not know
@@ -22,7 +22,7 @@ from pathlib import Path
 
 from p2pledger.client.plurals import counted
 from p2pledger.custodian.ingest.label_settings import SETTINGS, LabelSettings
-from p2pledger.fhir.code_tables import CodeTable, Labels, judge, labels_in, read_table, read_value_set
+from p2pledger.fhir.code_tables import CodeTable, Labels, judge, labels_in, read_table, read_value_set, tag_labels
 from p2pledger.fhir.default_codes import DEFAULT_CODES
 from p2pledger.fhir.inheritance import EarlierRecord, RecordLinks, inherited, nothing, without_diagnoses
 from p2pledger.fhir.sensitivity import Label, by_reason, marks, restricted
@@ -69,6 +69,7 @@ class LabellingPolicy:
             return LabellingPolicy()
         paths = [path for path in sorted(folder.iterdir()) if not path.name.startswith(".")]
         tables = [_table(path) for path in paths if path.name not in (_PROGRAM, SETTINGS)]
+        tables = [table for table in tables if table.codes or table.beginnings or table.terms]  # Not only `?` rows.
         program = folder / _PROGRAM
         if program in paths and not os.access(program, os.X_OK):
             raise InvalidInput(f"{program} is not executable; run: chmod 700 {program}")
@@ -111,7 +112,7 @@ class LabellingPolicy:
         The second value says whether the record has clinical codes that neither a code table nor the program knows.
         """
         found, is_unjudged = item.derived(_by_content, self.tables)
-        marked = marks({"meta": item.around["meta"]}) if "meta" in item.around else set()
+        marked = marks({"meta": item.around["meta"]}, tag_labels(self.tables)) if "meta" in item.around else set()
         return marked.union(found, answer or ()) - {"N"}, is_unjudged and answer is None
 
     def direct_labels(self, item: ExtractedResource, answer: Labels | None, own: set[Label]) -> set[Label]:
@@ -159,7 +160,7 @@ class LabellingPolicy:
 
 def _by_content(item: ExtractedResource, tables: Sequence[CodeTable]) -> tuple[Labels, bool]:
     found, is_unjudged = judge(item.resource, tables)
-    return tuple(found | marks(item.resource)), is_unjudged
+    return tuple(found | marks(item.resource, tag_labels(tables))), is_unjudged
 
 
 def _line(item: ExtractedResource) -> bytes:

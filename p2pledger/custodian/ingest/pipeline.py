@@ -14,6 +14,7 @@ from p2pledger.custodian.ingest.labelling import LabellingResult
 from p2pledger.custodian.ingest.reingest import OLDER_VERSION, ChartComparison
 from p2pledger.custodian.ingest.seal import IngestContext, batch_id_of, batch_operation, judge, prepare_part
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
+from p2pledger.custodian.ingest.unclassified import CodeSurvey
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.records.versions import RecordSupersede
@@ -38,6 +39,7 @@ class IngestRun:
         """The batches that were already on the ledger."""
         self.restricted = self.unjudged = 0
         """The number of sensitive records, and the number of records whose codes no table knows."""
+        self.survey = CodeSurvey(origin.judges.tables)
         self.sensitive_additions: set[bytes] = set()
         """The patients who already had records, and have now received sensitive ones."""
         self.unchanged = self.revised = self.beside = self.unclear = 0
@@ -58,6 +60,7 @@ class IngestRun:
             standing = await trio.to_thread.run_sync(self._standing, patient, knows_versions)
             parts, was_empty, restricted = charts.parts(name), standing.is_empty, self.restricted
             while (part := await trio.to_thread.run_sync(next, parts, None)) is not None:
+                await trio.to_thread.run_sync(self.survey.add, part.items)
                 sealed = partial(_from, progress, done, total)
                 await self._take_part(ledger, part, patient, standing, sealed)
             await self._demand_committed(ledger, standing.relied_on)

@@ -22,7 +22,7 @@ import structlog
 import trio
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
-from p2pledger.fhir.code_tables import Labels
+from p2pledger.fhir.code_tables import CodeTable, Labels, tag_labels
 from p2pledger.fhir.inheritance import Link, RecordLinks, Step, inherited, links, steps_from_referrer, steps_from_target
 from p2pledger.fhir.sensitivity import Label, by_reason, has_security_label
 from p2pledger.fhir.spans import ExtractedResource
@@ -94,7 +94,7 @@ class Labeller:
 
         Code tables do not count here. A drug in the formulary says nothing about a patient, whatever it treats.
         """
-        marked = [item.derived(_is_marked) for item in items]
+        marked = [item.derived(_is_marked, self.policy.tables) for item in items]
         if items and self.policy.program is not None:
             with trio.move_on_after(self.time_limit_s), suppress(InvalidInput):
                 answers = await trio.to_thread.run_sync(self.policy.ask, items, abandon_on_cancel=True)
@@ -112,8 +112,8 @@ class Labeller:
         return False
 
 
-def _is_marked(item: ExtractedResource) -> bool:
-    return has_security_label(item.resource)
+def _is_marked(item: ExtractedResource, tables: Sequence[CodeTable]) -> bool:
+    return has_security_label(item.resource, tag_labels(tables))
 
 
 @dataclass(slots=True, eq=False)

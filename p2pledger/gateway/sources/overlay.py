@@ -11,6 +11,7 @@ from typing import NoReturn, TypeVar
 import trio
 
 from p2pledger.custodian.service.patient_index import identifiers_in
+from p2pledger.fhir.code_tables import tag_labels
 from p2pledger.fhir.inheritance import RecordLinks
 from p2pledger.fhir.sensitivity import has_only_unknown_labels
 from p2pledger.fhir.spans import ExtractedResource
@@ -338,7 +339,10 @@ class OverlayReader:
             else found.public
         )
         shown = {one.key for one in records}
-        is_cut = any(name_of(one) not in shown and has_only_unknown_labels(one.resource) for one in found.labelled)
+        tags = tag_labels(self.authoriser.labeller.policy.tables)
+        is_cut = any(
+            name_of(one) not in shown and has_only_unknown_labels(one.resource, tags) for one in found.labelled
+        )
         warnings = (*found.warnings, *([UNKNOWN_LABELS] if is_cut else []))
         return gate.select_granted(query, records, part).with_warnings(warnings)
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 from tests.privacy.oracle.expectations import Oracle
 from tests.privacy.oracle.judge import Finding, Judge
-from tests.privacy.oracle.labels import Inheritance, Labels
+from tests.privacy.oracle.labels import Inheritance
 from tests.privacy.oracle.records import Link, Record
 
 LABELLING = "labels that hide what is sensitive and nothing else"
@@ -41,12 +41,6 @@ def fault(name: str, fixed_by: str) -> Callable:
 
 
 # Labels
-
-
-@fault("product codes and the text of local codes are not recognised", LABELLING)
-class _CodingNotRecognised(Oracle):
-    def own_labels(self, record: Record) -> Labels:
-        return Labels() if record.labelled_by in ("product", "text") else super().own_labels(record)
 
 
 @fault("in a vault, a record that arrives later does not relabel earlier ones", LABELLING)

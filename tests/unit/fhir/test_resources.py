@@ -78,12 +78,12 @@ def test_fidel_bins_has_seven_allergies_and_trenton_turner_four_organisations() 
 
 
 def test_sensitive_codes_make_a_record_restricted() -> None:
-    """Overdose -> ETH, R; major depression -> PSY, R; what carries no such code -> N."""
+    """Overdose -> ETH, R; major depression, as a code or a text -> PSY, R; allergies -> N."""
     labels = {labels_of(resource) for resource in _resources("Trenton_Turner")}
     assert ("ETH", "R") in labels
     code = {"coding": [{"system": "http://snomed.info/sct", "code": "370143000"}]}
     assert labels_of({"resourceType": "Condition", "code": code}) == ("PSY", "R")
-    assert labels_of({"resourceType": "Condition", "code": {"text": "Major depression"}}) == ("N",)
+    assert labels_of({"resourceType": "Condition", "code": {"text": "Major depression"}}) == ("PSY", "R")
     assert ("R", "SEX") in {labels_of(resource) for resource in _resources("Eboni_Brekke")}
     assert {labels_of(r) for r in _resources("Fidel_Bins") if class_of(r) == "allergy"} == {("N",)}
 

@@ -1,0 +1,21 @@
+"""`gateway check` reports the upstream server's unknown codes and security labels."""
+
+from dataclasses import replace
+
+import msgspec
+
+from p2pledger.gateway.code_sample import code_report
+from tests.unit.gateway.test_check import refuse
+
+
+async def test_the_test_patient_is_sampled_if_the_server_lists_nothing_else(place, monkeypatch):
+    code, tag = {"coding": [{"system": "urn:lab", "code": "K"}]}, {"system": "urn:campus", "code": "north"}
+    place.patient("ann", {"resourceType": "Observation", "id": "k", "code": code, "meta": {"security": [tag]}})
+    assert "knows 1 of 1 code (100%)" in (await code_report(place.setup))[0]
+    assert "tag:urn:campus,north,?,1" in (place.folder / "labels" / "unclassified.csv").read_text()
+    refuse(monkeypatch, lambda url: 403 if "/Procedure?" in url or "ann" not in url else None)
+    assert "NOT checked" in (await code_report(place.setup))[0]
+    config = place.setup.config
+    config = msgspec.structs.replace(config, overlay=msgspec.structs.replace(config.overlay, test_patient="ann"))
+    lines = await code_report(replace(place.setup, config=config))
+    assert "knows 1 of 1 code (100%)" in lines[0] and "did not list: Procedure" in lines[-1]
