@@ -9,7 +9,7 @@ from p2pledger.fhir.sensitivity import LABELS, excluded
 from p2pledger.fhir.spans import ExtractedResource
 from tests.labelled.charts import charts
 
-PARTS = ("tuning",)
+PARTS = ("tuning", "held_out")
 
 
 @dataclass
