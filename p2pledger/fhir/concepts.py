@@ -22,7 +22,7 @@ _NAMED_RECORDS = frozenset(
 _SERVICES = ("Location", "HealthcareService")
 _LEFT_OUT = frozenset(
     {"meta", "text", "extension", "identifier", "note", "reaction", "referenceRange", "timing", "doseAndRate"}
-    | {"securityLabel", "education"}
+    | {"securityLabel", "education", "adjudication", "total", "payment"}
 )
 _NOT_ABOUT_CARE = frozenset(
     {"Patient", "RelatedPerson", "Person", "Practitioner", "PractitionerRole", "Organization", "AuditEvent", "Consent"}

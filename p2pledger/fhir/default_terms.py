@@ -133,7 +133,8 @@ TERMS: Mapping[str, str] = {
         tadalafil & alyq, tadalafil & pulmonary, mifepristone & korlym, paroxetine & brisdelle,
         ethinyl estradiol & femhrt, ethinyl estradiol & fyavolv, ethinyl estradiol & jinteli,
         ethinyl estradiol & jevantique, avoid alcoholic, cocaine & goprelto, drospirenone & angeliq,
-        levonorgestrel & climara, pre exposure prophylaxis & rabies
+        levonorgestrel & climara, pre exposure prophylaxis & rabies,
+        medical mental health, medical and mental health, general and psychiatric
     """,
 }
 """Terms by label, separated by commas: topics first, then medicines. Those under `N` are exceptions to shorter terms."""

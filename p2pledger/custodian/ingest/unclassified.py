@@ -90,7 +90,7 @@ class CodeSurvey:
         """Add what is unknown to the file in the `labels` folder, and return the lines that tell the operator."""
         lines = []
         if self.coded:
-            share = f"{self.unknown:,} of {counted(self.coded, 'code')} ({self.unknown / self.coded:.0%})"
+            share = f"{self.unknown} of {counted(self.coded, 'code')} ({self.unknown / self.coded:.0%})"
             more = ". They are judged by their names alone. The most frequent:" if self.codes else ""
             lines += [f"no sensitivity table knows {share} in {counted(self.records, 'record')}{more}"]
             lines += self._most_frequent(self.codes)
@@ -103,12 +103,12 @@ class CodeSurvey:
                 left = self._add_to(path)
             except (OSError, StoreError, InvalidInput) as error:
                 return [*lines, f"warning: they could not be listed for you to classify: {error}"]
-            lines += [f"Classify them in {path}" + f". Another {left:,} will be listed once you have" * bool(left)]
+            lines += [f"Classify them in {path}" + f". Another {left} will be listed once you have" * bool(left)]
         return lines
 
     def _most_frequent(self, counts: Counter[UnknownCode]) -> Iterator[str]:
         for code, count in counts.most_common(_SHOWN_MAX):
-            yield _printable(f"{count:>8,}  {code.system}  {code.code}  {self._names[code]}").rstrip()
+            yield _printable(f"{count:>8}  {code.system}  {code.code}  {self._names[code]}").rstrip()
 
     def _add_to(self, path: Path) -> int:
         """Append rows, keeping the organisation's own rows, columns and separator. Return how many found no room."""

@@ -340,9 +340,8 @@ class OverlayReader:
         )
         shown = {one.key for one in records}
         tags = tag_labels(self.authoriser.labeller.policy.tables)
-        is_cut = any(
-            name_of(one) not in shown and has_only_unknown_labels(one.resource, tags) for one in found.labelled
-        )
+        hidden = (one for one in found.labelled if name_of(one) not in shown)
+        is_cut = any(has_only_unknown_labels(one.resource, tags) for one in hidden)
         warnings = (*found.warnings, *([UNKNOWN_LABELS] if is_cut else []))
         return gate.select_granted(query, records, part).with_warnings(warnings)
 

@@ -420,7 +420,7 @@ async def test_visits_and_orders_are_labelled_as_by_ingest() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("name", "sensitive"), [*zip(PATIENTS, (19, 0, 0, 0, 6, 27), strict=True)])
+@pytest.mark.parametrize(("name", "sensitive"), [*zip(PATIENTS, (33, 0, 0, 0, 6, 27), strict=True)])
 async def test_the_sample_charts_are_labelled_as_by_ingest_and_no_less_than_before(name: str, sensitive: int) -> None:
     resources = [item.resource for item in R4Server([bundle(name)]).records.values()]
     kinds = {one["resourceType"] for one in resources}
