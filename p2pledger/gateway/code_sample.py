@@ -24,7 +24,7 @@ _SAMPLE_S = 60.0
 
 
 async def code_report(setup: GatewaySetup) -> list[str]:
-    """Return the lines that report on the upstream server's codes, and list the unknown ones in the `labels` folder."""
+    """Return the lines that report on the upstream server's codes, and list the unknown ones in a file."""
     if setup.config.mode != "overlay" or setup.config.overlay is None:
         return []
     survey, unread = CodeSurvey(setup.labelling_policy().tables), [*_TYPES]

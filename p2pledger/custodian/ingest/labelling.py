@@ -2,11 +2,13 @@
 
 The organisation's files are in the folder `labels` of its home:
 
-    *.csv          rows of code system, code or code prefix (F1*), and label; among them `unclassified.csv`
+    *.csv          rows of code system, code or code prefix (F1*), and label
     HIV.*.json     a FHIR ValueSet, whose codes all get the label that the file name begins with
     ask            a program that reads one record per line and replies to each with a line of labels, such as PSY+R,
                    or with an empty line if it does not know
     settings.toml  inheritance = "wide" lets the diagnoses of a visit label its medicines and reports too
+
+One more table, `unclassified.csv`, lies beside that folder (`unclassified`).
 
 The organisation's tables override the built-in one. The program can only add labels. A record that its source marked as
 sensitive always stays restricted.
@@ -22,7 +24,16 @@ from pathlib import Path
 
 from p2pledger.client.plurals import counted
 from p2pledger.custodian.ingest.label_settings import SETTINGS, LabelSettings
-from p2pledger.fhir.code_tables import CodeTable, Labels, judge, labels_in, read_table, read_value_set, tag_labels
+from p2pledger.fhir.code_tables import (
+    UNCLASSIFIED,
+    CodeTable,
+    Labels,
+    judge,
+    labels_in,
+    read_table,
+    read_value_set,
+    tag_labels,
+)
 from p2pledger.fhir.default_codes import DEFAULT_CODES
 from p2pledger.fhir.inheritance import EarlierRecord, RecordLinks, inherited, nothing, without_diagnoses
 from p2pledger.fhir.sensitivity import Label, by_reason, marks, restricted
@@ -65,9 +76,8 @@ class LabellingPolicy:
     @staticmethod
     def of_folder(folder: Path) -> "LabellingPolicy":
         """Load a `labels` folder, if it exists. Raises InvalidInput for a file that is not a table or the program."""
-        if not folder.is_dir():
-            return LabellingPolicy()
-        paths = [path for path in sorted(folder.iterdir()) if not path.name.startswith(".")]
+        paths = [path for path in sorted(folder.iterdir()) if not path.name.startswith(".")] if folder.is_dir() else []
+        paths += filter(Path.exists, [folder.with_name(UNCLASSIFIED)])
         tables = [_table(path) for path in paths if path.name not in (_PROGRAM, SETTINGS)]
         tables = [table for table in tables if table.codes or table.beginnings or table.terms]  # Not only `?` rows.
         program = folder / _PROGRAM

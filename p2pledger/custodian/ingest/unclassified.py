@@ -1,13 +1,13 @@
 """Count the codes and security labels that no table knows, and list them in a file for the organisation to classify.
 
-The file is an ordinary code table in the `labels` folder, whose new rows have the label `?`. It gets codes and their
-display names, but no other text of a record, since that could be about a patient.
+The file is an ordinary code table, whose new rows have the label `?`. It lies beside the `labels` folder, because
+earlier releases would refuse to start with such rows inside. It gets codes and their display names, but no other text
+of a record, since that could be about a patient.
 """
 
 import csv
 import io
 import re
-import secrets
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
@@ -31,7 +31,7 @@ from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.primitives.errors import InvalidInput, StoreError
 from p2pledger.primitives.table import read_rows
 from p2pledger.primitives.text import text_of
-from p2pledger.storage.files import create_new, make_folder, sync_folder
+from p2pledger.storage.files import put_private, sync_folder
 
 _SHOWN_MAX = 10
 _UNDECIDED_MAX = 2_000
@@ -87,7 +87,7 @@ class CodeSurvey:
         return [*found]
 
     def report(self, folder: Path) -> list[str]:
-        """Add what is unknown to the file in the `labels` folder, and return the lines that tell the operator."""
+        """Add what is unknown to the file beside the `labels` folder, and return the lines that tell the operator."""
         lines = []
         if self.coded:
             share = f"{self.unknown} of {counted(self.coded, 'code')} ({self.unknown / self.coded:.0%})"
@@ -98,7 +98,7 @@ class CodeSurvey:
             lines += ["warning: records with these unknown security labels count as restricted, and so are hidden:"]
             lines += self._most_frequent(self.tags)
         if self.codes or self.tags:
-            path = folder / UNCLASSIFIED
+            path = folder.with_name(UNCLASSIFIED)
             try:
                 left = self._add_to(path)
             except (OSError, StoreError, InvalidInput) as error:
@@ -124,7 +124,8 @@ class CodeSurvey:
             text = text.rstrip("\r\n") + "\n" if text else f"{_INTRODUCTION}{_HEADER}\n"
             text += self._rows_like(text, new)
             read_rows(text, path.name, COLUMNS)  # A file that cannot be read would stop the gateway from starting.
-            _replace(path, text.encode())
+            put_private(path, text.encode())
+            sync_folder(path.parent)
         return len(codes[room:])
 
     def _rows_like(self, text: str, counts: Sequence[tuple[UnknownCode, int]]) -> str:
@@ -149,12 +150,3 @@ def _fits_a_row(code: UnknownCode) -> bool:
 
 def _printable(text: str) -> str:
     return "".join(letter if letter.isprintable() else " " for letter in text)
-
-
-def _replace(path: Path, data: bytes) -> None:
-    """Replace the file atomically. Others may read it, because the gateway may run as another user than its check."""
-    make_folder(path.parent, 0o755)
-    temporary = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
-    create_new(temporary, data, 0o644)
-    temporary.replace(path)
-    sync_folder(path.parent)

@@ -30,7 +30,7 @@ from p2pledger.storage.ledger import copy_ledger
 KEPT = (
     *("keys", "deposits", "labels", "emergency", "erasures", "guardian-cards"),
     *("node.crt.der", "card.json", "genesis", "config.toml", "joins", "ended", "inheritance", "staff.csv"),
-    *("staff.toml", VAULT_DEFAULTS),
+    *("staff.toml", "unclassified.csv", VAULT_DEFAULTS),
     *("medicines.key", "sign_floor", "address-book", "lost-batches"),
 )
 """The files that a backup copies besides the stores and the custodian service's database. Key shares are left out

@@ -6,6 +6,7 @@
     shares/     seeds and shares of threshold keys, 0600 in a 0700 folder
     deposits/   the keys to which one-time secrets are encrypted, with the same modes
     labels/     the organisation's own tables of sensitive codes, if it has any
+    unclassified.csv  one more such table, to which `record ingest` adds the codes that no table knows
     sign_floor  sign_floor.first_start  lock  ports.json  charts  address-book
 
 The account and box keys belong to the organisation and may be kept elsewhere (`Layout.organisation_keys`). The node

@@ -21,7 +21,7 @@ def report(folder, *items):
 
 def test_the_share_and_the_most_frequent_are_reported_and_the_file_decides(tmp_path):
     folder, known = tmp_path / "labels", result("2823-3", system="http://loinc.org", **CAMPUS)
-    items, path = [result("B"), result("A", "Panel 7"), result("A"), known], folder / "unclassified.csv"
+    items, path = [result("B"), result("A", "Panel 7"), result("A"), known], tmp_path / "unclassified.csv"
     lines = [" ".join(line.split()) for line in report(folder, *items)]
     assert lines[0].startswith("no sensitivity table knows 3 of 4 codes (75%) in 4 records")
     assert (lines[1:3], lines[4]) == (["2 urn:lab A Panel 7", "1 urn:lab B"], "1 tag:urn:campus north North")
@@ -39,20 +39,20 @@ def test_the_share_and_the_most_frequent_are_reported_and_the_file_decides(tmp_p
 def test_a_file_that_a_spreadsheet_has_saved_keeps_its_rows_and_columns(tmp_path):
     path, saved = tmp_path / "unclassified.csv", "Label;By;Code System;Code;name\r\nPSY;Roe;urn:lab;A;"
     path.write_text(f"{saved}\r\n", "utf-16")
-    report(tmp_path, result("A"), result("B;1", "=1+1\nx"), result("*"), result("D", system="text"))
+    report(tmp_path / "labels", result("A"), result("B;1", "=1+1\nx"), result("*"), result("D", system="text"))
     assert path.read_bytes().decode() == f'{saved}\n?;;urn:lab;"B;1"; =1+1 x\n'
 
 
 def test_only_the_most_frequent_codes_wait_in_the_file_but_every_security_label(tmp_path, monkeypatch):
     monkeypatch.setattr(unclassified, "_UNDECIDED_MAX", 1)
-    assert "Another 1 will be listed" in report(tmp_path, result("A"), result("B"), result("B"))[-1]
-    report(tmp_path, result("A", **CAMPUS))
+    assert "Another 1 will be listed" in report(tmp_path / "labels", result("A"), result("B"), result("B"))[-1]
+    report(tmp_path / "labels", result("A", **CAMPUS))
     rows = (tmp_path / "unclassified.csv").read_text().splitlines()[-2:]
     assert rows == ["urn:lab,B,?,2,", "tag:urn:campus,north,?,1,North"]
 
 
 def test_nothing_is_written_if_all_is_known_and_a_failure_to_write_is_reported(tmp_path):
-    assert "0 of 1 code " in report(tmp_path, result("2823-3", system="http://loinc.org"))[0]
+    assert "0 of 1 code " in report(tmp_path / "labels", result("2823-3", system="http://loinc.org"))[0]
     assert not [*tmp_path.iterdir()]
     (tmp_path / "file").touch()
-    assert "could not be listed" in report(tmp_path / "file", result("A"))[-1]
+    assert "could not be listed" in report(tmp_path / "file" / "labels", result("A"))[-1]

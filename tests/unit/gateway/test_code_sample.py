@@ -12,7 +12,7 @@ async def test_the_test_patient_is_sampled_if_the_server_lists_nothing_else(plac
     code, tag = {"coding": [{"system": "urn:lab", "code": "K"}]}, {"system": "urn:campus", "code": "north"}
     place.patient("ann", {"resourceType": "Observation", "id": "k", "code": code, "meta": {"security": [tag]}})
     assert "knows 1 of 1 code (100%)" in (await code_report(place.setup))[0]
-    assert "tag:urn:campus,north,?,1" in (place.folder / "labels" / "unclassified.csv").read_text()
+    assert "tag:urn:campus,north,?,1" in (place.folder / "unclassified.csv").read_text()
     refuse(monkeypatch, lambda url: 403 if "/Procedure?" in url or "ann" not in url else None)
     assert "NOT checked" in (await code_report(place.setup))[0]
     config = place.setup.config
