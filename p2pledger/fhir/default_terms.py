@@ -137,4 +137,4 @@ TERMS: Mapping[str, str] = {
         medical mental health, medical and mental health, general and psychiatric
     """,
 }
-"""Terms by label, separated by commas: topics first, then medicines. Those under `N` are exceptions to shorter terms."""
+"""Terms by label, separated by commas. Those under `N` are exceptions to shorter terms."""

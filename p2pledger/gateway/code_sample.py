@@ -9,10 +9,10 @@ from contextlib import suppress
 import trio
 
 from p2pledger.custodian.ingest.unclassified import CodeSurvey
+from p2pledger.gateway.folder import LABELS
 from p2pledger.gateway.search.definitions import patient_filter
 from p2pledger.gateway.upstream.client import Upstream
-from p2pledger.gateway.wiring import LABELS, GatewaySetup
-from p2pledger.http.client import client
+from p2pledger.gateway.wiring import GatewaySetup
 from p2pledger.http.errors import RequestError
 
 _TYPES = (
@@ -28,7 +28,7 @@ async def code_report(setup: GatewaySetup) -> list[str]:
     if setup.config.mode != "overlay" or setup.config.overlay is None:
         return []
     survey, unread = CodeSurvey(setup.labelling_policy().tables), [*_TYPES]
-    async with client(setup.config.limits.upstream_s) as http, setup.upstream(http) as upstream:
+    async with setup.http_client() as http, setup.upstream(http) as upstream:
         assert upstream is not None, "the settings name an upstream server"
         with trio.move_on_after(_SAMPLE_S):
             for kind in _TYPES:

@@ -135,6 +135,9 @@ def check(session: CommandContext, folder: Path | None, staff: Path | None, over
     It lists each value in the staff list, with the number of people who have it and what they may do. Exits with
     status 1 if something is wrong.
 
+    Codes and security labels of the upstream server that no table knows are added to FOLDER/unclassified.csv, for you
+    to classify.
+
     \b
     Examples:
       p2pledger gateway check gw
