@@ -4,7 +4,6 @@ A batch's manifest is written last, so a batch is either complete or absent. Not
 or the patient's box key. All calls block, so run them in a thread.
 """
 
-import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -12,8 +11,9 @@ from pathlib import Path
 from p2pledger.client.plurals import counted
 from p2pledger.health.key_release.policy import RecordOpening
 from p2pledger.health.records.commitments import RecordProof, RecordRef, check_commitment
-from p2pledger.primitives.crypto import BoxKey, sha256
+from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError
+from p2pledger.records.batch_index import BatchIndex
 from p2pledger.records.manifest import (
     Manifest,
     ManifestEntry,
@@ -32,14 +32,6 @@ def silent(done: int, total: int) -> None:
     """Ignore progress. This is the default callback."""
 
 
-_NOTE = re.compile(rb"^([0-9a-f]{32}):([0-9a-f]{32})$", re.MULTILINE)
-
-
-def _whose(pid: bytes) -> bytes:
-    """Return a hash of the pid, which identifies a batch's owner only to those who already know the pid."""
-    return sha256(b"p2pl/chart/1" + pid)[:16]
-
-
 class Vault:
     """The encrypted records in one store, with the box key that decrypts them."""
 
@@ -48,16 +40,14 @@ class Vault:
     ) -> None:
         """Open a vault in a directory or another store. Raises ConfigError if the directory is not private.
 
-        `notes` is a cache file with each batch's owner, which saves `chart` from decrypting every manifest. `withheld`
-        is a file that lists the records, as BATCH/INDEX, that must not be given to any reader.
+        `notes` is the file of the `BatchIndex`. With it, `chart` follows the store's arrival log instead of listing all
+        batches. `withheld` is a file that lists the records, as BATCH/INDEX, that must not be given to any reader.
         """
         self.store: ObjectStore = DirectoryStore(place) if isinstance(place, Path) else place
         self._reader = reader
         self._notes = notes
-        self._read_notes: tuple[bytes, dict[bytes, bytes]] = b"", {}
         self._withheld = withheld
-        self._charts: dict[bytes, list[bytes]] | None = None
-        """The batch ids by owner. Only set by `listed`."""
+        self._index = BatchIndex(self.store, self._pid_of, notes, follows_log=notes is not None)
 
     def __repr__(self) -> str:
         return f"Vault({self.store})"
@@ -86,27 +76,15 @@ class Vault:
             raise Rejected(Code.E_DUP, f"batch {batch_id.hex()} is in the vault already")
         self.store.put_all(objects, lambda done: progress(done, len(objects)))
         self.store.put(batch_id, manifest)
-        if self._charts is not None:
-            self._charts.setdefault(self._note(batch_id, self.manifest(batch_id).pid), []).append(batch_id)
 
     def drop_batch(self, batch_id: bytes) -> None:
         """Delete a batch's manifest, which makes the batch absent from the vault."""
         self.store.delete(batch_id)
-        for batches in (self._charts or {}).values():
-            if batch_id in batches:
-                batches.remove(batch_id)
 
     def listed(self) -> "Vault":
-        """Return a vault on the same store that lists the batches only once, for looking up many patients quickly.
-
-        The returned vault notices new batches only if they are stored through it. Raises like `manifest`.
-        """
+        """Return a vault on the same store that looks up many patients quickly, even without `notes`."""
         found = Vault(self.store, self._reader, self._notes, self._withheld)
-        noted, charts = self._noted(), dict[bytes, list[bytes]]()
-        for one in self.batches():
-            whose = noted.get(one) or self._note(one, self.manifest(one).pid)
-            charts.setdefault(whose, []).append(one)
-        found._charts = charts
+        found._index = BatchIndex(self.store, self._pid_of, self._notes, follows_log=True)
         return found
 
     def has_batch(self, batch_id: bytes) -> bool:
@@ -127,16 +105,20 @@ class Vault:
 
     def chart(self, pid: bytes, known: Collection[bytes] = ()) -> Iterator[Manifest]:
         """Yield the manifests of one patient, except those in `known`. Raises like `manifest`."""
-        whose = _whose(pid)
-        noted = self._noted() if self._charts is None else {}
-        for one in self.batches() if self._charts is None else tuple(self._charts.get(whose, ())):
-            if one in known or noted.get(one, whose) != whose:
+        for batch_id in self._index.batches_of(pid):
+            if batch_id in known:
                 continue
-            manifest = self.manifest(one)
-            if self._charts is None and one not in noted:
-                self._note(one, manifest.pid)
+            try:
+                manifest = self.manifest(batch_id)
+            except Rejected as error:
+                if error.code is Code.E_NOT_FOUND:  # It was dropped, or an older backup was restored.
+                    continue
+                raise
             if manifest.pid == pid:
                 yield manifest
+
+    def _pid_of(self, batch_id: bytes) -> bytes:
+        return self.manifest(batch_id).pid
 
     def withheld(self) -> frozenset[str]:
         """Return the records that are withheld because they are more sensitive than their labels say. Raises
@@ -148,24 +130,6 @@ class Vault:
             return frozenset()
         except OSError as error:
             raise StoreError(f"{self._withheld} cannot be read: {error.strerror}") from error
-
-    def _noted(self) -> dict[bytes, bytes]:
-        try:
-            lines = b"" if self._notes is None else self._notes.read_bytes()
-        except OSError:
-            return {}
-        if lines != self._read_notes[0]:
-            found = {bytes.fromhex(one[1].decode()): bytes.fromhex(one[2].decode()) for one in _NOTE.finditer(lines)}
-            self._read_notes = lines, found
-        return self._read_notes[1]
-
-    def _note(self, batch_id: bytes, pid: bytes) -> bytes:
-        """Add a batch's owner to the cache file, and return the owner's hash."""
-        whose = _whose(pid)
-        if self._notes is not None:
-            with suppress(OSError), self._notes.open("a") as file:
-                file.write(f"{batch_id.hex()}:{whose.hex()}\n")
-        return whose
 
     def sealed_manifest(self, batch_id: bytes) -> bytes:
         """Return a manifest as stored, still encrypted. Raises Rejected(E_NOT_FOUND)."""

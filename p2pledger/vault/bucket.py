@@ -5,18 +5,20 @@ environment variables or an instance role. The bucket must not have versioning e
 in it.
 
 If the service has no conditional writes (rclone's server, for example), two processes of one organisation can write the
-same manifest at once. Both versions then describe the same batch.
+same manifest at once. Both versions then describe the same batch. One process can also overwrite the other's entry in
+the arrival log, and a chart may then lack that batch until all manifests are listed again.
 """
 
 import re
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from p2pledger.extras import how_to_install
 from p2pledger.primitives.errors import ConfigError, StoreError
+from p2pledger.vault.arrivals import Follower, NumberedLog
 from p2pledger.vault.objects import (
     BATCH_NAME_BYTES,
     CONTENT_NAME_BYTES,
@@ -50,6 +52,7 @@ class BucketStore:
         self._bucket = bucket
         self._prefix = f"{prefix.strip('/')}/" if prefix.strip("/") else ""
         self._title = title
+        self._arrivals = NumberedLog(self._read_arrival, self._create_arrival)
 
     @staticmethod
     def at(url: str, endpoint: str, region: str) -> "BucketStore":
@@ -124,6 +127,30 @@ class BucketStore:
     def batches(self) -> Iterator[bytes]:
         return self._names_under("manifests", BATCH_NAME_BYTES)
 
+    def follow(self) -> Follower:
+        """Return a follower of the arrival log."""
+        return NumberedLog(self._read_arrival, self._create_arrival).arrived
+
+    def _read_arrival(self, number: int) -> bytes | None:
+        with self._as_store_error():
+            try:
+                return bytes(self._bucket.get(self._arrival_path(number)).bytes())
+            except FileNotFoundError:
+                return None
+
+    def _create_arrival(self, number: int, entry: bytes) -> bool:
+        from obstore.exceptions import AlreadyExistsError
+
+        with self._as_store_error():
+            try:
+                self._bucket.put(self._arrival_path(number), entry, mode="create")
+            except AlreadyExistsError:
+                return False
+        return True
+
+    def _arrival_path(self, number: int) -> str:
+        return f"{self._prefix}arrivals/1/{number}"
+
     def _names_under(self, kind: str, size: int) -> Iterator[bytes]:
         found = []
         with self._as_store_error():
@@ -137,7 +164,7 @@ class BucketStore:
         from obstore.exceptions import AlreadyExistsError
 
         path = self._path(name)
-        with self._as_store_error():
+        with nullcontext() if is_content(name) else self._arrivals.noting(name), self._as_store_error():
             try:
                 self._bucket.put(path, data, mode=mode, chunk_size=_PART_BYTES, max_concurrency=1)
             except AlreadyExistsError as error:

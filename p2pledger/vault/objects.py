@@ -2,6 +2,7 @@
 
     objects/<first two digits>/<name>   32-byte name: an encrypted record or a capsule, named by its SHA-256
     manifests/<name>                    16-byte name: an encrypted manifest, named by its batch id
+    arrivals...                         the arrival log (`arrivals.py`)
 
 Everything stored is encrypted, so a store can lose or corrupt it but cannot read it. All calls block, so make them in a
 thread.
@@ -9,7 +10,7 @@ thread.
 
 import os
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from pathlib import Path
 from typing import Protocol
 
@@ -19,6 +20,7 @@ from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError
 from p2pledger.storage.batch_sync import together
 from p2pledger.storage.files import create_private, make_private_folder, put_private, read_private, sync_folder
+from p2pledger.vault.arrivals import FileLog, Follower
 
 CONTENT_NAME_BYTES = 32
 BATCH_NAME_BYTES = 16
@@ -136,7 +138,8 @@ class DirectoryStore:
             self._write(path, checked(name, data))
             return
         try:
-            create_private(path, data)
+            with self._noting(name):
+                create_private(path, data)
         except InvalidInput as error:
             raise already_stored(name) from error
 
@@ -152,7 +155,8 @@ class DirectoryStore:
                 done(number)
 
     def replace(self, name: bytes, data: bytes) -> None:
-        self._write(self._path(name), checked(name, data))
+        with self._noting(name):
+            self._write(self._path(name), checked(name, data))
 
     def get(self, name: bytes) -> bytes:
         try:
@@ -169,7 +173,8 @@ class DirectoryStore:
             return
         self._sweep(path)
         try:
-            path.unlink(missing_ok=True)
+            with self._noting(name):
+                path.unlink(missing_ok=True)
         except OSError as error:
             raise StoreError(f"{path} cannot be deleted: {error.strerror}") from error
         sync_folder(path.parent)
@@ -182,6 +187,16 @@ class DirectoryStore:
 
     def batches(self) -> Iterator[bytes]:
         return _names_in(self._manifests, BATCH_NAME_BYTES)
+
+    def follow(self) -> Follower:
+        """Return a follower of the arrival log."""
+        return self._arrivals().arrived
+
+    def _arrivals(self) -> FileLog:
+        return FileLog(self._root / "arrivals.1", self._manifests)
+
+    def _noting(self, name: bytes) -> AbstractContextManager[None]:
+        return nullcontext() if is_content(name) else self._arrivals().noting(name)
 
     def _write(self, path: Path, data: bytes) -> None:
         self._make_room(path)

@@ -108,7 +108,7 @@ def ingest(
         say(f"warning: {warning}")
     chosen = _chosen(charts, given)
     custodian = connection.organisation()
-    vault = vault_of(connection, custodian).listed()
+    vault = vault_of(connection, custodian)
     for name, (pid, _) in chosen.items():
         _confirm_same_patient(_patient_mismatch(vault, pid, name, charts.server(name) or source or ""), yes)
     origin, people = origin_of(connection, vault, chosen, one_time, without_release)

@@ -50,7 +50,7 @@ def relabel(connection: Connection, pid: bytes | None, withhold: bool, renew: bo
             "--renew needs protocol version 2, which supports record versions. Until the chain is upgraded, use "
             "--withhold"
         )
-    vault = vault_of(connection, connection.organisation()).listed()
+    vault = vault_of(connection, connection.organisation())
     layout = connection.home().layout
     judges, known = LabellingPolicy.of_folder(layout.labels), vault.withheld()
     people = [pid] if pid is not None else sorted({vault.manifest(one).pid for one in vault.batches()})
@@ -230,7 +230,7 @@ def reseal(
             "resealing needs protocol version 2, which supports record versions. Upgrade the chain first; see 'chain "
             "upgrade'"
         )
-    vault = vault_of(connection, connection.organisation()).listed()
+    vault = vault_of(connection, connection.organisation())
     newest = connection.ask(connection.organisation().account, newest_table) if one_time else None
     table = None if newest is None else newest.number
     people = [pid] if pid is not None else sorted({vault.manifest(one).pid for one in vault.batches()})

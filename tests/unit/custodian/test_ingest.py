@@ -306,7 +306,7 @@ def test_a_chart_is_found_without_opening_the_batches_of_others(tmp_path: Path, 
     assert [manifest.pid for manifest in vault.chart(PID)] == [PID]
     notes.write_text("damaged")
     with pytest.raises(Rejected):
-        list(vault.chart(PID))
+        list(Vault(vault.store, CUSTODIAN.box, notes).chart(PID))
 
 
 def test_who_asks_about_many_patients_has_the_vault_listed_once(
@@ -317,6 +317,7 @@ def test_who_asks_about_many_patients_has_the_vault_listed_once(
     batch_id = prepared.operation.batch_id
     vault.put_batch(batch_id, prepared.sealed_manifest, prepared.objects)
     listed, listings = vault.listed(), 0
+    assert len(list(listed.chart(PID))) == 1
 
     def counted() -> Iterator[bytes]:
         nonlocal listings

@@ -1,0 +1,93 @@
+"""Find a patient's record batches without listing or decrypting those of everybody else.
+
+Only a manifest says whose its batch is. The index remembers that, in memory and in a file of the custodian's home, so
+the storage learns nothing from it. The store's arrival log (`vault/arrivals.py`) tells it about new batches.
+"""
+
+import re
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+from p2pledger.primitives.crypto import sha256
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.vault.arrivals import LogsArrivals
+from p2pledger.vault.objects import ObjectStore
+
+RELIST_S = 600.0
+"""How often all manifests are listed anyway, to find those that were put into a bucket without its arrival log."""
+_NOTE = re.compile(rb"^([0-9a-f]{32}):([0-9a-f]{32})$", re.MULTILINE)
+
+
+class BatchIndex:
+    """The batches of each patient in one store. It is thread-safe, and several processes can share its file."""
+
+    def __init__(
+        self, store: ObjectStore, pid_of: Callable[[bytes], bytes], notes: Path | None, *, follows_log: bool
+    ) -> None:
+        """Index a store. `pid_of` decrypts a batch's manifest. Without `follows_log`, each lookup lists the store."""
+        self._store, self._pid_of, self._notes = store, pid_of, notes
+        self._arrived = store.follow() if follows_log and isinstance(store, LogsArrivals) else lambda: None
+        self._lock = threading.Lock()
+        self._indexed: set[bytes] = set()
+        self._by_owner: dict[bytes, list[bytes]] = {}
+        self._waiting: set[bytes] = set()
+        """The batches that were listed or announced, but whose manifests we have not read."""
+        self._notes_read = 0
+        self._relist_at_s = float("-inf")
+
+    def batches_of(self, pid: bytes) -> list[bytes]:
+        """Return a patient's batch ids in ascending order, including those that the store no longer has.
+
+        Raises StoreError, or Rejected for a damaged manifest whose owner is unknown, since it could be this patient's.
+        """
+        with self._lock:
+            self._read_notes()
+            self._find_new()
+            for batch_id in sorted(self._waiting - self._indexed):
+                self._index(batch_id)
+            self._waiting = self._waiting - self._indexed
+            return sorted(self._by_owner.get(_whose(pid), ()))
+
+    def _find_new(self) -> None:
+        arrived = self._arrived()
+        if arrived is None or time.monotonic() >= self._relist_at_s:
+            self._relist_at_s = float("-inf")  # If the listing fails, the next lookup must repeat it.
+            self._waiting = set(self._store.batches())
+            self._relist_at_s = time.monotonic() + RELIST_S
+        self._waiting.update(arrived or ())
+
+    def _index(self, batch_id: bytes) -> None:
+        try:
+            whose = _whose(self._pid_of(batch_id))
+        except Rejected as error:
+            if error.code is Code.E_NOT_FOUND:  # It was announced, but is not stored yet.
+                return
+            raise
+        self._enter(batch_id, whose)
+        if self._notes is not None:
+            with suppress(OSError), self._notes.open("a") as file:
+                file.write(f"{batch_id.hex()}:{whose.hex()}\n")
+
+    def _enter(self, batch_id: bytes, whose: bytes) -> None:
+        if batch_id not in self._indexed:
+            self._indexed.add(batch_id)
+            self._by_owner.setdefault(whose, []).append(batch_id)
+
+    def _read_notes(self) -> None:
+        """Read the lines that were added to the file. A line that is lost or damaged only costs a decryption."""
+        if self._notes is None:
+            return
+        with suppress(OSError), self._notes.open("rb") as file:
+            file.seek(self._notes_read)
+            lines = file.read()
+            self._notes_read += lines.rfind(b"\n") + 1
+            for one in _NOTE.finditer(lines):
+                self._enter(bytes.fromhex(one[1].decode()), bytes.fromhex(one[2].decode()))
+
+
+def _whose(pid: bytes) -> bytes:
+    """Return a hash of the pid, which identifies a batch's owner only to those who already know the pid."""
+    return sha256(b"p2pl/chart/1" + pid)[:16]
