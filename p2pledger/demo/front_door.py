@@ -103,7 +103,7 @@ async def _read_at_second_hospital(stage: DemoStage) -> None:
     assert doctor is not None
     async with AsyncExitStack() as stack:
         ledger = await client_of(stack, stage, doctor.signing, B)
-        (card,) = await Cards(tables_of(stage, B), lambda: ledger).of(pid)
+        card, _ = await Cards(tables_of(stage, B), lambda: ledger).of(pid)
         wanted = ChartIndex.of(list(vault.chart(pid))).of_classes("laboratory", "document")
         request, ticket = ask_for(doctor, ledger.founding.chain, wanted, "TREAT", now_ms() + DAY_MS, card=card)
         await stage.submit(ledger, request)

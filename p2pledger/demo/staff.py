@@ -22,6 +22,7 @@ from p2pledger.portal.staff.organisation import console_key
 from p2pledger.portal.staff.sign_in import RETURN_PATH
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.records.manifest import compartments_of
+from p2pledger.records.essentials import essential_handles, essentials_with
 from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent
 
 PRACTITIONER, CLERK, OFFICER, OPERATOR = "dr-weber", "clerk-novak", "officer-rossi", "operator-meier"
@@ -70,15 +71,18 @@ async def _approve_devices(base: str) -> None:
 
 
 async def allow_treatment(stage: DemoStage, hospital: str) -> None:
-    """Have the demo's patient let a hospital's staff read his records there, except the sensitive ones."""
+    """Have the demo's patient give a hospital's staff the portal's usual permission."""
     patient, period = stage.patient[hospital], (now_ms() - 60_000, now_ms() + 365 * DAY_MS)
     grant, card = grant_consent(
         patient, patient.organisation, (), ("TREAT",), *period, kind="organisation", scope=Scope(labels=())
     )
+    handles = essential_handles(stage.organisations[hospital].custodian, patient.did)
+    essentials, second_card = essentials_with(grant, card, handles)
     async with AsyncExitStack() as stack:
         own = await client_of(stack, stage, patient.signing, hospital)
-        await own.submit(grant)
-        await Cards(tables_of(stage, hospital), lambda: own).keep(card.dump())
+        await own.submit(grant, essentials)
+        for one in (card, second_card):
+            await Cards(tables_of(stage, hospital), lambda: own).keep(one.dump())
 
 
 async def allow_allergies(stage: DemoStage, member: str) -> ConsentCard:

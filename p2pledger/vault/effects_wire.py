@@ -54,6 +54,12 @@ class NameVisits(Record, frozen=True, tag=186):
     """The FHIR ids of Encounters that are not part of another, in the vault or on the hospital's FHIR server."""
 
 
+class NameEssentials(Record, frozen=True, tag=187):
+    """Ask for the handles with which the calling patient can permit allergies and medicines. Reply: EssentialsReply."""
+
+    pid: Bytes16
+
+
 class AudienceRow(Record, frozen=True):
     """The staff who match all of these fields. An empty field matches everybody."""
 
@@ -128,5 +134,11 @@ class VisitsReply(Record, frozen=True, tag=186):
     """Those of records whose visit is unclear, which a restriction on any visit covers too."""
 
 
-EffectsRequest: TypeAlias = DescribeEffects | PreviewEffects | NameVisits
-EffectsAnswer: TypeAlias = EffectsReply | PreviewReply | VisitsReply
+class EssentialsReply(Record, frozen=True, tag=187):
+    """The handles of the classes `allergy` and `medication`, in ascending order."""
+
+    classes: tuple[Handle, ...]
+
+
+EffectsRequest: TypeAlias = DescribeEffects | PreviewEffects | NameVisits | NameEssentials
+EffectsAnswer: TypeAlias = EffectsReply | PreviewReply | VisitsReply | EssentialsReply

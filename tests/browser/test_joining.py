@@ -223,7 +223,7 @@ def test_a_doctors_code_opens_the_chart_in_all_his_browsers_until_he_is_blocked(
     patient.sees("This link is incomplete")
     patient.steps = 0
     patient.scans(doctor)
-    patient.can_use(f"{WEBER} may read my records that are not sensitive")
+    patient.can_use(f"{WEBER} may read my records that are not sensitive, and all my allergies and medicines")
     patient.press("I allow this")
     patient.can_use(f"{A} has been told")
     doctor.sees("Latex allergy")

@@ -55,6 +55,7 @@ def test_an_invited_patient_allows_looks_and_stops_by_keyboard(world: World, vis
     reach(patient, "Allow somebody to look")
     reach(patient, f"{DOCTOR}, {B}", "Space")
     patient.can_use("may read my records that are not sensitive")
+    patient.sees("cannot include your sensitive allergies and medicines")  # This portal reaches no vault.
     reach(patient, "Your password", "End")
     patient.page.keyboard.type("a finder's guess\n")
     patient.can_use("This is not the right password")

@@ -4,6 +4,7 @@ import json
 import secrets
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -33,6 +34,7 @@ from p2pledger.records.reader import ask_for
 from p2pledger.vault.portal_wire import ReaderNote
 from p2pledger.wallet.consents import ConsentCard, decision_of, grant_consent, issue_credential, request_access
 from p2pledger.wallet.keyring import PersonKeys, Wallet
+from tests.browser import charts
 from tests.browser.conftest import Visit
 from tests.browser.processes import served
 from tests.browser.visitor import PASSWORD, Visitor
@@ -196,6 +198,66 @@ def test_stopping_a_doctor_says_what_still_lets_him_in_and_closes_it(clinic: Cli
     assert (clinic.lets(clinic.doctor, pid), clinic.lets(clinic.nurse, pid)) == (False, True)
 
 
+def test_the_usual_permission_has_all_allergies_and_medicines_or_names_those_left_out(
+    clinic: Clinic, visit: Visit, tmp_path: Path
+) -> None:
+    wallet, file = clinic.world.new_patient(), tmp_path / "chart.json"
+    own, stay = clinic.world.persona(wallet), {"reference": "Encounter/stay"}
+    secret = {"security": [{"system": f"{charts.TERMS}v3-ActCode", "code": "HIV"}]}
+
+    def order(name: str, status: str = "active", **fields: object) -> dict:
+        return charts.prescription(name, status, 5, 1, medicationCodeableConcept={"text": name}, **fields)
+
+    records = [
+        *(charts.person("erika", "1"), charts.allergy("Nickel"), charts.allergy("Abacavir", meta=secret)),
+        *(order("Dolutegravir", meta=secret), order("Efavirenz", "stopped", meta=secret)),
+        charts.record("Encounter", "stay", status="finished", period={"start": "2021-03-29"}),
+        *(order("Warfarin", encounter=stay), charts.record("Condition", "c", meta=secret)),
+    ]
+    file.write_bytes(charts.bundle(records))
+    clinic.world.types(
+        "record", "ingest", file, "--without-release", f"--patient={own.did.hex()}:{own.box.public.hex()}"
+    )
+
+    def opened() -> list[str]:
+        """Return the classes whose sensitive records the chain opens to the doctor."""
+        found = []
+        for name, card in product(("allergy", "condition", "medication"), cards_of(clinic.world, own.did)):
+            terms = {"compartments": [bytes(16)], "labels": [bytes(16)], "purpose": "TREAT", "not_after_ms": 2**50}
+            request = request_access(clinic.doctor, clinic.chain, pid=own.did, card=card, **terms)
+            request = replace(request, classes=(clinic.keys.custodian.handle(own.did, "class", name),))
+            receipt = clinic.world.acts(clinic.doctor, lambda ledger, request=request: ledger.submit(request))
+            found += [name] * (decision_of(receipt.executed).decision == Code.OK)
+        return found
+
+    patient, include = clinic.patient(visit, wallet), "Include them all, even sensitive ones (recommended)"
+    withheld = patient.page.locator(".note", has_text="a medicine that harms you").locator("li")
+    allows(patient, WEBER, "Except a visit")
+    patient.unlocks("Open my records")
+    patient.page.get_by_label("29 Mar 2021").check()
+    expect(withheld).to_have_text(["Medicine: Warfarin"])
+    patient.page.get_by_label("Except a visit").uncheck()
+    patient.page.get_by_label(include).uncheck()
+    patient.sees("may read my records that are not sensitive, for my treatment")
+    patient.press("Show which")
+    patient.page.locator(".note").get_by_label("Your password").fill(PASSWORD)
+    patient.press("Show which")
+    expect(withheld).to_have_text(["Allergy: Abacavir", "Medicine: Dolutegravir"])
+    patient.can_use("This leaves out your sensitive allergies and medicines.")
+
+    patient.choose(include)
+    patient.can_use("and all my allergies and medicines, even sensitive ones, for my treatment")
+    patient.misses("a medicine that harms you")
+    agrees(patient)
+    assert opened() == ["allergy", "medication"]
+    expect(entry(patient, "Stop access")).to_contain_text(["and all my allergies and medicines"])
+    expect(entry(patient, "Stop access")).to_have_count(1)
+    patient.ends("Stop access")
+    patient.can_use("You have stopped this.")
+    patient.misses("Stop access")
+    assert opened() == []
+
+
 def test_only_physicians_also_holds_against_the_default(clinic: Clinic, visit: Visit) -> None:
     template = (EXAMPLES / "emergency_window.py", "--as=template", f"--sentence=en={ONLY_PHYSICIANS}")
     clinic.world.types("contract", "propose", "window", *template)
@@ -312,7 +374,7 @@ def test_everything_except_one_visit(world: World, visit: Visit) -> None:
         patient.misses("I allow this")
         patient.unlocks("Open my records")
         patient.page.get_by_label("29 Mar 2021").check()
-        patient.sees("Afterwards: some records that are not sensitive")
+        patient.sees("Afterwards: some records, even sensitive ones")
         patient.can_use("No access to the visit of 29 Mar 2021")
         agrees(patient)
         assert (decided(of_visit=True), decided(of_visit=False)) == (Code.E_OBJECTION, Code.OK)

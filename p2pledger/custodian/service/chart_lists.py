@@ -30,6 +30,7 @@ from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.chart_index import ChartIndex
+from p2pledger.records.essentials import essentials_id
 from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.request_search import RecordGroup, RequestVariant, variants
 from p2pledger.records.vault import Vault
@@ -293,7 +294,9 @@ def _is_used_up(consent: Consent) -> bool:
 
 def _limits_classes(consents: Sequence[Consent], purpose: Purpose) -> bool:
     unrevoked = [one.terms for one in consents if one.revoked is None and serves(one.terms.purposes, purpose)]
-    return any(one.classes is not None or any(part.classes is not None for part in one.exceptions) for one in unrevoked)
+    adding = {essentials_id(one.consent_id) for one in unrevoked}  # They add to a permission for all classes.
+    scopes = (part for one in unrevoked if one.consent_id not in adding for part in (one, *one.exceptions))
+    return any(one.classes is not None for one in scopes)
 
 
 def _first_versions(manifests: Sequence[Manifest]) -> dict[bytes, bytes]:

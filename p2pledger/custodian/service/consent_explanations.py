@@ -24,6 +24,7 @@ from p2pledger.health.policies.conditions import Condition, decode_conditions
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Bytes32
 from p2pledger.records.consent_names import names_of, with_upstream
+from p2pledger.records.essentials import essential_handles
 from p2pledger.records.manifest import encounter_name
 from p2pledger.records.vault import Vault
 from p2pledger.vault.effects_wire import (
@@ -34,6 +35,8 @@ from p2pledger.vault.effects_wire import (
     EffectsAnswer,
     EffectsReply,
     EffectsRequest,
+    EssentialsReply,
+    NameEssentials,
     NameVisits,
     PreviewEffects,
     PreviewReply,
@@ -70,6 +73,8 @@ class ConsentExplainer:
                 return await trio.to_thread.run_sync(_previewed, situation, request.operations)
             case NameVisits():
                 return await trio.to_thread.run_sync(self._visits, request)
+            case NameEssentials():
+                return EssentialsReply(essential_handles(self.custodian, request.pid))
         assert_never(request)
 
     async def _situation(

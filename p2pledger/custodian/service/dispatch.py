@@ -86,7 +86,7 @@ from p2pledger.vault.custodian_wire import (
     TakeIn,
 )
 from p2pledger.vault.details_wire import KeepDetails, ListDetails
-from p2pledger.vault.effects_wire import DescribeEffects, EffectsRequest, NameVisits, PreviewEffects
+from p2pledger.vault.effects_wire import DescribeEffects, EffectsRequest, NameEssentials, NameVisits, PreviewEffects
 from p2pledger.vault.enrolment_wire import (
     ConsentsDescription,
     DescribeConsents,
@@ -255,7 +255,7 @@ class CustodianDispatcher:
                 return ReaderNotesReply(await self._notes.of(patient.did))
             case ExchangeSpareKeys():
                 return SpareKeysReply(await self._spare_keys.exchange(patient, request.sealed))
-            case DescribeEffects() | PreviewEffects() | NameVisits():
+            case DescribeEffects() | PreviewEffects() | NameVisits() | NameEssentials():
                 await self._proposals.settle(patient.did)
                 return await self._explainer.answer(request)
             case CheckCard():
@@ -439,7 +439,7 @@ def _patient_in(request: CustodianRequest) -> Bytes16 | None:
             return request.pid
         case KeepReaderNote() | ListReaderNotes() | ExchangeSpareKeys():
             return request.pid
-        case DescribeEffects() | PreviewEffects() | NameVisits():
+        case DescribeEffects() | PreviewEffects() | NameVisits() | NameEssentials():
             return request.pid
         case KeepCard():
             return Bytes16(ConsentCard.load(request.card).pid)

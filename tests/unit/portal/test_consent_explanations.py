@@ -9,12 +9,13 @@ from p2pledger.custodian.service.patient_desk import PatientDesk
 from p2pledger.health import state_keys, watched_keys
 from p2pledger.health.consent.restrictions import NamedReader, PermissionGrant, Restrict
 from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.records.essentials import essentials_id, essentials_with
 from p2pledger.records.vault import Vault
 from p2pledger.vault.custodian_wire import KeepCard
-from p2pledger.vault.effects_wire import DescribeEffects, NameVisits, PreviewEffects
+from p2pledger.vault.effects_wire import DescribeEffects, NameEssentials, NameVisits, PreviewEffects
 from p2pledger.vault.objects import MemoryStore
 from p2pledger.vault.service import Caller
-from p2pledger.wallet.consents import grant_consent, revoke_consent
+from p2pledger.wallet.consents import Scope, grant_consent, revoke_consent
 from p2pledger.wallet.enrolment import objection
 from tests.unit.execution.ledger import hash32, id16
 from tests.unit.gateway.place import Place, place_in
@@ -48,7 +49,7 @@ async def test_a_patient_alone_learns_what_her_consents_do(tmp_path: Path) -> No
         preview = await service.answer(Caller(ann.account, None), granting)
         assert (preview.changes, preview.obstacles) == ((), (no_research.consent_id,))
 
-        for request in (describing, ending, NameVisits(ann.did, ("7",))):
+        for request in (describing, ending, NameVisits(ann.did, ("7",)), NameEssentials(ann.did)):
             with pytest.raises(Rejected) as refusal:
                 await service.answer(Caller(bea.account, None), request)
             assert refusal.value.code is Code.E_ROLE
@@ -57,6 +58,24 @@ async def test_a_patient_alone_learns_what_her_consents_do(tmp_path: Path) -> No
             state_keys.proxy_limit(ann.did, bea.did),
         ):
             assert [watched_keys.may_read(one.account, key, place.chain.state) for one in (ann, bea)] == [True, False]
+
+
+@pytest.mark.parametrize("rules", [3, 4])
+async def test_the_usual_permission_adds_the_sensitive_records_of_two_classes(tmp_path: Path, rules: int) -> None:
+    assert essentials_id(bytes(16)).hex() == "18a585e76e02b9205054dd7ebd999088"  # As in web/tests/essentials.test.ts.
+    async with place_in(tmp_path, rules=rules, node_rules=rules) as place:
+        ann, service = place.patient("ann"), service_of(place)
+        hers, terms = Caller(ann.account, None), (ann, ann.organisation, (), ("TREAT",), 0, FOREVER_MS)
+        grant, card = grant_consent(*terms, kind="organisation", scope=Scope(labels=()))
+        second, second_card = essentials_with(
+            grant, card, (await service.answer(hers, NameEssentials(ann.did))).classes
+        )
+        place.submit(ann, grant, second)
+        await service.answer(hers, KeepCard(second_card.dump()))
+        handles = {place.organisation.custodian.handle(ann.did, "class", name) for name in ("allergy", "medication")}
+        assert set(second.classes) == handles
+        rows = (await service.answer(hers, DescribeEffects(ann.did))).rows
+        assert [row.sight.extents for row in rows] == [("all", "some")]
 
 
 async def test_the_readers_of_ended_permissions_are_not_looked_up(tmp_path: Path) -> None:

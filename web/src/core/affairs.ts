@@ -27,6 +27,8 @@ export interface Permission {
   extent: 'all' | 'plain' | 'part'
   /** Where nothing else makes it a part. */
   compartments?: readonly Bytes[]
+  /** How many classes of records it is limited to, if it opens their sensitive records too. */
+  classCount?: number
   purposes: readonly string[]
   fromMs: number
   toMs: number
@@ -89,6 +91,7 @@ function readPermission([granted, , uses, revoked]: Row, paper: readonly Bytes[]
   const isPart = isNarrower || compartments !== null
   return {
     compartments: isNarrower || compartments === null ? undefined : row(compartments).map(bytes),
+    classCount: classes === null || labels !== null ? undefined : row(classes).length,
     pid: bytes(pid), isPaper: paper.some((id) => equal(id, bytes(consent))), hasExceptions: row(exceptions).length > 0,
     consent: bytes(consent), isDenial: base === 'deny', isForAnybody: row(actors).length === 0, isByProxy: capacity !== 'patient',
     isBlock: base === 'deny' && equal(bytes(document), BLOCK_MARK), actors: row(actors).map(bytes),

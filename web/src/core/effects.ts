@@ -9,7 +9,7 @@ import { readActor } from './restrictions'
 import { type Row, bytes, maybe, row, text } from './rows'
 import { type VaultLine } from './vault'
 
-const KINDS = { describe: [184, 184], preview: [185, 185], visits: [186, 186] } as const
+const KINDS = { describe: [184, 184], preview: [185, 185], visits: [186, 186], essentials: [187, 187] } as const
 /** `ConsentRevoke` and `DefaultRestore`, which name an earlier consent. */
 const ENDING: unknown[] = [21, 27]
 const VISITS_MAX = 256
@@ -117,6 +117,13 @@ export async function fetchPreview(vault: VaultLine, pid: Bytes, people: readonl
     obstacles: row(obstacles).map(bytes),
     emergency: maybe(text, emergency) as Preview['emergency'],
   }
+}
+
+/** Return the handles of the two classes that hold allergies and medicines. */
+export async function fetchEssentialClasses(vault: VaultLine, pid: Bytes): Promise<Bytes[]> {
+  const classes = row((await vault.askVault(KINDS.essentials, pid))[0]).map(bytes)
+  demand(classes.length === 2, 'other classes than allergies and medicines')
+  return classes
 }
 
 /** Return the handles of each of these Encounters, and those of records whose visit is unclear. */

@@ -23,6 +23,7 @@ export interface Consent {
   toMs: number
   /** It leaves out every record that has a sensitive label. */
   isPlain?: boolean
+  classes?: readonly Bytes[]
 }
 
 export const commit = (salt: Bytes, type: string, data: Bytes): Bytes => sha256(concat(utf8('p2pl/c1'), salt, utf8(type), data))
@@ -54,7 +55,7 @@ export function grant(patient: Persona, wanted: Consent, drawn: Chance): { opera
     20, drawn.consentId, patient.did, 'patient', 'permit', [actor], wanted.purposes, handles, null,
     wanted.fromMs, wanted.toMs, 0, [], 'policy',
     commit(drawn.cardSalt, 'application/json', utf8(card)), commit(drawn.cardSalt, 'application/octet-stream', EVIDENCE),
-    wanted.isPlain ? [] : null, null, [], [], [], [],
+    wanted.isPlain ? [] : null, wanted.classes ?? null, [], [], [], [],
   ]
   return { operation, card }
 }

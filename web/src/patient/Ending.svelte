@@ -8,7 +8,7 @@
   import { consentWords } from './consent-words'
   import { type Patient } from './patient.svelte'
   import Preview from './Preview.svelte'
-  import { type Choices, atEach, restricts, signConsents } from './restricting'
+  import { type Choices, atEach, restricts, signConsents, withSecondHalf } from './restricting'
   import Unlock from './Unlock.svelte'
 
   const { names, entries, action }: { names: ConsentNames; entries: readonly { patient: Patient; permission: Permission }[]; action: string } = $props()
@@ -16,7 +16,7 @@
   const patients = $derived([...new Set(entries.map((one) => one.patient))])
   let isAsking = $state(false)
 
-  const draftOf = (patient: Patient) => ({ operations: entries.filter((one) => one.patient === patient).map((one) => revoke(one.permission.consent)) })
+  const draftOf = (patient: Patient) => ({ operations: entries.filter((one) => one.patient === patient).flatMap((one) => withSecondHalf(patient, one.permission)).map((one) => revoke(one.consent)) })
   const end = (choicesAt: (patient: Patient) => Choices) => atEach(patients, (one) => signConsents(one, [...draftOf(one).operations, ...choicesAt(one).operations]))
 </script>
 

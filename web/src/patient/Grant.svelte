@@ -1,7 +1,9 @@
 <!-- The terms of a permission, the sentence that sums them up, and the unlock that gives it. -->
 <script lang="ts">
-  import { type Snippet } from 'svelte'
+  import { type Snippet, untrack } from 'svelte'
+  import { SvelteMap } from 'svelte/reactivity'
   import { type Bytes, hex, unhex } from '../core/bytes'
+  import { fetchEssentialClasses } from '../core/effects'
   import { Explained } from '../core/errors'
   import { chance } from '../core/operations'
   import { type Restricting, restrict } from '../core/restricting'
@@ -20,6 +22,7 @@
   import { ConsentNames } from './consent-names.svelte'
   import { consentWords } from './consent-words'
   import { deliver, undeliveredOf } from './delivery'
+  import { essentialsId } from './essentials'
   import Exceptions from './Exceptions.svelte'
   import { type Terms, conditionRestriction, draftGrant, give } from './granting'
   import Kinds from './Kinds.svelte'
@@ -30,6 +33,8 @@
   import { type Choices, hasRestrictions } from './restricting'
   import Unlock from './Unlock.svelte'
   import Where from './Where.svelte'
+  import type { Essential } from './withheld'
+  import Withheld from './Withheld.svelte'
 
   /** `visit` is the secret in a clinician's QR code. `children` is shown until the permission is given. */
   const { person, reader, visit, children }: { person: Person; reader?: Reader; visit?: Bytes; children: Snippet } = $props()
@@ -41,11 +46,16 @@
   const names = new ConsentNames(person).followVaults()
   /** For the preview only, so that no hospital learns a real card's salt before she agrees. */
   const trial = chance()
+  /** A hospital that does not answer must not keep her from agreeing. */
+  const WAIT_MS = 4000
+  /** Each hospital's handles for allergies and medicines. Null while it does not give them. */
+  const essentials = new SvelteMap<Patient, Bytes[] | null>()
 
   interface Outcome { patient: Patient; id: string; error?: unknown; undeliveredCard?: string | null }
 
   let unticked = $state.raw<readonly Patient[]>([])
   let what = $state<'plain' | 'all' | 'kinds'>('plain')
+  let withEssentials = $state(true)
   let picked = $state.raw<Shelves>({})
   let why = $state<'TREAT' | 'ETREAT' | 'HRESCH' | 'HPAYMT'>('TREAT')
   let long = $state<keyof typeof DAYS>('day')
@@ -57,8 +67,13 @@
   /** Each hospital has its own handles for the kinds of records. */
   const only = $derived(patients.length === 1 ? patients[0] : undefined)
   const shelves = $derived(only ? Object.values(picked) : [])
+  const isForCare = $derived(why === 'TREAT' || why === 'ETREAT')
+  const isUsual = $derived(isForCare && what === 'plain' && withEssentials)
+  const lacking = $derived(isUsual ? patients.filter((one) => essentials.get(one) === null) : [])
+  /** Where a permission for her care leaves out some allergies or medicines, or could. */
+  const withholding = $derived(isUsual ? lacking : isForCare && what !== 'all' ? patients : [])
   /** Empty while no kind is picked: to the ledger, no compartments mean all records. */
-  const extent = $derived(what !== 'kinds' ? words.extents[what] : shelves.length ? partOf(shelves) : '')
+  const extent = $derived(isUsual && lacking.length < patients.length ? consentWords.essentials.usual : what !== 'kinds' ? words.extents[what] : shelves.length ? partOf(shelves) : '')
   const toMs = $derived(person.patients[0]!.ledger.nowMs() + DAYS[long] * DAY_MS)
 
   const canRestrict = $derived(patients.every(hasRestrictions))
@@ -67,13 +82,25 @@
 
   $effect(() => void (names.guests = reader && visit ? [reader] : []))
 
+  $effect(() => person.patients.forEach((one) => untrack(() => essentials.has(one) || askForEssentials(one))))
+
+  async function askForEssentials(patient: Patient) {
+    const giveUp = () => essentials.has(patient) || essentials.set(patient, null)
+    setTimeout(giveUp, WAIT_MS)
+    await patient.ledger.atVault(patient.persona, (vault) => fetchEssentialClasses(vault, patient.view.pid)).then((classes) => essentials.set(patient, classes), giveUp)
+  }
+
+  /** A permission for kinds names a vault's compartments. */
+  const isWithheld = ({ patient, stored }: Essential) =>
+    withholding.includes(patient) && stored && (what === 'kinds' ? !(hex(stored.compartment) in picked) : stored.isSensitive)
+
   function scope(): Pick<Terms, 'compartments' | 'isPlain'> {
     if (what !== 'kinds') return { compartments: [], isPlain: what === 'plain' }
     const compartments = Object.keys(picked).map((handle) => ({ handle: unhex(handle), name: null }))
     return { compartments, isPlain: !shelves.some((one) => one.isSensitive) }
   }
 
-  const termsAt = (patient: Patient): Terms => ({ ...scope(), purposes: [why], toMs, condition, exceptions: exceptionsAt?.(patient) ?? [] })
+  const termsAt = (patient: Patient): Terms => ({ ...scope(), purposes: [why], toMs, condition, exceptions: exceptionsAt?.(patient) ?? [], essentials: isUsual ? essentials.get(patient) : null })
   const draftOf = (patient: Patient, setsAside: readonly Bytes[]) => draftGrant(patient, reader!, { ...termsAt(patient), fromMs: 0 }, trial, setsAside)
 
   /** Return the sentences of the restrictions that are written with the permission. */
@@ -87,7 +114,8 @@
 
   async function delivered({ patient, id }: Outcome): Promise<Outcome> {
     await deliver(patient)
-    return { patient, id, undeliveredCard: (await undeliveredOf(patient))[id]?.card }
+    const left = await undeliveredOf(patient)
+    return { patient, id, undeliveredCard: left[id]?.card ?? left[hex(essentialsId(unhex(id)))]?.card }
   }
 
   async function giveAt(patient: Patient, chosen: Reader, terms: Terms, choices: Choices): Promise<Outcome> {
@@ -120,6 +148,12 @@
 {#snippet questions()}
   <Where {person} bind:unticked />
   <Choice question={told.what} answers={{ plain, all, kinds: told.kinds }} bind:chosen={what} />
+  {#if what === 'plain' && isForCare}
+    <fieldset>
+      <legend>{consentWords.essentials.title}</legend>
+      <label><input type="checkbox" bind:checked={withEssentials} /> {consentWords.essentials.include}</label>
+    </fieldset>
+  {/if}
   {#if what === 'kinds'}
     {#key only}{#if only}<Kinds patient={only} pick={(some) => (picked = some)} />{:else}<p class="note info">{told.oneHospital}</p>{/if}{/key}
   {/if}
@@ -159,6 +193,11 @@
     {isComplete ? told.sentence(reader!.name, extent, words.purposes[why], shown.moment(toMs)) : told.answerAll}
     {#if isComplete && condition}{words.policies.condition(sentenceOf(condition.template, condition.values))}{/if}
   </p>
+  {#if isComplete && isUsual && lacking.length < patients.length}<p class="note info">{consentWords.essentials.why}</p>{/if}
+  {#if isComplete && withholding.length}
+    {@const warning = isUsual ? consentWords.essentials.lacking(shown.list(lacking.map((one) => one.house.name))) : consentWords.essentials[what === 'kinds' ? 'unpicked' : 'sensitive']}
+    {#key withholding.map((one) => one.id).join()}<Withheld patients={withholding} {warning} {isWithheld} />{/key}
+  {/if}
   {#if restrictions.size}
     <div class="note">
       <p>{consentWords.except.own}</p>
@@ -168,7 +207,7 @@
   {/if}
   {#if isComplete && person.hasSeveral}<p class="note">{told.keptBy(shown.list(patients.map((one) => one.house.name)))}</p>{/if}
   {#if visit}<details><summary>{told.change}</summary>{@render questions()}</details>{/if}
-  {#if isComplete}
+  {#if isComplete && patients.every((one) => essentials.has(one))}
     {#key hex(reader!.handle)}
       <Preview {names} {patients} kind="grant" {draftOf}>
         {#snippet children(choicesAt)}<Unlock action={told.agree} use={() => agree(choicesAt)} />{/snippet}

@@ -18,7 +18,7 @@
   import { type Person } from './person.svelte'
   import ProxyEntry from './ProxyEntry.svelte'
   import { loadStaffNames } from './readers'
-  import { consentOf, hasRestrictions, isOpen as isOpenAt, restricts } from './restricting'
+  import { consentOf, hasRestrictions, isOpen as isOpenAt, listedAs, restricts, withSecondHalf } from './restricting'
   import { recordOf, shortId, who } from './sentences'
 
   interface Entry { patient: Patient; permission: Permission }
@@ -45,7 +45,7 @@
     !recordOf(view, one.pid) || view.claimed?.some((pid) => equal(pid, one.pid)) || (!one.isDenial && !one.hasExceptions)
   const until = (ms: number) => (ms < NEVER_MS ? told.until(shown.moment(ms)) : told.endless)
   const usersOf = ({ patient, permission }: Entry) =>
-    patient.view.lines.filter((line) => line.decision === 0 && line.consent && equal(line.consent, permission.consent)).map((line) => who(patient.view, line))
+    withSecondHalf(patient, permission).flatMap((one) => patient.view.lines.filter((line) => line.decision === 0 && line.consent && equal(line.consent, one.consent))).map((line) => who(patient.view, line))
 
   const isDefaultOff = ({ restriction: one, condition }: Permission) => one?.isDefaultOnly && one.records === 'all' && !one.readers.length && !one.purposes.length && !condition
   const hasDefaultOff = (patient: Patient) => patient.view.permissions.some((one) => isDefaultOff(one) && isOpenAt(patient, one) && one.fromMs <= patient.view.provenMs)
@@ -62,7 +62,7 @@
   const groups = $derived.by(() => {
     for (const entry of person.permissions.filter(isOpen)) wasOpen.add(hex(entry.permission.consent))
     const rank = ({ permission: one }: Entry) => (!wasOpen.has(hex(one.consent)) ? 2 : one.isDenial ? 0 : 1)
-    const sorted = person.permissions.toSorted((a, b) => rank(a) - rank(b) || b.permission.fromMs - a.permission.fromMs)
+    const sorted = person.permissions.filter((one) => listedAs(one.patient, one.permission) === one.permission).sort((a, b) => rank(a) - rank(b) || b.permission.fromMs - a.permission.fromMs)
     return [...Map.groupBy(sorted, groupOf).values()]
   })
 
@@ -72,11 +72,14 @@
 {#snippet delivery(entry: Entry)}
   {@const { patient: { id, ledger, house }, permission } = entry}
   {@const given = givenOf(entry)}
-  {#if ledger.hasVault(house.organisation) && names.stored[id]?.undelivered[hex(permission.consent)]?.card}<p class="note warning">{words.allow.undelivered(house.name)}</p>{/if}
+  {@const halves = withSecondHalf(entry.patient, permission)}
+  {@const second = halves[1] && givenOf({ ...entry, permission: halves[1] })}
+  {#if ledger.hasVault(house.organisation) && halves.some((one) => names.stored[id]?.undelivered[hex(one.consent)]?.card)}<p class="note warning">{words.allow.undelivered(house.name)}</p>{/if}
   {#if given}
     <details class="small">
       <summary>{told.file} <At {person} patient={entry.patient} /></summary>
       <button onclick={() => saveAs('permission.json', given.card)}>{words.allow.save}</button>
+      {#if second}<button onclick={() => saveAs('permission-allergies-medicines.json', second.card)}>{consentWords.essentials.save}</button>{/if}
     </details>
   {/if}
 {/snippet}

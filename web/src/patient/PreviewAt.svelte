@@ -43,7 +43,7 @@
   const closed = $derived(closings.filter((one) => ticked[one.key]))
   const choices: Choices = $derived({
     setsAside: obstacles.filter((id) => ticked[hex(id)]),
-    operations: closed.map((one) => one.operation),
+    operations: closed.flatMap((one) => one.operations),
     isRestricting: closed.some((one) => one.isRestricting),
   })
   const hasChosen = $derived(choices.setsAside.length + closed.length > 0)

@@ -1,5 +1,6 @@
 <!-- Which visits a patient hides. Only her records say which there are, so this needs an unlock. -->
 <script lang="ts">
+  import { equal } from '../core/bytes'
   import { Unavailable } from '../core/errors'
   import { type Wallet } from '../core/keyring'
   import Form from '../parts/Form.svelte'
@@ -10,6 +11,8 @@
   import { type Patient } from './patient.svelte'
   import Unlock from './Unlock.svelte'
   import type { PastVisit, VisitList } from './visits'
+  import type { Essential } from './withheld'
+  import Withheld from './Withheld.svelte'
 
   const { names, patients, pick }: { names: ConsentNames; patients: readonly Patient[]; pick: (visits: PastVisit[]) => void } = $props()
   const told = consentWords.visits
@@ -20,6 +23,7 @@
 
   let lists: VisitList[] = []
   let loaded = $state.raw<{ visits: PastVisit[]; hasMore: boolean; hasGaps: boolean }>()
+  let opened = $state.raw<Wallet>()
   let count = $state(PAGE)
   let ticked = $state<Record<string, boolean>>({})
   const picked = $derived(loaded?.visits.filter((one) => ticked[keyOf(one)]) ?? [])
@@ -35,6 +39,7 @@
 
   async function open(wallet: Wallet) {
     const visits = await loadModule()
+    opened = wallet
     lists = listable.map((one) => new visits.VisitList(one, wallet))
     await load()
   }
@@ -42,6 +47,15 @@
   async function showOlder() {
     if (loaded!.hasMore && count + PAGE > loaded!.visits.length) await load()
     count += PAGE
+  }
+
+  /** From a FHIR server, a visit that is not in the list can be a ward of one that is hidden. */
+  function isWithheld({ patient, stored, visit }: Essential): boolean | undefined {
+    const hidden = picked.filter((one) => one.patient === patient)
+    const handle = stored?.encounter?.handle
+    if (stored) return handle !== undefined && hidden.some((one) => [...one.own, ...one.unclear].some((other) => equal(other, handle)))
+    if (!visit || !hidden.length) return false
+    return hidden.some((one) => one.id === visit) || (loaded!.visits.some((one) => one.patient === patient && one.id === visit) ? false : undefined)
   }
 
   $effect(() => pick(picked))
@@ -62,7 +76,10 @@
   </fieldset>
   {#if loaded.hasMore || count < loaded.visits.length}<Form action={told.older} tone="plain" work={showOlder} />{/if}
   {#if loaded.hasGaps}<p class="note warning">{told.incomplete}</p>{/if}
-  {#if picked.length}<p class="note info">{told.effect}</p>{/if}
+  {#if picked.length}
+    <p class="note info">{told.effect}</p>
+    <Withheld patients={listable} warning={consentWords.essentials.ofVisit} {isWithheld} wallet={opened} />
+  {/if}
   {#each listable.filter((patient) => patient.view.status?.merged.length && picked.some((one) => one.patient === patient)) as one (one.id)}
     <p class="note warning">{consentWords.restrict.merged(one.house.name)}</p>
   {/each}

@@ -11,9 +11,9 @@ import { words } from '../words'
 import { type ConsentNames } from './consent-names.svelte'
 import { consentWords } from './consent-words'
 import { type Patient } from './patient.svelte'
-import { consentOf, hasRestrictions, isOpen, restricts } from './restricting'
+import { consentOf, hasRestrictions, isOpen, listedAs, restricts, withSecondHalf } from './restricting'
 
-export interface Closing { key: string; label: string; operation: Value; isRestricting: boolean }
+export interface Closing { key: string; label: string; operations: Value[]; isRestricting: boolean }
 
 const told = consentWords.preview
 
@@ -21,9 +21,11 @@ const actorOf = ({ reader, organisation }: Audience): Actor | null => reader ?? 
 
 /** A consent that also denies something is left out, because ending it could open more. */
 function stopping(names: ConsentNames, patient: Patient, id: Bytes): Closing[] {
-  const one = consentOf(patient, id)
-  if (!one || restricts(one) || !isOpen(patient, one)) return []
-  return [{ key: `stop ${hex(id)}`, label: `${told.stop(names.basis(patient, id))} (${names.terms(patient, one)})`, operation: revoke(id), isRestricting: false }]
+  const found = consentOf(patient, id)
+  if (!found || restricts(found) || !isOpen(patient, found)) return []
+  const one = listedAs(patient, found)
+  const operations = withSecondHalf(patient, one).map((half) => revoke(half.consent))
+  return [{ key: `stop ${hex(one.consent)}`, label: `${told.stop(names.basis(patient, one.consent))} (${names.terms(patient, one)})`, operations, isRestricting: false }]
 }
 
 function turningDefaultOff(names: ConsentNames, patient: Patient, audience: Audience): Closing[] {
@@ -31,13 +33,13 @@ function turningDefaultOff(names: ConsentNames, patient: Patient, audience: Audi
   const actor = actorOf(audience)
   const label = told.defaultOff(actor ? names.actor(patient, actor) : words.may.anybody)
   const operation = restrict(patient.view.pid, { readers: actor ? [actor] : [], isDefaultOnly: true })
-  return [{ key: `default ${actor ? hex(actor.handle) : ''}`, label, operation, isRestricting: true }]
+  return [{ key: `default ${actor ? hex(actor.handle) : ''}`, label, operations: [operation], isRestricting: true }]
 }
 
 function blocking(names: ConsentNames, patient: Patient, audience: Audience): Closing[] {
   const actor = actorOf(audience)
   if (!actor || (patient.view.version ?? 0) < ENROLMENT_VERSION) return []
-  return [{ key: `block ${hex(actor.handle)}`, label: told.block(names.actor(patient, actor)), operation: block(patient.view.pid, actor), isRestricting: true }]
+  return [{ key: `block ${hex(actor.handle)}`, label: told.block(names.actor(patient, actor)), operations: [block(patient.view.pid, actor)], isRestricting: true }]
 }
 
 /** A block is offered only with a revocation: with a new permission, it would undo that too. */

@@ -13,10 +13,11 @@ import { type Shelves, extentOf } from './chart'
 import { sentenceOf } from './conditions'
 import { consentWords } from './consent-words'
 import { type Undelivered, undeliveredOf } from './delivery'
+import { firstHalfOf } from './essentials'
 import { type Patient } from './patient.svelte'
 import { type Person } from './person.svelte'
 import { type ListedReader, type NamedActor, blocks, fetchReaderNames, knownReaders } from './readers'
-import { consentOf } from './restricting'
+import { consentOf, withSecondHalf } from './restricting'
 import { purposeOf } from './sentences'
 import { type Given } from './view'
 
@@ -157,7 +158,9 @@ export class ConsentNames {
     const restriction = restrictionOf(one)
     if (restriction) return this.restrictionTerms(patient, restriction, one.condition)
     if (one.isDenial) return one.isBlock ? words.block.effect : words.may.denial
-    return `${extentOf(one, this.stored[patient.id]?.shelves ?? {})} · ${purposesText(one.purposes)}`
+    const { usual, alone } = consentWords.essentials
+    const extent = withSecondHalf(patient, one).length > 1 ? usual : firstHalfOf(patient.view.permissions, one) ? alone : extentOf(one, this.stored[patient.id]?.shelves ?? {})
+    return `${extent} · ${purposesText(one.purposes)}`
   }
 
   /** A restriction that she is about to sign, with its readers. */

@@ -11,12 +11,15 @@ import { type Condition } from '../core/templates'
 import { keep, kept } from '../keep'
 import { words } from '../words'
 import { isOnChain, setUndelivered } from './delivery'
+import { essentialsId } from './essentials'
 import { type Patient } from './patient.svelte'
 import { type Reader } from './readers'
 import { type Choices, hasRestrictions, signConsents } from './restricting'
 
 export interface Terms extends Pick<Consent, 'compartments' | 'isPlain' | 'purposes' | 'toMs'> {
   condition?: Condition | null
+  /** The classes of allergies and medicines, if a second permission is to open their sensitive records. */
+  essentials?: readonly Bytes[] | null
   /** They need protocol version 4. */
   exceptions: readonly Restricting[]
 }
@@ -25,20 +28,28 @@ export interface Terms extends Pick<Consent, 'compartments' | 'isPlain' | 'purpo
 export const conditionRestriction = (reader: Actor, { condition, compartments, purposes, toMs }: Terms): Restricting[] =>
   condition && !compartments.length ? [{ readers: [reader], purposes, condition, toMs }] : []
 
-/** Return the operations to sign in one transaction, and the reader's card. The same arguments give the same bytes. */
-export function draftGrant(patient: Patient, reader: Actor, terms: Terms & { fromMs: number }, drawn: Chance, setsAside: readonly Bytes[]): Draft & { card: string } {
-  const { operation, card } = grant(patient.persona, { ...terms, kind: reader.kind, reader: reader.handle }, drawn)
+/** Return the permission, after its second half if it has one: a clinician's screen opens once the last card has arrived. */
+function halvesOf({ persona }: Patient, reader: Actor, terms: Terms & { fromMs: number }, drawn: Chance) {
+  const half = (wanted: Partial<Consent>, own: Chance) => ({ id: own.consentId, ...grant(persona, { ...terms, kind: reader.kind, reader: reader.handle, ...wanted }, own) })
+  const second = { ...drawn, consentId: essentialsId(drawn.consentId), cardSalt: sha256(drawn.cardSalt) }
+  return [...(terms.essentials ? [half({ isPlain: false, classes: terms.essentials }, second)] : []), half({}, drawn)]
+}
+
+/** Return the operations to sign in one transaction, and the reader's cards. The same arguments give the same bytes. */
+export function draftGrant(patient: Patient, reader: Actor, terms: Terms & { fromMs: number }, drawn: Chance, setsAside: readonly Bytes[]): Draft & { cards: { id: Bytes; card: string }[] } {
+  const cards = halvesOf(patient, reader, terms, drawn)
   const { condition, exceptions } = terms
   const openings = [[drawn.actorSalt, reader.kind, reader.handle]]
   if (!hasRestrictions(patient)) {
     if (exceptions.length) throw new Error('an exception on a chain that cannot enforce it')
-    return { operations: [condition ? withCondition(operation, condition.template.name, condition.values) : operation], openings, card }
+    return { operations: cards.map(({ operation }) => (condition ? withCondition(operation, condition.template.name, condition.values) : operation)), openings, cards }
   }
   const own = conditionRestriction(reader, terms)
   const idAt = (at: number) => sha256(concat(drawn.cardSalt, drawn.consentId, utf8(`${at}`))).subarray(0, 16)
   const restrictions = [...own, ...exceptions].map((one, at) => restrict(patient.view.pid, { ...one, madeWith: drawn.consentId }, idAt(at)))
   // The permission has the condition itself, so that it is asked once.
-  return { operations: [...restrictions, permit(operation, [...setsAside, ...own.map((_, at) => idAt(at))], condition)], openings, card }
+  const permissions = cards.map(({ operation }) => permit(operation, [...setsAside, ...own.map((_, at) => idAt(at))], condition))
+  return { operations: [...restrictions, ...permissions], openings, cards }
 }
 
 /** Give the permission, unless it exists already. Its card is stored first, so that a lost reply cannot lose the card. */
@@ -49,10 +60,12 @@ export async function give(patient: Patient, reader: Reader, terms: Terms, drawn
   if (isOnChain(patient, id)) return
   if (given?.[id] && patient.trouble) throw patient.trouble
 
-  const { operations, card } = draftGrant(patient, reader, { ...terms, fromMs: patient.view.provenMs }, drawn, choices.setsAside)
-  const note = [drawn.consentId, [drawn.actorSalt, reader.kind, reader.handle], reader.signed ?? null, reader.device ?? null]
-  await keep(`given/${patient.id}`, { ...given, [id]: { whom: reader.name, card } })
-  await setUndelivered(patient, id, { card, note })
+  const { operations, cards } = draftGrant(patient, reader, { ...terms, fromMs: patient.view.provenMs }, drawn, choices.setsAside)
+  await keep(`given/${patient.id}`, { ...given, ...Object.fromEntries(cards.map((one) => [hex(one.id), { whom: reader.name, card: one.card }])) })
+  for (const one of cards) {
+    const note = [one.id, [drawn.actorSalt, reader.kind, reader.handle], reader.signed ?? null, reader.device ?? null]
+    await setUndelivered(patient, hex(one.id), { card: one.card, note })
+  }
   await signConsents(patient, [...operations, ...choices.operations]).catch((error) => {
     if (terms.condition && error instanceof Refused && error.code === Code.state) throw new Explained(words.policies.closed)
     throw error instanceof Refused && error.code === Code.duplicate ? new Explained(words.allow.usedCode) : error

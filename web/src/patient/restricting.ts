@@ -7,6 +7,7 @@ import { Code, Explained, Refused } from '../core/errors'
 import { RESTRICTIONS_VERSION } from '../core/restrictions'
 import { shown, words } from '../words'
 import { consentWords } from './consent-words'
+import { firstHalfOf, secondHalfOf } from './essentials'
 import { type Patient } from './patient.svelte'
 
 /** What she is about to sign. `convert` is an earlier denial, signed again as a restriction. */
@@ -20,6 +21,18 @@ export const hasRestrictions = ({ view }: Patient): boolean => (view.version ?? 
 
 /** By the ledger's time: a wrong clock must not hide a button. */
 export const isOpen = ({ view }: Patient, one: Permission): boolean => !one.isRevoked && !one.isUsedUp && one.toMs > view.provenMs
+
+/** Return a permission, followed by its second half unless that was ended alone. She sees and ends the two as one. */
+export function withSecondHalf(patient: Patient, one: Permission): Permission[] {
+  const second = secondHalfOf(patient.view.permissions, one)
+  return second && isOpen(patient, second) === isOpen(patient, one) ? [one, second] : [one]
+}
+
+/** Return the permission whose entry in her list stands for this one. */
+export function listedAs(patient: Patient, one: Permission): Permission {
+  const first = firstHalfOf(patient.view.permissions, one)
+  return first && isOpen(patient, first) === isOpen(patient, one) ? first : one
+}
 
 /** A text that changes whenever one of her consents is added or ends. */
 export const standingOf = (patient: Patient): string => patient.view.permissions.map((one) => Number(isOpen(patient, one))).join('')

@@ -1,0 +1,39 @@
+/** Which of a patient's allergies and current medicines a choice of hers would keep from those who treat her. */
+
+import { entryOf, idOf, resourceOf } from '../clinical/entries'
+import { type Json } from '../clinical/fhir'
+import { type Section, SELECTORS } from '../clinical/sections'
+import { type Source } from '../clinical/source'
+import { type Wallet } from '../core/keyring'
+import { type ShelvedRecord } from '../core/records'
+import { type Patient } from './patient.svelte'
+import { onlineSources } from './sources'
+
+/** Only a record from a vault is `stored`, and says whether it is sensitive. `visit` is the id in its own reference. */
+export interface Essential { patient: Patient; title: string; isAllergy: boolean; stored?: ShelvedRecord; visit?: string }
+export interface Essentials { found: Essential[]; hasGaps: boolean }
+
+const SECTIONS: Section[] = ['allergies', 'medicines', 'drugs']
+
+async function loadFrom(patient: Patient, source: Source, onGap: () => void): Promise<Essential[]> {
+  const loaded = []
+  for await (const { section, records, hasMore, hasGaps } of source.load(SECTIONS.map((section) => ({ section, count: SELECTORS[section].first })))) {
+    loaded.push(...records.map((record) => ({ record, source, section, resource: resourceOf(record) })))
+    if (hasMore || hasGaps) onGap()
+  }
+  const drugs: Json[] = loaded.map((one) => one.resource).filter((one) => one?.resourceType === 'Medication')
+  const findDrug = (id: string) => (drugs.filter((one) => one.id === id).length === 1 ? drugs.find((one) => one.id === id) : null)
+  const entries = loaded.filter((one) => !drugs.includes(one.resource)).map((one) => entryOf(one, findDrug))
+  return entries.filter((one) => one.isCurrent).map(({ title, section, record, resource }) => {
+    const visit = resource?.encounter ?? resource?.context
+    return { patient, title, isAllergy: section === 'allergies', stored: record.stored as ShelvedRecord | undefined, visit: visit && idOf(String(visit.reference)) }
+  })
+}
+
+/** Throws Unavailable and ProofError. */
+export async function loadEssentials(patients: readonly Patient[], wallet: Wallet): Promise<Essentials> {
+  let hasGaps = patients.some((one) => one.view.status?.merged.length)
+  const onGap = () => void (hasGaps = true)
+  const found = await Promise.all(patients.flatMap((patient) => onlineSources(patient, wallet, onGap).map((source) => loadFrom(patient, source, onGap))))
+  return { found: found.flat(), hasGaps }
+}
