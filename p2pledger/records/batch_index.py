@@ -24,11 +24,9 @@ _NOTE = re.compile(rb"^([0-9a-f]{32}):([0-9a-f]{32})$", re.MULTILINE)
 class BatchIndex:
     """The batches of each patient in one store. It is thread-safe, and several processes can share its file."""
 
-    def __init__(
-        self, store: ObjectStore, pid_of: Callable[[bytes], bytes], notes: Path | None, *, follows_log: bool
-    ) -> None:
-        """Index a store. `pid_of` decrypts a batch's manifest. Without `follows_log`, each lookup lists the store."""
-        self._store, self._pid_of, self._notes = store, pid_of, notes
+    def __init__(self, store: ObjectStore, notes: Path | None, *, follows_log: bool) -> None:
+        """Index a store. Without `follows_log`, each lookup lists it."""
+        self._store, self._notes = store, notes
         self._arrived = store.follow() if follows_log and isinstance(store, LogsArrivals) else lambda: None
         self._lock = threading.Lock()
         self._indexed: set[bytes] = set()
@@ -38,16 +36,17 @@ class BatchIndex:
         self._notes_read = 0
         self._relist_at_s = float("-inf")
 
-    def batches_of(self, pid: bytes) -> list[bytes]:
+    def batches_of(self, pid: bytes, pid_of: Callable[[bytes], bytes]) -> list[bytes]:
         """Return a patient's batch ids in ascending order, including those that the store no longer has.
 
-        Raises StoreError, or Rejected for a damaged manifest whose owner is unknown, since it could be this patient's.
+        `pid_of` decrypts the manifest of a batch that is not indexed yet. Raises StoreError, or Rejected if such a
+        manifest is damaged, since it could be this patient's.
         """
         with self._lock:
             self._read_notes()
             self._find_new()
             for batch_id in sorted(self._waiting - self._indexed):
-                self._index(batch_id)
+                self._index(batch_id, pid_of)
             self._waiting = self._waiting - self._indexed
             return sorted(self._by_owner.get(_whose(pid), ()))
 
@@ -59,9 +58,9 @@ class BatchIndex:
             self._relist_at_s = time.monotonic() + RELIST_S
         self._waiting.update(arrived or ())
 
-    def _index(self, batch_id: bytes) -> None:
+    def _index(self, batch_id: bytes, pid_of: Callable[[bytes], bytes]) -> None:
         try:
-            whose = _whose(self._pid_of(batch_id))
+            whose = _whose(pid_of(batch_id))
         except Rejected as error:
             if error.code is Code.E_NOT_FOUND:  # It was announced, but is not stored yet.
                 return

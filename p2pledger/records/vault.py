@@ -46,15 +46,15 @@ class Vault:
         self.store: ObjectStore = DirectoryStore(place) if isinstance(place, Path) else place
         self._reader = reader
         self._notes = notes
-        self._withheld = withheld
-        self._index = BatchIndex(self.store, self._pid_of, notes, follows_log=notes is not None)
+        self.withheld_file = withheld
+        self._index = BatchIndex(self.store, notes, follows_log=notes is not None)
 
     def __repr__(self) -> str:
         return f"Vault({self.store})"
 
     def over(self, store: ObjectStore) -> "Vault":
         """Return a vault with the same key on another store."""
-        return Vault(store, self._reader, withheld=self._withheld)
+        return Vault(store, self._reader, withheld=self.withheld_file)
 
     def can_open(self, batch_id: bytes, sealed: bytes) -> bool:
         """Return whether these bytes are an intact manifest of that batch which our key can decrypt."""
@@ -83,8 +83,8 @@ class Vault:
 
     def listed(self) -> "Vault":
         """Return a vault on the same store that looks up many patients quickly, even without `notes`."""
-        found = Vault(self.store, self._reader, self._notes, self._withheld)
-        found._index = BatchIndex(self.store, self._pid_of, self._notes, follows_log=True)
+        found = Vault(self.store, self._reader, self._notes, self.withheld_file)
+        found._index = BatchIndex(self.store, self._notes, follows_log=True)
         return found
 
     def has_batch(self, batch_id: bytes) -> bool:
@@ -105,11 +105,18 @@ class Vault:
 
     def chart(self, pid: bytes, known: Collection[bytes] = ()) -> Iterator[Manifest]:
         """Yield the manifests of one patient, except those in `known`. Raises like `manifest`."""
-        for batch_id in self._index.batches_of(pid):
+        newest: dict[bytes, Manifest] = {}  # Usually only one batch is new to the index. Do not fetch it twice.
+
+        def pid_of(batch_id: bytes) -> bytes:
+            newest.clear()
+            newest[batch_id] = self.manifest(batch_id)
+            return newest[batch_id].pid
+
+        for batch_id in self._index.batches_of(pid, pid_of):
             if batch_id in known:
                 continue
             try:
-                manifest = self.manifest(batch_id)
+                manifest = newest.get(batch_id) or self.manifest(batch_id)
             except Rejected as error:
                 if error.code is Code.E_NOT_FOUND:  # It was dropped, or an older backup was restored.
                     continue
@@ -117,19 +124,16 @@ class Vault:
             if manifest.pid == pid:
                 yield manifest
 
-    def _pid_of(self, batch_id: bytes) -> bytes:
-        return self.manifest(batch_id).pid
-
     def withheld(self) -> frozenset[str]:
         """Return the records that are withheld because they are more sensitive than their labels say. Raises
         StoreError.
         """
         try:
-            return frozenset(() if self._withheld is None else self._withheld.read_text().split())
+            return frozenset(() if self.withheld_file is None else self.withheld_file.read_text().split())
         except FileNotFoundError:
             return frozenset()
         except OSError as error:
-            raise StoreError(f"{self._withheld} cannot be read: {error.strerror}") from error
+            raise StoreError(f"{self.withheld_file} cannot be read: {error.strerror}") from error
 
     def sealed_manifest(self, batch_id: bytes) -> bytes:
         """Return a manifest as stored, still encrypted. Raises Rejected(E_NOT_FOUND)."""

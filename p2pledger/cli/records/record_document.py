@@ -8,10 +8,19 @@ import click
 from p2pledger.cli.common.connection import Connection, vault_of, with_connection
 from p2pledger.cli.common.output import say
 from p2pledger.cli.records.patients import patients_given
-from p2pledger.cli.records.record_ingest import ONE_TIME, WITHOUT_RELEASE, deposit_all, origin_of
+from p2pledger.cli.records.record_ingest import (
+    ONE_TIME,
+    WITHOUT_RELEASE,
+    deposit_all,
+    locks_of,
+    origin_of,
+    report_heirs,
+    undeposited_versions,
+)
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
+    from p2pledger.custodian.ingest.seal import PreparedBatch
 
 
 @click.command("document")
@@ -61,7 +70,7 @@ def document(
     from p2pledger.cli.records.vault import register_replica_holders
     from p2pledger.custodian.daemon import replicas_of
     from p2pledger.custodian.ingest import documents
-    from p2pledger.custodian.ingest.reingest import ChartComparison
+    from p2pledger.custodian.ingest.heirs import CHART_LOCK, HeirRelabeller
     from p2pledger.node.home.home import read_bounded
     from p2pledger.primitives import limits
     from p2pledger.records.media import media_type_of
@@ -73,16 +82,14 @@ def document(
     vault = vault_of(connection, custodian)
     given = {"": patients_given([patient], None)[None]}
     origin, people = origin_of(connection, vault, given, one_time, without_release)
-    standing = None
-    if origin.tells_reasons:
-        standing = ChartComparison(vault, people[""].pid, origin, knows_versions=True)
-    made = documents.prepare_document(item, origin, people[""], standing)
+    heirs = HeirRelabeller(vault, origin, replicas_of(connection.home(), vault))
 
-    async def commit(ledger: "LedgerClient") -> "Receipt":
+    async def commit(ledger: "LedgerClient") -> "tuple[PreparedBatch, Receipt]":
         await register_replica_holders(connection, ledger)
-        return await documents.commit_document(ledger, vault, made, standing, replicas_of(connection.home(), vault))
+        async with locks_of(connection).hold(CHART_LOCK, people[""].pid):
+            return await documents.ingest_document(ledger, item, people[""], heirs)
 
-    receipt = connection.ask(custodian.account, commit)
+    made, receipt = connection.ask(custodian.account, commit)
     (entry,) = made.manifest.entries
     row = {
         "record": str(made.manifest.ref(0)),
@@ -92,6 +99,9 @@ def document(
         "height": receipt.executed.receipt.height,
     }
     connection.session.show_all([row], list(row))
+    report_heirs(heirs)
     say("committed, proven")
     if one_time:
-        deposit_all(connection, vault, [made.operation.batch_id])
+        deposit_all(
+            connection, vault, [made.operation.batch_id, *undeposited_versions(connection, vault, [people[""].pid])]
+        )

@@ -18,13 +18,15 @@ from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.custodian.ingest.deposits import Deposited
+    from p2pledger.custodian.ingest.heirs import HeirRelabeller
     from p2pledger.custodian.ingest.pipeline import IngestRun
     from p2pledger.custodian.ingest.seal import IngestContext
     from p2pledger.custodian.ingest.split_by_patient import Charts
+    from p2pledger.custodian.service.locks import ServiceLocks
     from p2pledger.records.vault import Vault
     from p2pledger.wallet.keyring import Patient
 
@@ -82,6 +84,7 @@ def ingest(
     FILES are resources, Bundles, bulk exports or folders of these, of any size, optionally compressed with gzip.
     Nothing is stored until all files have been read. Anything that is not a record of the given patients is left out
     and listed. Records that are already in the vault are skipped, so you can run an interrupted command again.
+    Earlier records that inherit a sensitive label from the new ones are relabelled first.
 
     Each record's key is also encrypted to the validators' threshold key, so that they can release it to permitted
     readers. This cannot be added later: if there is no threshold key, you must choose --one-time or --without-release.
@@ -113,7 +116,7 @@ def ingest(
         _confirm_same_patient(_patient_mismatch(vault, pid, name, charts.server(name) or source or ""), yes)
     origin, people = origin_of(connection, vault, chosen, one_time, without_release)
     origin = replace(origin, source=server_named(source) if source else "")
-    taking = IngestRun(charts, origin, vault, replicas_of(connection.home(), vault))
+    taking = IngestRun(charts, origin, vault, replicas_of(connection.home(), vault), locks_of(connection))
 
     async def commit(ledger: "LedgerClient") -> None:
         await register_replica_holders(connection, ledger)
@@ -122,10 +125,12 @@ def ingest(
 
     connection.ask(custodian.account, commit)
     _show(connection, charts, taking)
-    _warn_about_inherited_labels(vault, origin, taking)
+    report_heirs(taking.heirs)
     warn_about_outdated_consents(connection, vault, {operation.pid for operation, _ in taking.committed})
     if one_time:
-        deposit_all(connection, vault, [*(one.batch_id for one, _ in taking.committed), *taking.known])
+        batches = [*(one.batch_id for one, _ in taking.committed), *taking.known]
+        versions = undeposited_versions(connection, vault, [one.pid for one in people.values()], batches)
+        deposit_all(connection, vault, [*batches, *versions])
 
 
 @contextmanager
@@ -156,17 +161,28 @@ def _is_listing(path: Path) -> bool:
         return file.read(len(_LIST_HEADING)) == _LIST_HEADING.encode()
 
 
-def _warn_about_inherited_labels(vault: "Vault", origin: "IngestContext", taking: "IngestRun") -> None:
-    """Warn if the new records have made earlier records more sensitive than their labels say."""
-    from p2pledger.custodian.ingest.relabelling import may_need_labels
+def locks_of(connection: Connection) -> "ServiceLocks":
+    """Return the locks that this command shares with the home's vault services."""
+    from p2pledger.custodian.service.locks import ServiceLocks
 
-    for pid in sorted(taking.sensitive_additions):
-        if may_need_labels(vault, pid, origin.judges):
-            say(
-                "warning: earlier records may now be more sensitive than their labels say, so consents that exclude "
-                f"sensitive records may still cover them. Run 'record relabel {pid.hex()} "
-                f"--{'renew' if origin.tells_reasons else 'withhold'}'"
-            )
+    return ServiceLocks(connection.home().layout.office_tables)
+
+
+def report_heirs(heirs: "HeirRelabeller") -> None:
+    """Say what an ingest did to the earlier records that inherit from the new ones."""
+    if heirs.renewed:
+        say(f"{counted(heirs.renewed, 'earlier record has', 'earlier records have')} a new version with more labels")
+    if heirs.withheld:
+        say(
+            f"warning: {counted(heirs.withheld, 'earlier record has', 'earlier records have')} become more sensitive, "
+            "but could not get a new version, and so no reader gets such a record. Run 'record relabel --renew' once "
+            "the chain has protocol version 2 and a threshold key"
+        )
+    if heirs.unreadable:
+        say(
+            f"warning: {counted(len(heirs.unreadable), 'earlier record is', 'earlier records are')} lost or damaged, "
+            "so labels may be missing. Run 'vault repair', and then 'record relabel --renew'"
+        )
 
 
 def _patient_mismatch(vault: "Vault", pid: bytes, name: str, server: str) -> str | None:
@@ -323,6 +339,21 @@ def deposit(connection: Connection, batch: bytes) -> None:
         for one in done.custody
     ]
     connection.session.show_all(rows, ["validator", "acknowledged", "of", "reason"])
+
+
+def undeposited_versions(
+    connection: Connection, vault: "Vault", people: "Iterable[bytes]", but: "Collection[bytes]" = ()
+) -> "list[bytes]":
+    """Return these patients' batches of relabelled or resealed records whose one-time secrets are not deposited."""
+    from p2pledger.custodian.ingest.deposits import undeposited
+
+    chart = (one for pid in people for one in vault.chart(pid))
+    sealed = [one.batch_id for one in chart if one.change == "relabelled" and one.batch_id not in but]
+
+    async def work(ledger: "LedgerClient") -> "list[bytes]":
+        return await undeposited(ledger, vault, sealed)
+
+    return connection.ask(connection.organisation().account, work) if sealed else []
 
 
 def deposit_all(connection: Connection, vault: "Vault", batches: "Iterable[bytes]") -> None:

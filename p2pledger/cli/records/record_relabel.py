@@ -1,5 +1,7 @@
 """`p2pledger record relabel` and `record reseal`: commit new versions of records with new labels or new keys."""
 
+from collections import Counter
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -7,12 +9,12 @@ import click
 from p2pledger.cli.common.connection import Connection, vault_of, with_connection
 from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.common.values import Hex, MonthsValue
-from p2pledger.cli.records.record_ingest import deposit_all, origin_of
+from p2pledger.cli.records.record_ingest import deposit_all, locks_of, origin_of, undeposited_versions
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.custodian.ingest.relabelling import Relabelled
@@ -24,21 +26,36 @@ if TYPE_CHECKING:
 @click.option("--withhold", is_flag=True, help="Stop serving these records to readers.")
 @click.option("--renew", is_flag=True, help="Create new versions of these records with the current labels.")
 @click.option(
+    "--less-inherited",
+    is_flag=True,
+    help="Include records that no longer inherit a label, such as the ordinary medicines of a visit with a sensitive "
+    "diagnosis.",
+)
+@click.option(
     "--less",
     "also_less",
     is_flag=True,
-    help="Include records that would become less sensitive. Check the list before you add --renew.",
+    help="Include all records that would become less sensitive, even by losing a label that was on their Bundle. Check "
+    "the list before you add --renew.",
 )
 @with_connection
-def relabel(connection: Connection, pid: bytes | None, withhold: bool, renew: bool, also_less: bool) -> None:
-    """List records that would be labelled as more sensitive if they were ingested today.
+def relabel(
+    connection: Connection, pid: bytes | None, withhold: bool, renew: bool, less_inherited: bool, also_less: bool
+) -> None:
+    """List records that would get other labels if they were ingested today.
 
-    This affects records from release 0.1.0, and records ingested before you changed your sensitivity tables. Without
-    PID, the command checks all patients.
+    This affects records from earlier releases, and records ingested before you changed your sensitivity tables or
+    settings. Without PID, the command checks all patients. It lists only records that would gain a label, unless you
+    pass --less-inherited or --less. "Hidden" and "visible" refer to a permission for normal records.
 
-    A record's labels on the ledger never change, so consents that exclude sensitive records still cover it until you
-    use --renew or --withhold. --renew needs protocol version 2. Any label that a record loses is noted in the patient's
-    log. 'record handover' still gives withheld records to the patient.
+    Nothing changes until you use --renew or --withhold. --renew needs protocol version 2, and can be run again after an
+    interruption. Any label that a record loses is noted in the patient's log. 'record handover' still gives withheld
+    records to the patient.
+
+    \b
+    Examples:
+      p2pledger record relabel --less-inherited
+      p2pledger record relabel --less-inherited --renew
     """
     from p2pledger.custodian.ingest import relabelling
     from p2pledger.custodian.ingest.labelling import LabellingPolicy
@@ -50,37 +67,68 @@ def relabel(connection: Connection, pid: bytes | None, withhold: bool, renew: bo
             "--renew needs protocol version 2, which supports record versions. Until the chain is upgraded, use "
             "--withhold"
         )
-    vault = vault_of(connection, connection.organisation())
-    layout = connection.home().layout
-    judges, known = LabellingPolicy.of_folder(layout.labels), vault.withheld()
+    vault, layout = vault_of(connection, connection.organisation()), connection.home().layout
+    find = partial(relabelling.relabelled, also_less=True) if also_less else relabelling.reinherited
+    judge = partial(find, vault, judges=LabellingPolicy.of_folder(layout.labels), tells_reasons=knows_versions)
     people = [pid] if pid is not None else sorted({vault.manifest(one).pid for one in vault.batches()})
-    found: list[relabelling.Relabelled] = []
-    with progress_bar("judging") as report:
-        for done, person in enumerate(people, start=1):
-            found += relabelling.relabelled(vault, person, judges, tells_reasons=knows_versions, also_less=also_less)
-            report(done, len(people))
-    rows = [
-        {
-            "record": str(one.ref),
-            "type": one.entry.resource_type,
-            "labels": list(one.entry.labels),
-            "today": list(one.labels),
-            "withheld": (withhold and one.is_more_sensitive) or str(one.ref) in known,
-        }
-        for one in found
-    ]
-    connection.session.show_all(rows, ["record", "type", "labels", "today", "withheld"])
+    changed, may_lose = _judge_all(judge, people), also_less or less_inherited
+    found = [one for one in changed if may_lose or one.is_more_sensitive]
     if withhold:
-        relabelling.withhold(layout.withheld, [one.ref for one in found if one.is_more_sensitive], known)
+        relabelling.withhold(layout.withheld, [one.ref for one in found if one.is_more_sensitive], vault.withheld())
+    withheld = vault.withheld()
+    _preview(connection, found, withheld)
+    if unlisted := len(changed) - len(found):
+        say(
+            f"{counted(unlisted, 'other record has', 'other records have')} a label that would no longer be inherited. "
+            "Use --less-inherited to list such records"
+        )
     if renew:
-        _renew(connection, vault, people, found, also_less)
-        return
-    open_ones = sum(one.is_more_sensitive and not row["withheld"] for one, row in zip(found, rows, strict=True))
-    if open_ones:
+        _renew(connection, vault, people, found, may_lose, judge)
+    elif open_ones := sum(one.is_more_sensitive and str(one.ref) not in withheld for one in found):
         say(
             f"{counted(open_ones, 'of them is', 'of them are')} still covered by consents for less sensitive records. "
             f"Use --{'renew' if knows_versions else 'withhold'} to stop that"
         )
+
+
+def _judge_all(judge: "Callable[[bytes], Iterable[Relabelled]]", people: "Sequence[bytes]") -> "list[Relabelled]":
+    found: list[Relabelled] = []
+    with progress_bar("judging") as report:
+        for done, person in enumerate(people, start=1):
+            found += judge(person)
+            report(done, len(people))
+    return found
+
+
+def _preview(connection: Connection, found: "Sequence[Relabelled]", withheld: frozenset[str]) -> None:
+    """List the records, and count by type those that a permission for normal records would lose or gain."""
+    rows = [
+        {
+            "record": str(one.ref),
+            "pid": one.batch.pid,
+            "type": one.entry.resource_type,
+            "id": one.entry.fhir_id,
+            "labels": list(one.entry.labels),
+            "today": list(one.labels),
+            "becomes": _effect(one),
+            "withheld": str(one.ref) in withheld,
+        }
+        for one in found
+    ]
+    connection.session.show_all(rows, ["record", "type", "id", "labels", "today", "becomes", "withheld"])
+    for effect in ("hidden", "visible"):
+        if types := Counter(one.entry.resource_type for one in found if _effect(one) == effect):
+            listed = ", ".join(f"{count} {kind}" for kind, count in types.most_common())
+            say(
+                f"with today's labels, {counted(types.total(), 'record becomes', 'records become')} {effect} under a "
+                f"permission for normal records: {listed}"
+            )
+
+
+def _effect(one: "Relabelled") -> str:
+    if one.is_more_sensitive:
+        return "hidden" if one.entry.labels == ("N",) else "more sensitive"
+    return "visible" if one.labels == ("N",) else "less sensitive"
 
 
 def _supports_versions(connection: Connection) -> bool:
@@ -95,11 +143,18 @@ def _supports_versions(connection: Connection) -> bool:
 
 
 def _renew(
-    connection: Connection, vault: "Vault", people: "Sequence[bytes]", found: "Sequence[Relabelled]", also_less: bool
+    connection: Connection,
+    vault: "Vault",
+    people: "Sequence[bytes]",
+    found: "Sequence[Relabelled]",
+    also_less: bool,
+    judge: "Callable[[bytes], Iterable[Relabelled]]",
 ) -> None:
     is_released = any(one.entry.capsule is not None for one in found)
     renewed = _commit_interrupted(connection, vault, people, found)
-    renewed |= _new_versions(connection, vault, found, also_less, one_time=False, without_release=not is_released)
+    renewed |= _new_versions(
+        connection, vault, found, also_less, one_time=False, without_release=not is_released, judge=judge
+    )
     say(
         f"{counted(sum(renewed.values()), 'record has a new version', 'records have new versions')} with the current "
         "labels, proven"
@@ -129,21 +184,6 @@ def _commit_interrupted(
     return connection.ask(custodian.account, work) if batches else {}
 
 
-def _undeposited(
-    connection: Connection, vault: "Vault", people: "Sequence[bytes]", but: "Collection[bytes]"
-) -> "list[bytes]":
-    """Return the batches from earlier runs whose deposit was interrupted."""
-    from p2pledger.custodian.ingest.deposits import undeposited
-
-    chart = (one for pid in people for one in vault.chart(pid))
-    sealed = [one.batch_id for one in chart if one.change == "relabelled" and one.batch_id not in but]
-
-    async def work(ledger: "LedgerClient") -> "list[bytes]":
-        return await undeposited(ledger, vault, sealed)
-
-    return connection.ask(connection.organisation().account, work) if sealed else []
-
-
 def _new_versions(
     connection: Connection,
     vault: "Vault",
@@ -153,13 +193,16 @@ def _new_versions(
     one_time: bool,
     without_release: bool,
     excluding: int | None = None,
+    judge: "Callable[[bytes], Iterable[Relabelled]] | None" = None,
 ) -> dict[bytes, int]:
     """Encrypt and commit new versions of the records. Return the number of records in each new batch.
 
-    `excluding` is passed to `prepared_for`.
+    `excluding` is passed to `prepared_for`. `judge` labels each chart once more under its lock, because a record that
+    has arrived since the list was made may need a label that was about to go.
     """
     from p2pledger.custodian.daemon import replicas_of
     from p2pledger.custodian.ingest.commit import keep_and_commit
+    from p2pledger.custodian.ingest.heirs import CHART_LOCK
     from p2pledger.custodian.ingest.resealing import prepared_for, reseal_records
 
     by_patient: dict[bytes, list[Relabelled]] = {}
@@ -176,11 +219,16 @@ def _new_versions(
         origin = prepared_for(origin, by_patient, excluding)
 
     async def work(ledger: "LedgerClient") -> dict[bytes, int]:
-        renewed: dict[bytes, int] = {}
-        for pid, some in by_patient.items():
-            for prepared in reseal_records(vault, some, origin, patients[pid.hex()], also_less=also_less):
-                await keep_and_commit(ledger, vault, prepared, replicas=replicas)
-                renewed[prepared.operation.batch_id] = len(prepared.manifest.entries)
+        renewed, locks = dict[bytes, int](), locks_of(connection)
+        with progress_bar("sealing") as report:
+            for done, (pid, listed) in enumerate(by_patient.items(), start=1):
+                async with locks.hold(CHART_LOCK, pid):
+                    refs = {one.ref for one in listed}
+                    some = listed if judge is None else [one for one in judge(pid) if one.ref in refs]
+                    for prepared in reseal_records(vault, some, origin, patients[pid.hex()], also_less=also_less):
+                        await keep_and_commit(ledger, vault, prepared, replicas=replicas)
+                        renewed[prepared.operation.batch_id] = len(prepared.manifest.entries)
+                report(done, len(by_patient))
         return renewed
 
     return connection.ask(custodian.account, work)
@@ -244,7 +292,7 @@ def reseal(
     first = None if months is None else months[0]
     renewed |= _new_versions(connection, vault, found, True, one_time=one_time, without_release=False, excluding=first)
     if one_time:
-        deposit_all(connection, vault, [*renewed, *_undeposited(connection, vault, people, renewed)])
+        deposit_all(connection, vault, [*renewed, *undeposited_versions(connection, vault, people, renewed)])
     say(
         f"{counted(sum(renewed.values()), 'record is', 'records are')} resealed, proven"
         if renewed

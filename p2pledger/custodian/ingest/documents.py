@@ -10,7 +10,10 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from p2pledger.client.ledger import LedgerClient, Receipt
+from p2pledger.custodian.ingest.chart_labels import ChartLabeller
 from p2pledger.custodian.ingest.commit import commit_missing, keep_and_commit
+from p2pledger.custodian.ingest.heirs import HeirRelabeller
+from p2pledger.custodian.ingest.labelling import LabellingResult
 from p2pledger.custodian.ingest.reingest import ChartComparison
 from p2pledger.custodian.ingest.seal import IngestContext, PreparedBatch, batch_id_of, judge, prepare_part
 from p2pledger.custodian.ingest.split_by_patient import ChartPart
@@ -71,17 +74,22 @@ def document(data: bytes, media_type: str, stated: DocumentMetadata) -> Extracte
 
 
 def prepare_document(
-    item: ExtractedResource, origin: IngestContext, patient: Patient, standing: ChartComparison | None = None
+    item: ExtractedResource,
+    origin: IngestContext,
+    patient: Patient,
+    standing: ChartComparison | None = None,
+    judged: LabellingResult | None = None,
 ) -> PreparedBatch:
     """Prepare a batch of one document. Raises Rejected(E_FHIR_INVALID) for an invalid date.
 
     Pass the patient's chart as `standing` if the document may be a new version of one in it. Documents are matched by
-    id, or else by their bytes.
+    id, or else by their bytes. Pass `judged` if its labels are known.
     """
     part = ChartPart((item,), OriginResolver.of(()), sha256(item.data), False)
+    part = replace(part, judged=judged or judge(part, origin, patient))
     if standing is not None:
         is_begun = standing.has(batch_id_of(part, origin, patient))  # Also true for a return to an old version.
-        part = next(standing.portions(replace(part, judged=judge(part, origin, patient)), is_begun=is_begun), part)
+        part = next(standing.portions(part, is_begun=is_begun), part)
     return prepare_part(part, origin, patient)
 
 
@@ -101,6 +109,19 @@ async def commit_document(
         before = {*standing.relied_on, *(ref.batch_id for ref in prepared.manifest.revisions.values())}
         await commit_missing(ledger, vault, before - {prepared.operation.batch_id}, replicas)
     return await keep_and_commit(ledger, vault, prepared, replicas=replicas)
+
+
+async def ingest_document(
+    ledger: LedgerClient, item: ExtractedResource, patient: Patient, heirs: HeirRelabeller
+) -> tuple[PreparedBatch, Receipt]:
+    """Label a document, relabel its heirs, and commit it to their vault. Raises like the two functions above."""
+    vault, origin = heirs.vault, heirs.origin
+    standing = ChartComparison(vault, patient.pid, origin, knows_versions=True) if origin.tells_reasons else None
+    replaced = () if standing is None else standing.replaced_by([item])
+    arrival = ChartLabeller(vault, origin.judges).arrival(patient.pid, [item], replaced)
+    prepared = prepare_document(item, origin, patient, standing, origin.as_stored(arrival.judged))
+    await heirs.relabel(ledger, patient, arrival, prepared.manifest.revisions.values())
+    return prepared, await commit_document(ledger, vault, prepared, standing, heirs.replicas)
 
 
 def _is_marked(data: bytes, media_type: str) -> bool:

@@ -48,6 +48,29 @@ _BYTES_MAX = 64 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
+class RecordFacts:
+    """All that the rule of inheritance needs to know about one record. The sets are never changed."""
+
+    links: RecordLinks
+    own: set[Label]
+    direct: set[Label]
+    """Those of its own labels that are not due to the diagnoses that a visit lists."""
+    is_unjudged: bool
+
+
+def spread(
+    facts: Sequence[RecordFacts],
+    earlier: Callable[[], Iterable[EarlierRecord]] = nothing,
+    identified: Callable[[], Iterable[EarlierRecord]] = nothing,
+    *,
+    is_wide: bool,
+) -> list[set[Label]]:
+    """Return each record's labels, including those that it inherits. The other arguments are as for `inherited`."""
+    links, own, direct = [one.links for one in facts], [one.own for one in facts], [one.direct for one in facts]
+    return inherited(links, own, earlier, identified, direct=direct, is_wide=is_wide)
+
+
+@dataclass(frozen=True, slots=True)
 class LabellingResult:
     """The labels that were found for some records of one chart."""
 
@@ -57,6 +80,12 @@ class LabellingResult:
     """The positions of the records that have clinical codes, none of which is in any sensitivity code table."""
     by_reason: Sequence[tuple[str, ...]] = ()
     """The labels with implied ones marked (`sensitivity.by_reason`), for protocol versions that support this."""
+
+    @staticmethod
+    def of(facts: Sequence[RecordFacts], labels: Sequence[set[Label]]) -> "LabellingResult":
+        """Build the result from the records' facts, and from what `spread` returned for them."""
+        unjudged = frozenset(place for place, one in enumerate(facts) if one.is_unjudged)
+        return LabellingResult([*map(restricted, labels)], unjudged, [*map(by_reason, labels)])
 
     def between(self, first: int, end: int) -> "LabellingResult":
         """Return the results for the records from `first` up to but excluding `end`, renumbered from 0."""
@@ -104,17 +133,16 @@ class LabellingPolicy:
 
         Raises InvalidInput as `ask` does.
         """
-        own, related, unjudged = list[set[Label]](), list[RecordLinks](), set[int]()
-        direct = list[set[Label]]()
+        facts = self.facts(items)
+        return LabellingResult.of(facts, spread(facts, earlier, identified, is_wide=self.is_wide))
+
+    def facts(self, items: Sequence[ExtractedResource]) -> list[RecordFacts]:
+        """Judge each record by itself. Raises InvalidInput as `ask` does."""
+        found = []
         for item, answer in zip(items, self.ask(items), strict=True):
-            found, is_unjudged = self.own_labels(item, answer)
-            own.append(found)
-            direct.append(self.direct_labels(item, answer, found))
-            related.append(RecordLinks.of(item))
-            if is_unjudged:
-                unjudged.add(len(related) - 1)
-        judged = inherited(related, own, earlier, identified, direct=direct, is_wide=self.is_wide)
-        return LabellingResult([*map(restricted, judged)], frozenset(unjudged), [*map(by_reason, judged)])
+            own, is_unjudged = self.own_labels(item, answer)
+            found.append(RecordFacts(RecordLinks.of(item), own, self.direct_labels(item, answer, own), is_unjudged))
+        return found
 
     def own_labels(self, item: ExtractedResource, answer: Labels | None) -> tuple[set[Label], bool]:
         """Return a record's labels from its clinical codes, its security tags and the labelling program's `answer`.

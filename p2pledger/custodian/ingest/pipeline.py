@@ -1,7 +1,7 @@
 """Ingest charts into the vault and the ledger, one batch at a time. An interrupted run resumes where it stopped."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
 
@@ -9,12 +9,15 @@ import trio
 
 from p2pledger.client.fresh import has_operation
 from p2pledger.client.ledger import LedgerClient, Receipt
+from p2pledger.custodian.ingest.chart_labels import ChartLabeller
 from p2pledger.custodian.ingest.commit import commit_kept, commit_missing, keep_and_commit
+from p2pledger.custodian.ingest.heirs import CHART_LOCK, HeirRelabeller
 from p2pledger.custodian.ingest.labelling import LabellingResult
 from p2pledger.custodian.ingest.reingest import OLDER_VERSION, ChartComparison
-from p2pledger.custodian.ingest.seal import IngestContext, batch_id_of, batch_operation, judge, prepare_part
+from p2pledger.custodian.ingest.seal import IngestContext, batch_id_of, batch_operation, prepare_part
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
 from p2pledger.custodian.ingest.unclassified import CodeSurvey
+from p2pledger.custodian.service.locks import ServiceLocks
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.records.versions import RecordSupersede
@@ -28,11 +31,19 @@ from p2pledger.wallet.keyring import Patient
 class IngestRun:
     """One ingest run, with counts of what it has done so far."""
 
-    def __init__(self, charts: Charts, origin: IngestContext, vault: Vault, replicas: Replicas | None = None) -> None:
-        self._charts, self._origin = charts, origin
+    def __init__(
+        self,
+        charts: Charts,
+        origin: IngestContext,
+        vault: Vault,
+        replicas: Replicas | None = None,
+        locks: ServiceLocks | None = None,
+    ) -> None:
+        """Prepare a run. Pass the home's `locks` if a vault service or another command may write to the same charts."""
+        self._charts, self._origin, self._locks = charts, origin, locks
         self._vault, self._replicas = vault, replicas
         self._together: tuple[Sequence[ExtractedResource], LabellingResult] | None = None
-        """The last chart that came in several parts, and its labels."""
+        """The incoming records of the last chart, and their labels."""
         self.committed: list[tuple[RecordBatch, Receipt]] = []
         self._refusal: Refused | Rejected | None = None
         self.known: list[bytes] = []
@@ -40,8 +51,8 @@ class IngestRun:
         self.restricted = self.unjudged = 0
         """The number of sensitive records, and the number of records whose codes no table knows."""
         self.survey = CodeSurvey(origin.judges.tables)
-        self.sensitive_additions: set[bytes] = set()
-        """The patients who already had records, and have now received sensitive ones."""
+        self._labeller = ChartLabeller(vault, origin.judges)
+        self.heirs = HeirRelabeller(vault, origin, replicas)
         self.unchanged = self.revised = self.beside = self.unclear = 0
         """The numbers of records that were unchanged; that became new versions; that changed but were stored separately
         because the protocol version has no record versions; and that were stored separately because their server is
@@ -57,16 +68,14 @@ class IngestRun:
         total, done = sum(map(charts.records, people)), 0
         knows_versions = await has_operation(ledger, RecordSupersede)
         for name, patient in people.items():
-            standing = await trio.to_thread.run_sync(self._standing, patient, knows_versions)
-            parts, was_empty, restricted = charts.parts(name), standing.is_empty, self.restricted
-            while (part := await trio.to_thread.run_sync(next, parts, None)) is not None:
-                await trio.to_thread.run_sync(self.survey.add, part.items)
-                sealed = partial(_from, progress, done, total)
-                await self._take_part(ledger, part, patient, standing, sealed)
-            await self._demand_committed(ledger, standing.relied_on)
+            async with nullcontext() if self._locks is None else self._locks.hold(CHART_LOCK, patient.pid):
+                standing = await trio.to_thread.run_sync(self._standing, patient, knows_versions)
+                parts, sealed = charts.parts(name), partial(_from, progress, done, total)
+                while (part := await trio.to_thread.run_sync(next, parts, None)) is not None:
+                    await trio.to_thread.run_sync(self.survey.add, part.items)
+                    await self._take_part(ledger, part, patient, standing, sealed)
+                await self._demand_committed(ledger, standing.relied_on)
             self._add_up(standing)
-            if self.restricted > restricted and not was_empty:
-                self.sensitive_additions.add(patient.pid)
             done += charts.records(name)
             progress(done, total)
         if self._refusal is not None and not self.committed and not self.unchanged:
@@ -87,7 +96,7 @@ class IngestRun:
         is_begun = await trio.to_thread.run_sync(self._vault.has_batch, batch_id)
         if is_begun and await self._commit_again(ledger, batch_id) == len(part.items):  # Do not encrypt twice.
             return
-        judged = await trio.to_thread.run_sync(self._judged, part, patient)
+        judged = await self._judged(ledger, part, patient, standing)
         portions = standing.portions(replace(part, judged=judged), is_begun=is_begun)
         while (portion := await trio.to_thread.run_sync(next, portions, None)) is not None:
             await self._demand_committed(ledger, {ref.batch_id for _, ref in portion.taken or () if ref is not None})
@@ -116,12 +125,19 @@ class IngestRun:
             self._refusal = error
             self.known.append(batch_id)
 
-    def _judged(self, part: ChartPart, patient: Patient) -> LabellingResult:
-        """Return a part's labels. A chart in several parts is labelled as a whole, when its first part comes up."""
-        if not part.chart:
-            return judge(part, self._origin, patient)
-        if self._together is None or self._together[0] is not part.chart:
-            self._together = part.chart, judge(replace(part, items=part.chart), self._origin, patient)
+    async def _judged(
+        self, ledger: LedgerClient, part: ChartPart, patient: Patient, standing: ChartComparison
+    ) -> LabellingResult:
+        """Return a part's labels, once the stored records that inherit from it have been relabelled.
+
+        A chart in several parts is labelled as a whole, when its first part comes up.
+        """
+        items = part.chart or part.items
+        if self._together is None or self._together[0] is not items:
+            replaced = await trio.to_thread.run_sync(standing.replaced_by, items)
+            arrival = await trio.to_thread.run_sync(self._labeller.arrival, patient.pid, items, replaced)
+            standing.add_relabelled(await self.heirs.relabel(ledger, patient, arrival))
+            self._together = items, self._origin.as_stored(arrival.judged)
         return self._together[1].between(part.first, part.first + len(part.items))
 
     def _count(self, manifest: Manifest, receipt: Receipt) -> None:

@@ -96,6 +96,21 @@ class ChartComparison:
         if self._knows_versions:
             self._enter(manifest)
 
+    def add_relabelled(self, manifests: Sequence[Manifest]) -> None:
+        """Add batches in which records of the chart were just relabelled."""
+        for manifest in manifests:
+            self._enter(manifest)
+
+    def replaced_by(self, items: Sequence[ExtractedResource]) -> set[RecordRef]:
+        """Return the records that incoming ones will certainly stand for, unchanged or as new versions."""
+        found = set[RecordRef]()
+        for item in items if self._knows_versions and not self.is_empty else ():
+            name = self._origin.known_by(item, self._pid)
+            for held in _of_source(list(self._held((item.resource_type, name))), source_of(item, self._origin.source)):
+                if _has_bytes(held, item) or (is_server_id(name) and not self._is_newer(held, item)):
+                    found.add(held.ref)
+        return found
+
     def _enter(self, manifest: Manifest) -> None:
         number = len(self._batches)
         self._batches.append(manifest.batch_id)
@@ -180,10 +195,7 @@ class ChartComparison:
         """Return the chart's existing copies of this record."""
         name = self._origin.known_by(item, self._pid)
         named, source = list(self._held((item.resource_type, name))), source_of(item, self._origin.source)
-        if are_several({source, *(one.source for one in named)}):
-            found = [one for one in named if one.source == source]
-        else:
-            found = named
+        found = _of_source(named, source)
         if not is_server_id(name) and found:
             is_shared = len(found) > 1 or (item.resource_type, name) in self._shared
             if is_shared or not self._is_alike(found[0], item):
@@ -204,12 +216,9 @@ class ChartComparison:
         return resource is None or resource.get("code") == item.resource.get("code")
 
     def _is_same(self, held: _StoredRecord, item: ExtractedResource) -> bool:
-        entry = held.entry
-        if self._origin.capsules is not None and entry.capsule is None:
+        if self._origin.capsules is not None and held.entry.capsule is None:
             return False
-        if item.media_type == entry.media_type and commit(entry.salt, item.media_type, item.data) == entry.commitment:
-            return True
-        return item.media_type == FHIR_JSON and self._read(held) == item.resource
+        return _has_bytes(held, item) or (item.media_type == FHIR_JSON and self._read(held) == item.resource)
 
     def _is_newer(self, held: _StoredRecord, item: ExtractedResource) -> bool:
         resource = self._read(held) if item.media_type == FHIR_JSON else None
@@ -225,6 +234,17 @@ class ChartComparison:
             return json.loads(self._vault.open_entry(held.manifest, held.entry), parse_float=str)
         except Rejected:  # Reading or auditing the record will report the damage.
             return None
+
+
+def _of_source(named: list[_StoredRecord], source: str) -> list[_StoredRecord]:
+    """Return those of the records with one name that count as coming from this server."""
+    is_ambiguous = are_several({source, *(one.source for one in named)})
+    return [one for one in named if one.source == source] if is_ambiguous else named
+
+
+def _has_bytes(held: _StoredRecord, item: ExtractedResource) -> bool:
+    entry = held.entry
+    return item.media_type == entry.media_type and commit(entry.salt, item.media_type, item.data) == entry.commitment
 
 
 def _updated(resource: Any) -> float | None:

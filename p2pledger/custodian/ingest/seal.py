@@ -153,6 +153,10 @@ class IngestContext:
         received = self.received or datetime.now(UTC)
         return received.year * 100 + received.month
 
+    def as_stored(self, judged: LabellingResult) -> LabellingResult:
+        """Return the result with its `labels` in the form that the chain's protocol version has."""
+        return replace(judged, labels=judged.by_reason) if self.tells_reasons else judged
+
     def known_by(self, item: ExtractedResource, pid: bytes) -> str:
         """Return the identifier by which a record is recognised if it is ingested again, or a keyed hash of
         its bytes.
@@ -330,10 +334,13 @@ def batch_id_of(part: ChartPart, origin: IngestContext, patient: Patient) -> byt
 
 
 def judge(part: ChartPart, origin: IngestContext, patient: Patient) -> LabellingResult:
-    """Assign security labels to incoming records, taking into account the records already in the patient's chart."""
+    """Assign security labels to incoming records, with what they inherit from the earlier records that they refer to.
+
+    This is for callers that only prepare a batch. Whatever also stores it uses `chart_labels`, which follows references
+    in both directions.
+    """
     earlier, identified = partial(origin.earlier, patient.pid), partial(origin.identified, patient.pid)
-    judged = origin.judges.label(part.items, earlier, identified)
-    return replace(judged, labels=judged.by_reason) if origin.tells_reasons else judged
+    return origin.as_stored(origin.judges.label(part.items, earlier, identified))
 
 
 def prepare_part(

@@ -1,20 +1,23 @@
 """Ingest records from a gateway atomically: label, encrypt and store them, and commit to them in one transaction.
 
 The same records always give the same batch ids. A request that is retried after a lost reply therefore resumes its
-earlier work and gets the same reply.
+earlier work and gets the same reply. Stored records that inherit from the new ones are relabelled first (`heirs`).
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+import structlog
 import trio
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.times import instant
+from p2pledger.custodian.ingest.chart_labels import Arrival, ChartLabeller, FactCache
 from p2pledger.custodian.ingest.commit import capsules_of, commit_missing
 from p2pledger.custodian.ingest.context import ingest_context
+from p2pledger.custodian.ingest.heirs import CHART_LOCK, HeirRelabeller
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.reingest import ChartComparison, supersede_operations
 from p2pledger.custodian.ingest.seal import (
@@ -22,7 +25,6 @@ from p2pledger.custodian.ingest.seal import (
     PreparedBatch,
     batch_id_of,
     batch_operation,
-    judge,
     prepare_part,
 )
 from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
@@ -31,6 +33,7 @@ from p2pledger.fhir.meta import with_meta
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Identity
 from p2pledger.health.records.batches import RecordedBatch
+from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode
 from p2pledger.primitives.crypto import sha256
@@ -43,6 +46,7 @@ from p2pledger.vault.replicas import Replicas
 from p2pledger.wallet.keyring import Custodian, Patient
 
 AT_ONCE_MAX = 4
+_log = structlog.get_logger()
 
 
 @dataclass(slots=True)
@@ -54,6 +58,7 @@ class _PlannedBatches:
     relied_on: set[bytes] = field(default_factory=set)
     """Existing batches that already contain some of the records."""
     names: dict[tuple[str, str], Person] = field(default_factory=dict)
+    arrivals: list[tuple[Patient, Arrival]] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +73,7 @@ class RecordIntake:
     labels: Path
     """The directory of the organisation's code tables."""
     _slots: trio.Semaphore = field(default_factory=lambda: trio.Semaphore(AT_ONCE_MAX))
+    _facts: FactCache = field(default_factory=FactCache)
 
     async def take(self, request: TakeIn) -> TakenReply:
         """Ingest a request's records.
@@ -81,6 +87,7 @@ class RecordIntake:
             patients = {name: await self._patient(pid) for name, pid in request.patients}
             context = await self._ingest_context(request, list(patients.values()))
             found = await trio.to_thread.run_sync(self._plan_batches, charts, patients, context)
+            await self._relabel_heirs(found, context)
             await trio.to_thread.run_sync(self._store, found)
             await self._commit(found)
             await trio.to_thread.run_sync(self.people.enter, found.names)
@@ -102,13 +109,14 @@ class RecordIntake:
             digest = sha256(request.data + str(request.earlier).encode())  # the same request gives the same batch
             part = replace(part, digest=digest, taken=[(0, request.earlier)])
             found = await trio.to_thread.run_sync(self._plan_revision, part, patient, context)
+            await self._relabel_heirs(found, context)
             await trio.to_thread.run_sync(self._store, found)
             await self._commit(found)
             return TakenReply(await trio.to_thread.run_sync(self._records, found.batches))
 
     def _locked(self, pid: bytes) -> AbstractAsyncContextManager[None]:
         """Lock a chart, so that the version that a record supersedes cannot change during a request."""
-        return self.people.tables.locks.hold("ingest", pid)
+        return self.people.tables.locks.hold(CHART_LOCK, pid)
 
     def _plan_revision(self, part: ChartPart, patient: Patient, context: IngestContext) -> _PlannedBatches:
         """Prepare a new version. Raises Rejected: E_NOT_FOUND for a wrong earlier record, E_STATE if it is outdated."""
@@ -124,8 +132,31 @@ class RecordIntake:
         if Lineage(chart.values()).later(earlier) is not None:
             raise Rejected(Code.E_STATE, f"record {earlier} has a newer version already")
         source = chart[earlier.batch_id].sources.get(earlier.index, "")
-        prepared = prepare_part(replace(part, sources={0: source}), context, patient)
-        return _PlannedBatches([batch_id], [prepared], {earlier.batch_id})
+        found = _PlannedBatches([batch_id], relied_on={earlier.batch_id})
+        labelled = self._labelled(replace(part, sources={0: source}), patient, context, {earlier}, found)
+        found.fresh.append(prepare_part(labelled, context, patient))
+        return found
+
+    def _labelled(
+        self,
+        part: ChartPart,
+        patient: Patient,
+        context: IngestContext,
+        replaced: Collection[RecordRef],
+        found: _PlannedBatches,
+    ) -> ChartPart:
+        """Return the part with its labels, and add its effect on the stored records to the plan."""
+        arrival = ChartLabeller(self.vault, context.judges, self._facts).arrival(patient.pid, part.items, replaced)
+        found.arrivals.append((patient, arrival))
+        return replace(part, judged=context.as_stored(arrival.judged))
+
+    async def _relabel_heirs(self, found: _PlannedBatches, context: IngestContext) -> None:
+        heirs = HeirRelabeller(self.vault, context, self.replicas)
+        superseded = {ref for prepared in found.fresh for ref in prepared.manifest.revisions.values()}
+        for patient, arrival in found.arrivals:
+            await heirs.relabel(self.ledger(), patient, arrival, superseded)
+        if heirs.withheld or heirs.unreadable:
+            _log.warning("relabelling_incomplete", withheld=heirs.withheld, unreadable=len(heirs.unreadable))
 
     async def _patient(self, pid: bytes) -> Patient:
         """Look up a patient on our own node. Raises Rejected(E_NOT_FOUND)."""
@@ -159,8 +190,8 @@ class RecordIntake:
                 if self.vault.has_batch(batch_id):
                     found.batches.append(batch_id)
                     continue
-                portions = comparison.portions(replace(part, judged=judge(part, context, patient)))
-                for number, portion in enumerate(portions):
+                labelled = self._labelled(part, patient, context, comparison.replaced_by(part.items), found)
+                for number, portion in enumerate(comparison.portions(labelled)):
                     if number:
                         raise Rejected(Code.E_FHIR_INVALID, "several versions of one record: send one at a time")
                     prepared = prepare_part(portion, context, patient)

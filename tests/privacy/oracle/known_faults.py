@@ -8,15 +8,11 @@ Each has a minimal case in `tests/privacy/fault_cases.py`, which fails once the 
 Then delete the fault here, and keep its case.
 """
 
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Callable
+from dataclasses import dataclass
 
 from tests.privacy.oracle.expectations import Oracle
 from tests.privacy.oracle.judge import Finding, Judge
-from tests.privacy.oracle.labels import Inheritance
-from tests.privacy.oracle.records import Link, Record
-
-LABELLING = "labels that hide what is sensitive and nothing else"
 
 
 @dataclass(frozen=True)
@@ -38,15 +34,3 @@ def fault(name: str, fixed_by: str) -> Callable:
         return how
 
     return register
-
-
-# Labels
-
-
-@fault("in a vault, a record that arrives later does not relabel earlier ones", LABELLING)
-class _LabelsFixedOnArrival(Oracle):
-    def inheritances(self, record: Record, link: Link, target: Record) -> Iterator[Inheritance]:
-        for one in super().inheritances(record, link, target):
-            is_late = self.state.settings.in_vault(record.site) and one.source.arrival != one.heir.arrival
-            is_followed = one.heir is record and one.source.arrival < one.heir.arrival
-            yield replace(one, is_sure=False) if is_late and not is_followed else one

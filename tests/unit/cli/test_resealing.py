@@ -21,6 +21,7 @@ from p2pledger.rules import two
 from p2pledger.wallet.keyring import Custodian
 from tests.unit.cli.test_record import BUNDLE, INGEST
 from tests.unit.cli.town import NAMES, Town, run, said, town_in
+from tests.unit.custodian.test_heirs import DELIRIUM, VISIT, WARFARIN
 
 pytestmark = pytest.mark.slow
 
@@ -178,13 +179,32 @@ def test_the_newest_version_counts_without_a_time(town: Town, kind: str) -> None
     assert [json.loads(data) for data, _ in _present(town, patient)] == [new]
 
 
-def test_records_that_a_later_file_makes_sensitive_are_pointed_out(town: Town) -> None:
-    """The custodian is told the command that mends it, and only when there is something to mend."""
+def test_records_that_a_later_file_makes_sensitive_are_relabelled(town: Town) -> None:
     patient = town.enrol("patient.wallet", "patient")
     meta = {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}]}
     _ingest(town, patient, _observation("summary", derivedFrom=[{"reference": "Observation/test"}]))
-    assert "relabel" not in _ingest(town, patient, _observation("other", meta=meta))
-    assert f"record relabel {patient} --renew" in _ingest(town, patient, _observation("test", meta=meta))
+    assert "earlier record" not in _ingest(town, patient, _observation("other", meta=meta))
+    assert "1 earlier record has a new version" in _ingest(town, patient, _observation("test", meta=meta))
+    assert json.loads(run("record", "relabel", *town.as_organisation(), "--output", "json").stdout) == []
+
+
+def test_a_vault_is_relabelled_from_the_wide_rule_and_back_after_a_preview(town: Town) -> None:
+    patient, settings = town.enrol("patient.wallet", "patient"), town.home() / "labels" / "settings.toml"
+    relabel, wide = ("record", "relabel", *town.as_organisation(), "--output", "json"), 'inheritance = "wide"'
+    settings.parent.mkdir()
+    settings.write_text(wide)
+    entries = [{"resource": one} for one in (VISIT, DELIRIUM, WARFARIN)]
+    _ingest(town, patient, {"resourceType": "Bundle", "type": "collection", "entry": entries})
+    settings.unlink()
+    told = run(*relabel, "--renew")
+    assert json.loads(told.stdout) == [] and "1 other record has a label that would no longer be" in told.stderr
+    for effect, options in (("visible", ["--less-inherited"]), ("hidden", [])):
+        preview = run(*relabel, *options)
+        assert [(row["id"], row["becomes"]) for row in json.loads(preview.stdout)] == [("warfarin", effect)]
+        assert f"1 record becomes {effect} under a permission for normal records: 1 MedicationRequest" in preview.stderr
+        assert "1 record has a new version" in run(*relabel, *options, "--renew").stderr
+        assert json.loads(run(*relabel, *options).stdout) == []
+        settings.write_text(wide)
 
 
 def test_the_same_id_of_another_server_may_be_another_person(town: Town) -> None:

@@ -1,0 +1,182 @@
+"""Label records together with the chart that a vault holds, so that no label depends on the order of arrival.
+
+A manifest has neither a record's references nor the reasons for its labels, so the records are decrypted and judged
+again. The rule itself is in `fhir.inheritance`. Storing the result is left to `relabelling`.
+"""
+
+import json
+import threading
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, TypeAlias
+
+from cachetools import LRUCache
+
+from p2pledger.custodian.ingest.labelling import LabellingPolicy, LabellingResult, RecordFacts, spread
+from p2pledger.custodian.ingest.spool import LazySequence
+from p2pledger.fhir.inheritance import Step, steps_from_target
+from p2pledger.fhir.sensitivity import Label, by_reason, coding_of, covers, plain, restricted
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
+from p2pledger.primitives.errors import Rejected
+from p2pledger.records.manifest import Manifest, ManifestEntry, encounter_name
+from p2pledger.records.vault import Vault
+
+Stored: TypeAlias = tuple[Manifest, ManifestEntry]
+_REMEMBERED_MAX = 50_000
+"""How many records' facts are cached, at about a kilobyte each."""
+
+
+@dataclass(slots=True)
+class FactCache:
+    """The facts about stored records, by labelling policy and encrypted object. It is thread-safe."""
+
+    _facts: LRUCache[tuple[tuple[str, ...], bytes], RecordFacts] = field(
+        default_factory=lambda: LRUCache(_REMEMBERED_MAX)
+    )
+    _lock: threading.Lock = field(default_factory=threading.Lock)
+
+    def get(self, policy: tuple[str, ...], entry: ManifestEntry) -> RecordFacts | None:
+        with self._lock:
+            return self._facts.get((policy, entry.object))
+
+    def put(self, policy: tuple[str, ...], entry: ManifestEntry, facts: RecordFacts) -> None:
+        with self._lock:
+            self._facts[policy, entry.object] = facts
+
+
+@dataclass(frozen=True, slots=True)
+class Arrival:
+    """The labels of incoming records, and what follows from them for the stored ones."""
+
+    judged: LabellingResult
+    heirs: Sequence[tuple[Stored, tuple[str, ...]]]
+    """The stored records that become more sensitive, with their labels as `by_reason` writes them."""
+    unreadable: frozenset[RecordRef]
+    """The stored records that had to be judged by their manifests alone, because they are lost or damaged."""
+    relabelled_before: frozenset[bytes]
+    """The batches of earlier relabellings. After a crash, the chain may lack one."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Chart:
+    latest: Sequence[Stored]
+    former: Sequence[Stored]
+    """The sensitive versions that were revised, or are about to be. They pass on nothing, but explain stored labels."""
+    relabelled: frozenset[bytes]
+
+
+@dataclass(frozen=True, slots=True)
+class ChartLabeller:
+    """Labels the records of one vault. All calls block, and raise InvalidInput as `LabellingPolicy.ask` does."""
+
+    vault: Vault
+    judges: LabellingPolicy
+    cache: FactCache = field(default_factory=FactCache)
+
+    def arrival(self, pid: bytes, items: Sequence[ExtractedResource], replaced: Collection[RecordRef]) -> Arrival:
+        """Label incoming records as if they had come in one file with the chart, less the records that they replace.
+
+        Labels only ever come from sensitive records, so the others are opened only if an incoming record has a label.
+        """
+        incoming, unreadable = self.judges.facts(items), set[RecordRef]()
+        chart = self._chart(pid, replaced, _is_sensitive)
+        labels = spread([*incoming, *self._held(chart, unreadable)], is_wide=self.judges.is_wide)
+        heirs = []
+        if any(labels[: len(incoming)]) and (chart := self._chart(pid, replaced, lambda _: True)).latest:
+            labels = spread([*incoming, *self._held(chart, unreadable)], is_wide=self.judges.is_wide)
+            today = zip(chart.latest, map(by_reason, labels[len(incoming) :]), strict=True)
+            heirs = [(one, found) for one, found in today if not covers(one[1].labels, found)]
+        judged = LabellingResult.of(incoming, labels[: len(incoming)])
+        return Arrival(judged, heirs, frozenset(unreadable), chart.relabelled)
+
+    def today(self, pid: bytes, *, keeps_unexplained: bool) -> list[tuple[Stored, set[Label]]]:
+        """Return a chart's records with the labels that they would get today. Raises as `Vault.open_record` does."""
+        chart = self._chart(pid, (), lambda _: True)
+        facts = self._held(chart, None) if keeps_unexplained else self._facts(chart.latest, None)
+        return list(zip(chart.latest, spread(facts, is_wide=self.judges.is_wide), strict=True))
+
+    def _chart(self, pid: bytes, replaced: Collection[RecordRef], is_wanted: Callable[[ManifestEntry], bool]) -> _Chart:
+        found, relabelled = dict[RecordRef, Stored](), set[bytes]()
+        revised, copied = set(replaced), set[RecordRef]()
+        for manifest in self.vault.chart(pid):
+            found |= {manifest.ref(entry.index): (manifest, entry) for entry in manifest.entries if is_wanted(entry)}
+            if manifest.change == "relabelled":
+                relabelled.add(manifest.batch_id)
+                copied.update(manifest.revisions.values())
+            else:
+                revised.update(manifest.revisions.values())
+        latest = [one for ref, one in found.items() if ref not in revised and ref not in copied]
+        former = [one for ref, one in found.items() if ref in revised and _is_sensitive(one[1])]
+        return _Chart(latest, former, frozenset(relabelled))
+
+    def _held(self, chart: _Chart, unreadable: set[RecordRef] | None) -> list[RecordFacts]:
+        """Return the facts about the latest versions, with the labels that only their manifests know."""
+        if not chart.latest:
+            return []
+        facts = self._facts(chart.latest, unreadable)
+        explained = spread([*facts, *self._facts(chart.former, set())], is_wide=True)
+        return _with_unexplained(facts, chart.latest, explained[: len(facts)])
+
+    def _facts(self, stored: Sequence[Stored], unreadable: set[RecordRef] | None) -> list[RecordFacts]:
+        """Return the facts about stored records. A damaged one is added to `unreadable`, or raises if that is None."""
+        policy = self.judges.names
+        found = {place: facts for place, (_, entry) in enumerate(stored) if (facts := self.cache.get(policy, entry))}
+        missing = [place for place in range(len(stored)) if place not in found]
+        items = LazySequence(lambda index: self._item(index, stored[missing[index]], unreadable), len(missing))
+        for place, facts in zip(missing, self.judges.facts(items) if missing else (), strict=True):
+            (manifest, entry), found[place] = stored[place], facts
+            if manifest.ref(entry.index) not in (unreadable or ()):
+                self.cache.put(policy, entry, facts)
+        return [found[place] for place in range(len(stored))]
+
+    def _item(self, index: int, stored: Stored, unreadable: set[RecordRef] | None) -> ExtractedResource:
+        """Rebuild the item that was ingested: the resource, or else what the manifest says about the record."""
+        manifest, entry = stored
+        if entry.media_type == FHIR_JSON:
+            try:
+                data = self.vault.open_entry(manifest, entry)
+                return ExtractedResource(index, data, json.loads(data, parse_float=str), entry.fhir_id)
+            except Rejected:
+                if unreadable is None:
+                    raise
+                unreadable.add(manifest.ref(entry.index))
+        resource: dict[str, Any] = {"resourceType": entry.resource_type, "id": entry.resource_id}
+        if entry.media_type != FHIR_JSON:  # Its custodian stated these.
+            resource["securityLabel"] = [coding_of(label) for label in plain(entry.labels)]
+            resource["context"] = {"encounter": [{"reference": encounter_name(entry.encounter or "")}]}
+        return ExtractedResource(index, json.dumps(resource).encode(), resource, media_type=entry.media_type)
+
+
+def _is_sensitive(entry: ManifestEntry) -> bool:
+    return entry.labels != ("N",)
+
+
+def _with_unexplained(
+    facts: Sequence[RecordFacts], stored: Sequence[Stored], explained: Sequence[set[Label]]
+) -> list[RecordFacts]:
+    """Add the stored labels that are not `explained`, which means that even the wide rule does not derive them.
+
+    Such a label was on the record's Bundle, came through a `urn:uuid:` reference, or is from an earlier table. Unless
+    its whole batch has it, it may be the diagnosis of a visit, which must not reach ordinary care.
+    """
+    pairs = zip(stored, explained, strict=True)
+    unexplained = [{*plain(entry.labels)} - {"N", *restricted(known)} for (_, entry), known in pairs]
+    in_batch, batches = defaultdict[bytes, set[Label]](set), {one.batch_id: one for one, _ in stored}
+    for (manifest, _), labels in zip(stored, unexplained, strict=True):
+        in_batch[manifest.batch_id] |= labels
+    of_bundle = {batch_id: _on_all(labels, batches[batch_id]) for batch_id, labels in in_batch.items()}
+    found = []
+    for one, (manifest, _), labels in zip(facts, stored, unexplained, strict=True):
+        marks = of_bundle[manifest.batch_id]
+        may_be_diagnosis = Step.DIAGNOSIS in steps_from_target("Encounter", one.links, is_wide=False)
+        direct = marks if may_be_diagnosis else marks | labels
+        found.append(replace(one, own=one.own | marks | labels, direct=one.direct | direct) if marks | labels else one)
+    return found
+
+
+def _on_all(labels: Iterable[Label], batch: Manifest) -> set[Label]:
+    """Return those labels that all records of an ingested batch have, as they would from its Bundle."""
+    found = {label for label in labels if all(label in entry.labels for entry in batch.entries)}
+    return found if found and batch.change != "relabelled" else set()

@@ -1,0 +1,102 @@
+"""Relabel the stored records that inherit from incoming ones, before those are stored.
+
+In this order, an interruption can leave a record hidden too early, but never shown too long. Repeating the ingest
+finishes the work.
+"""
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field, replace
+
+import trio
+
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.ingest.chart_labels import Arrival
+from p2pledger.custodian.ingest.commit import capsules_of, commit_missing, keep_and_commit
+from p2pledger.custodian.ingest.relabelling import Relabelled, withhold
+from p2pledger.custodian.ingest.resealing import reseal_records
+from p2pledger.custodian.ingest.seal import Capsules, IngestContext
+from p2pledger.health import state_keys
+from p2pledger.health.records.commitments import RecordRef
+from p2pledger.health.records.erasure import ErasedOf
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import decode
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.records.manifest import Manifest
+from p2pledger.records.vault import Vault
+from p2pledger.vault.replicas import Replicas
+from p2pledger.wallet.keyring import Patient
+
+CHART_LOCK = "ingest"
+"""The kind of `ServiceLocks` that is held for a pid from labelling until commit, so that no two arrivals miss each
+other.
+"""
+
+
+@dataclass(slots=True)
+class HeirRelabeller:
+    """Relabels the heirs of one ingest, and counts them."""
+
+    vault: Vault
+    origin: IngestContext
+    replicas: Replicas | None = None
+    renewed: int = 0
+    withheld: int = 0
+    """The number of records that could not get a new version, and that no reader is given instead."""
+    unreadable: set[RecordRef] = field(default_factory=set)
+
+    async def relabel(
+        self, ledger: LedgerClient, patient: Patient, arrival: Arrival, superseded: Collection[RecordRef] = ()
+    ) -> list[Manifest]:
+        """Commit new versions of the heirs that are not about to be `superseded` anyway, and return their batches.
+
+        Raises as `keep_and_commit` does.
+        """
+        self.unreadable |= arrival.unreadable
+        found = [Relabelled(*stored, labels) for stored, labels in arrival.heirs]
+        heirs = await _not_erased(ledger, [one for one in found if one.ref not in superseded])
+        needed = sorted({*arrival.relabelled_before, *(one.batch.batch_id for one in heirs)})
+        interrupted = [one for one in needed if await ledger.current(state_keys.batch(one)) is None]
+        await commit_missing(ledger, self.vault, interrupted, self.replicas)
+        if not heirs:
+            return []
+        origin = replace(self.origin, capsules=await self._capsules(ledger, heirs))
+        stuck = {one.ref for one in heirs if not _can_renew(one, origin, arrival)}
+        await trio.to_thread.run_sync(
+            self._withhold, [one.ref for one in heirs if one.ref in stuck and one.entry.capsule]
+        )
+        batches = reseal_records(self.vault, [one for one in heirs if one.ref not in stuck], origin, patient)
+        committed = []
+        while (prepared := await trio.to_thread.run_sync(next, batches, None)) is not None:
+            await keep_and_commit(ledger, self.vault, prepared, replicas=self.replicas)
+            self.renewed += len(prepared.manifest.entries)
+            committed.append(prepared.manifest)
+        return committed
+
+    async def _capsules(self, ledger: LedgerClient, heirs: Sequence[Relabelled]) -> Capsules | None:
+        """Return the threshold key if there is one, even if the incoming records are stored without it."""
+        own = self.origin.capsules
+        if (own is not None and not own.is_one_time) or not any(one.entry.capsule for one in heirs):
+            return own
+        return await capsules_of(ledger) or own
+
+    def _withhold(self, refs: Sequence[RecordRef]) -> None:
+        known = self.vault.withheld()
+        if new := [ref for ref in refs if str(ref) not in known]:
+            if self.vault.withheld_file is None:
+                raise InvalidInput("earlier records must be withheld, so open the vault with a `withheld` file")
+            withhold(self.vault.withheld_file, new, known)
+            self.withheld += len(new)
+
+
+def _can_renew(heir: Relabelled, origin: IngestContext, arrival: Arrival) -> bool:
+    has_key = heir.entry.capsule is None or origin.capsules is not None
+    return origin.tells_reasons and has_key and heir.ref not in arrival.unreadable
+
+
+async def _not_erased(ledger: LedgerClient, records: Sequence[Relabelled]) -> list[Relabelled]:
+    """Leave out records whose erasure is under way. No reader gets them, and the chain would refuse a new version."""
+    erased = {}
+    for batch_id in sorted({one.batch.batch_id for one in records}):
+        if (data := await ledger.current(state_keys.erased(batch_id))) is not None:
+            erased[batch_id] = decode(ErasedOf, data, limits.STATE_VALUE_BYTES_MAX)
+    return [one for one in records if not ((gone := erased.get(one.ref.batch_id)) and gone.has(one.ref.index))]
