@@ -21,8 +21,8 @@ from p2pledger.demo.sign_in import PasswordlessProvider
 from p2pledger.portal.staff.organisation import console_key
 from p2pledger.portal.staff.sign_in import RETURN_PATH
 from p2pledger.primitives.ids import Bytes16
-from p2pledger.records.manifest import compartments_of
 from p2pledger.records.essentials import essential_handles, essentials_with
+from p2pledger.records.manifest import compartments_of
 from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent
 
 PRACTITIONER, CLERK, OFFICER, OPERATOR = "dr-weber", "clerk-novak", "officer-rossi", "operator-meier"
