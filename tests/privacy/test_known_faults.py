@@ -13,16 +13,10 @@ def test_every_known_fault_has_one_minimal_case():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.name)
-def test_a_known_fault_is_still_there(fault):
-    result = run_case(FAULT_CASES[fault.name])
-    assert not result.new, f"{explain(result)}\n{describe_case(result)}"
-    assert fault.name in result.known, "This fault is gone. Delete it from known_faults.py, and keep its case."
-    pytest.xfail(f"until there is: {fault.fixed_by}")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("name", sorted(set(FAULT_CASES) - {one.name for one in FAULTS}))
-def test_a_fixed_fault_stays_fixed(name):
+@pytest.mark.parametrize("name", sorted(FAULT_CASES))
+def test_a_known_fault_is_still_there_and_a_fixed_one_stays_fixed(name):
     result = run_case(FAULT_CASES[name])
     assert not result.new, f"{explain(result)}\n{describe_case(result)}"
+    for fault in (one for one in FAULTS if one.name == name):
+        assert name in result.known, "This fault is gone. Delete it from known_faults.py, and keep its case."
+        pytest.xfail(f"until there is: {fault.fixed_by}")
