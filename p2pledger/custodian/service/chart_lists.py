@@ -295,8 +295,8 @@ def _is_used_up(consent: Consent) -> bool:
 def _limits_classes(consents: Sequence[Consent], purpose: Purpose) -> bool:
     unrevoked = [one.terms for one in consents if one.revoked is None and serves(one.terms.purposes, purpose)]
     adding = {essentials_id(one.consent_id) for one in unrevoked}  # They add to a permission for all classes.
-    scopes = (part for one in unrevoked if one.consent_id not in adding for part in (one, *one.exceptions))
-    return any(one.classes is not None for one in scopes)
+    own = [one for one in unrevoked if one.consent_id not in adding]
+    return any(one.classes is not None or any(part.classes is not None for part in one.exceptions) for one in own)
 
 
 def _first_versions(manifests: Sequence[Manifest]) -> dict[bytes, bytes]:
