@@ -137,13 +137,13 @@ async def test_the_probe_recognises_a_product_an_ignored_parameter_and_a_notice_
 
     def ignoring(search):
         admit(search)
-        search.parameters = [one for one in search.parameters if one[0] != "focus"]
+        search.parameters = [one for one in search.parameters if one[0] != "specimen"]
 
     mock.admit = ignoring
     proposed = (await probe(upstream, ServerSection(standing_notices=("4119", "59022")), "ann")).proposed
     assert (proposed.profile, proposed.standing_notices) == ("epic", ("4119", "59022", "59204"))
     assert (
-        "Observation.focus" in proposed.missing_searches and "Observation.has-member" not in proposed.missing_searches
+        "Observation.specimen" in proposed.missing_searches and "Observation.based-on" not in proposed.missing_searches
     )
 
 

@@ -33,7 +33,7 @@ from p2pledger.gateway.upstream.notices import (
     notices_in,
 )
 from p2pledger.gateway.upstream.record_cache import RESPONSE_BYTES_MAX, RecordCache
-from p2pledger.gateway.upstream.searches import BY_LAST_UPDATED, Search
+from p2pledger.gateway.upstream.searches import BY_LAST_UPDATED, UpstreamSearch
 from p2pledger.gateway.upstream.traits import USUAL_CATEGORIES, ServerTraits
 from p2pledger.http.client import get_with_headers
 from p2pledger.http.errors import FHIR_JSON, TOO_MANY, Fault, RequestError
@@ -85,7 +85,7 @@ class UpstreamResult:
 class ResultPage:
     """One page of a search. It may repeat records of earlier pages."""
 
-    search: Search
+    search: UpstreamSearch
     items: list[ExtractedResource]
     size: int
     """The length of the response in bytes."""
@@ -240,7 +240,7 @@ class Upstream:
 
         If the server insists on a category and the search has none, the pages go through all known categories.
         """
-        search, kind = Search(path, parameters), path[0]
+        search, kind = UpstreamSearch(path, parameters), path[0]
         if self.traits.offset_limit and search.can_be_sorted:
             search = search.sorted()
         is_required = kind in self.traits.required_categories
@@ -276,15 +276,15 @@ class Upstream:
 
     async def exact_page(self, resource_type: str, parameters: Sequence[tuple[str, str]]) -> ResultPage:
         """Return the first page of exactly this search, without working around any trait."""
-        return await self._start(Search((resource_type,), parameters))
+        return await self._start(UpstreamSearch((resource_type,), parameters))
 
     async def page_at(self, resource_type: str, url: str) -> ResultPage | None:
         """Continue a list of all records of a type at the `next_url` of one of its pages."""
-        search = Search((resource_type,), ())
+        search = UpstreamSearch((resource_type,), ())
         is_sorted = BY_LAST_UPDATED in parse_qsl(urlsplit(url).query)
         return await self.next_page(ResultPage(search.sorted() if is_sorted else search, [], 0, (), url, frozenset()))
 
-    async def _start(self, search: Search) -> ResultPage:
+    async def _start(self, search: UpstreamSearch) -> ResultPage:
         """Fetch a first page. A category that the server always withholds gives an empty one, with a warning."""
         category = [("category", one) for one in search.categories[:1]]
         query = urlencode([*search.parameters, *category, ("_count", str(self.traits.page_size))])
@@ -295,7 +295,7 @@ class Upstream:
                 raise
             return ResultPage(search, [], 0, (*search.warnings, WITHHELD), None, frozenset())
 
-    async def _start_further(self, search: Search) -> ResultPage:
+    async def _start_further(self, search: UpstreamSearch) -> ResultPage:
         """Go on with another category. If the server refuses that one, the others are still shown."""
         try:
             return await self._start(search)
@@ -304,7 +304,7 @@ class Upstream:
                 raise
             return ResultPage(search, [], 0, (incomplete_warning(search.path[0]),), None, frozenset())
 
-    async def _result_page(self, search: Search, url: str, earlier: frozenset[str]) -> ResultPage:
+    async def _result_page(self, search: UpstreamSearch, url: str, earlier: frozenset[str]) -> ResultPage:
         data = await self._get(url)
         page = await _parse(data, self.cache)
         if page.end is None:

@@ -12,7 +12,7 @@ BY_LAST_UPDATED = ("_sort", "_lastUpdated")
 
 
 @dataclass(frozen=True, slots=True)
-class Search:
+class UpstreamSearch:
     """One search as the server gets it, and those that must follow it to cover the other categories."""
 
     path: Sequence[str]
@@ -32,15 +32,15 @@ class Search:
         """Whether it may have many results, in an order that nobody has asked for."""
         return len(self.path) == 1 and self.names.isdisjoint({"_sort", "_id", "_summary"})
 
-    def sorted(self) -> "Search":
+    def sorted(self) -> "UpstreamSearch":
         """Return the same search in the order that has no limit on offsets."""
         return replace(self, parameters=[*self.parameters, BY_LAST_UPDATED])
 
-    def following(self) -> "Search | None":
+    def following(self) -> "UpstreamSearch | None":
         """Return the search for the next category, if there is one."""
         return replace(self, categories=self.categories[1:]) if len(self.categories) > 1 else None
 
-    def in_all_categories(self, traits: ServerTraits, seen: Collection[str]) -> "Search":
+    def in_all_categories(self, traits: ServerTraits, seen: Collection[str]) -> "UpstreamSearch":
         """Add the server's categories, or else the usual ones. `seen` has further codes of observations."""
         kind = self.path[0]
         further = {re.sub(r"[\\,$|]", r"\\\g<0>", code) for code in seen if kind == "Observation"}
@@ -51,7 +51,7 @@ class Search:
         warning = BY_CATEGORY if kind == "Observation" else incomplete_warning(kind)
         return replace(self, categories=[",".join(sorted({*USUAL_CATEGORIES[kind], *further}))], warnings=(warning,))
 
-    def one_category_at_a_time(self) -> "Search":
+    def one_category_at_a_time(self) -> "UpstreamSearch":
         """Split a list of categories, because Epic is reported not to find the records of every category in a list."""
         lists = [value for name, value in self.parameters if name == "category"]
         if len(lists) != 1 or "," not in lists[0]:

@@ -64,6 +64,8 @@ PROFILES: Mapping[Profile, ServerTraits] = {
             ),
             "CarePlan": ("38717003", "734163000", "736271009", "736353004", "738906000", "736378000"),
         },
+        # Whether or not Epic has these searches, each would cost one request for every category.
+        missing_searches=frozenset({"Observation.has-member", "Observation.derived-from", "Observation.focus"}),
     ),
     "oracle-health": ServerTraits(
         missing_searches=_all_but("Observation", "patient", "subject", "category", "code", "date", "_lastUpdated")
