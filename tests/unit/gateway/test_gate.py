@@ -111,7 +111,7 @@ async def test_nothing_else_can_make_or_change_a_released_answer():
     asked = query()
     released = await gate.release(asked, READ, gate.select_granted(asked, ()))
     with pytest.raises(AssertionError):
-        Released((), (), 0, (), False, b"", object())
+        Released((), (), 0, (), False, False, b"", object())
     with pytest.raises((TypeError, ValueError)):
         replace(released, document=b"a record")
 
