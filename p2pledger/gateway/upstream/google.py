@@ -68,17 +68,17 @@ class GoogleCredentials:
         body: bytes | None = None,
         headers: Mapping[str, str] | None = None,
         **_: object,
-    ) -> "_Response":
+    ) -> "_TokenReply":
         """Send a request for google-auth, from its thread. The client's own time limit applies."""
         try:
             found = trio.from_thread.run(self._http.send, httpx2.Request(method, url, content=body, headers=headers))
         except (httpx2.HTTPError, OSError) as error:
             raise TransportError(str(error)) from error  # type: ignore[no-untyped-call]
-        return _Response(found.status_code, found.headers, found.content)
+        return _TokenReply(found.status_code, found.headers, found.content)
 
 
 @dataclass(frozen=True, slots=True, repr=False)
-class _Response:
+class _TokenReply:
     """A response in the form that google-auth expects."""
 
     status: int
