@@ -129,7 +129,9 @@ def _entry_result(request: EntryRequest, entry: object) -> EntryResult:
     if stated is None:
         return EntryResult(_UNCONFIRMED)
     if int(stated[1]) >= 300:
-        return EntryResult(_fault_of(int(stated[1]), {}))
+        fault = _fault_of(int(stated[1]), {})
+        # The whole transaction may get 422, so only this text can tell the writer that the entry may be stored.
+        return EntryResult(fault if fault.status < 500 else _UNCONFIRMED)
     resources = [element("response", "outcome"), element("resource")]
     location, tag = str(element("response", "location")), str(element("response", "etag"))
     return _judged(request, int(stated[1]), location, tag, resources)

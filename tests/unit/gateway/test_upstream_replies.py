@@ -68,4 +68,7 @@ async def test_a_transaction_with_a_failed_entry_fails_and_says_what_was_stored(
     fault = caught.value.fault
     _, *issues = json.loads(fault.body)["issue"]
     assert (fault.status, [one["severity"] for one in issues], b"HIV" in fault.body) == (status, severities, False)
+    for response, issue in zip(responses, issues, strict=False):
+        if response == {"status": "500"}:
+            assert "Look for the record before you send it again" in issue["details"]["text"]
     assert [one["expression"] for one in issues] == [[f"Bundle.entry[{place}]"] for place in range(len(issues))]
