@@ -61,7 +61,7 @@ class ChangedLinks:
         with suppress(FileNotFoundError, msgspec.DecodeError):  # Older links are left to `gateway enrol`.
             stored = msgspec.json.decode(read_bounded(self._path, _POSITION_BYTES_MAX), type=SweepPosition)
             self._since_ms = self._swept_ms = stored.since_ms
-        self._found = 0
+        self._found, self._lag_ms = 0, int(upstream.traits.index_lag_s * 1000)
 
     async def is_offered(self) -> bool:
         """Return whether the server can list the Patients that have changed. Raises RequestError."""
@@ -114,8 +114,11 @@ class ChangedLinks:
             await trio.to_thread.run_sync(replace_file, self._path, data)
 
     async def _search(self, since_ms: int, linking: set[str]) -> int:
-        """Note the links of the Patients that have changed, and add their ids. Return up to when that is done."""
-        began_ms, page = int(self._now_s() * 1000), await self._first_page(since_ms)
+        """Note the links of the Patients that have changed, and add their ids. Return up to when that is done.
+
+        The search goes back further by the lag of the server's index, since the last one could not see those changes.
+        """
+        began_ms, page = int(self._now_s() * 1000), await self._first_page(since_ms - self._lag_ms)
         if page is None:
             self._refused_until_s = trio.current_time() + _REFUSED_FOR_S
             _log.warning("links_not_followed", reason="the upstream server cannot search Patients by _lastUpdated")

@@ -1,12 +1,14 @@
 """A restriction follows a merge on the upstream server however it is linked, and the log says what was refused."""
 
 import json
+from dataclasses import replace
 
 import httpx2
 import pytest
 
 from p2pledger.gateway.people.changed_links import POSITION, ChangedLinks
 from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.gateway.upstream.traits import ServerTraits
 from p2pledger.primitives.errors import Code
 from tests.unit.gateway.enrolling import MRN, hospital_in, link, peer_activity, person
 from tests.unit.gateway.place import ids, observation
@@ -71,7 +73,7 @@ async def test_a_refusal_that_only_a_review_causes_is_logged_as_a_denial(tmp_pat
 class Changes:
     """A server that lists the same Patients as changed, whatever time it is asked about."""
 
-    def __init__(self, folder, *patients, status=200):
+    def __init__(self, folder, *patients, status=200, lag_s=0):
         self.asked, self.followed = [], []
         entries = [{"resource": one} for one in patients]
         head = {"resourceType": "Bundle", "type": "searchset", "meta": {"lastUpdated": "2026-01-03T00:00:00Z"}}
@@ -81,6 +83,7 @@ class Changes:
             return httpx2.Response(status, stream=httpx2.ByteStream(json.dumps(head | {"entry": entries}).encode()))
 
         upstream = Upstream(httpx2.AsyncClient(transport=httpx2.MockTransport(answer)), "http://127.0.0.1/fhir", 100)
+        upstream = replace(upstream, traits=ServerTraits(index_lag_s=lag_s))
         self.links = ChangedLinks(upstream, folder, 1, lambda: 1_800_000_000)
 
     async def follow(self, patient):
@@ -95,12 +98,13 @@ async def test_a_sweep_continues_where_the_last_run_stopped_by_the_servers_clock
         assert (server.asked, server.followed) == ([since], ["twin"])
 
 
-async def test_the_requests_of_one_second_share_a_search(tmp_path, mock_clock):
-    server = Changes(tmp_path, person("twin", link=by_number("ann")))
+@pytest.mark.parametrize(("lag_s", "since"), [(0, "ge2026-01-02T23:59:58Z"), (120, "ge2026-01-02T23:57:58Z")])
+async def test_the_requests_of_one_second_share_a_search(tmp_path, mock_clock, lag_s, since):
+    server = Changes(tmp_path, person("twin", link=by_number("ann")), lag_s=lag_s)
     for pause_s in (0, 0.9, 0.2):
         mock_clock.jump(pause_s)
         assert await server.links.linking_to({(MRN, "ann")}) == {"twin"}
-    assert server.asked[1:] == ["ge2026-01-02T23:59:58Z"]
+    assert server.asked[1:] == [since]
 
 
 @pytest.mark.parametrize("status", [200, 400])
