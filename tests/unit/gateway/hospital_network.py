@@ -68,8 +68,8 @@ class Network:
     def outgoing(self, **settings: object) -> Outgoing:
         return load_outgoing(msgspec.convert({"authorities": "ca.pem", **settings}, OutgoingSection), self.folder)
 
-    async def server(self, verify: ssl.VerifyMode = ssl.CERT_OPTIONAL, reply: bytes = HELLO) -> int:
-        """Start a TLS server, and return its port."""
+    async def server(self, verify: ssl.VerifyMode = ssl.CERT_OPTIONAL, reply=HELLO) -> int:
+        """Start a TLS server, and return its port. `reply` is bytes, or a function that returns them."""
         tls = self._server_tls()
         tls.verify_mode = verify
 
@@ -80,7 +80,7 @@ class Network:
                     peer = stream.getpeercert()
                     self.requests.append((peer["subject"][0][0][1] if peer else None, request))
                     if b" HTTP/1.1\r\n" in request:
-                        await stream.send_all(reply)
+                        await stream.send_all(reply() if callable(reply) else reply)
             with suppress(*_GONE):  # trio does not send OpenSSL's alert after a failed handshake.
                 await plain.send_all(stream._outgoing.read())
                 while await plain.receive_some():

@@ -1,14 +1,18 @@
 """Requests through a proxy and with a client certificate. tests/system/test_proxy.py uses a real proxy."""
 
+import json
 import ssl
 import time
 from dataclasses import replace
 from functools import partial
+from unittest.mock import patch
 
 import httpx2
 import pytest
 import trio
 from cryptography import x509
+from joserfc import jwt
+from joserfc.jwk import ECKey
 from msgspec.structs import replace as with_fields
 from starlette.applications import Starlette
 
@@ -21,7 +25,10 @@ from p2pledger.http.client import client, get, post
 from p2pledger.http.errors import RequestError
 from p2pledger.http.outgoing import NO_SETTINGS, load_outgoing
 from p2pledger.http.outgoing_settings import OutgoingSection
+from p2pledger.portal import gateway_client
+from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.notices.relay import forwarding_route
+from p2pledger.portal.staff.sign_in import CodeFlow, RelyingParty
 from p2pledger.primitives.errors import ConfigError
 from tests.unit.cli.town import run, said
 from tests.unit.gateway.hospital_network import Network
@@ -158,6 +165,42 @@ async def test_the_portal_relays_notices_through_the_proxy(network):
     async with httpx2.AsyncClient(transport=httpx2.ASGITransport(app)) as browser:
         assert (await browser.get("http://portal/notices")).text == "hello"
     assert network.tunnels == ["fhir.cloud.test"]
+
+
+async def test_the_portal_reads_from_a_gateway_through_the_proxy(network):
+    port, proxy = await network.server(ssl.CERT_REQUIRED), await network.proxy()
+    outgoing = network.outgoing(proxy=proxy, proxy_credentials="login", certificate="client.pem")
+    with patch.object(gateway_client, "encode", return_value=b"signed"):
+        assert await PortalGateway(f"https://fhir.cloud.test:{port}/fhir", outgoing).send(None) == b"hello"
+    assert network.tunnels == ["fhir.cloud.test"]
+
+
+async def test_the_staff_sign_in_reaches_the_provider_through_the_proxy(network):
+    def reply(document):
+        body = json.dumps(document).encode()
+        return b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
+
+    key, document = ECKey.generate_key(), {}
+    keys = f"https://fhir.city.test:{await network.server(reply=reply({'keys': [key.as_dict(private=False)]}))}"
+    issuer = f"https://fhir.cloud.test:{await network.server(reply=lambda: reply(document))}"
+    document |= {"issuer": issuer, "jwks_uri": keys, "authorization_endpoint": issuer, "token_endpoint": issuer}
+    outgoing = network.outgoing(proxy=await network.proxy(), proxy_credentials="login")
+    async with client(60, outgoing=outgoing) as http:
+        flow = CodeFlow(RelyingParty("https://staff.city.test", issuer, "staff"), http)
+        asked, now = httpx2.URL(await flow.address("cookie")).params, int(time.time())
+        claims = {"iss": issuer, "aud": "staff", "sub": "weber", "iat": now, "exp": now + 300, "nonce": asked["nonce"]}
+        document["id_token"] = jwt.encode({"alg": "ES256"}, claims, key)
+        assert (await flow.finish("cookie", asked["state"], "code")).subject == "weber"
+    assert {*network.tunnels} == {"fhir.cloud.test", "fhir.city.test"}
+
+
+async def test_requests_past_the_limit_wait_for_a_tunnel(network):
+    port, proxy = await network.server(), await network.proxy()
+    outgoing = network.outgoing(proxy=proxy, proxy_credentials="login")
+    async with client(60, outgoing=outgoing) as http, trio.open_nursery() as requests:
+        for _ in range(5):
+            requests.start_soon(get, http, f"https://fhir.cloud.test:{port}/fhir", {}, NO_UPSTREAM)
+    assert (len(network.requests), len(network.tunnels)) == (5, 1)
 
 
 @pytest.mark.parametrize(
