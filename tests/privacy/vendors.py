@@ -10,9 +10,7 @@ _ON_DUPLICATE_ONLY = ("duplicate's link", "survivor's number")
 
 def with_vendor(case: Case, vendor: str) -> Case:
     """Return the same case for a hospital that has this vendor's server, and the gateway's profile for it."""
-    # Without reverse searches, a lookup in a long chart can miss records, which the oracle does not allow for.
-    is_long = case.start.settings.is_chart_long and vendor not in ("epic", "oracle-health")
-    start = replace(case.start, settings=replace(case.start.settings, vendor=vendor, is_chart_long=is_long))
+    start = replace(case.start, settings=replace(case.start.settings, vendor=vendor))
     steps = tuple(map(_with_findable_merge, case.steps)) if vendor == "oracle-health" else case.steps
     return replace(case, start=start, steps=steps)
 
