@@ -119,6 +119,12 @@ class OverlaySection(_Section, frozen=True):
     welcome: tuple[str, ...] = ()
     """Members whose staff may read here through their own gateways. Consents decide what they see."""
 
+    def server_settings(self) -> ServerSection:
+        """Return `server`, with a cloud's profile in place of `generic` if the credentials are for that cloud."""
+        if self.server.profile != "generic" or (self.google is None and self.aws is None):
+            return self.server
+        return msgspec.structs.replace(self.server, profile="google" if self.aws is None else "healthlake")
+
 
 class CustodianSection(_Section, frozen=True):
     """Another custodian whose vault is read too. It must list this gateway in its `vault.partners`."""

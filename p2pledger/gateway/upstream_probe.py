@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import urlsplit
 
+import httpx2
 from msgspec import structs
 
 from p2pledger.gateway.errors import NOT_FOUND
@@ -74,7 +75,10 @@ async def probe(upstream: Upstream, settings: ServerSection, test_patient: str) 
     if "transaction" not in offered.bundles:
         findings.append("has no transactions, so the gateway offers only batches")
     if expected.index_lag_s:
-        findings.append(f"indexes later than it stores; the gateway allows {expected.index_lag_s:g} s for that")
+        findings.append(
+            f"indexes later than it stores; the gateway allows {expected.index_lag_s:g} s for that"
+            + (", which is a guess: measure it, and set index_lag_s" if settings.index_lag_s is None else "")
+        )
     proposed = found.covered_by(proposed)
     return ProbeReport(findings, None if proposed == settings else proposed)
 
@@ -90,6 +94,8 @@ class _Probe:
     upstream: Upstream
     patient: str
     notices: set[str] = field(default_factory=set)
+    withheld: set[str] = field(default_factory=set)
+    """The types and categories for which the server gives a notice."""
     categories: dict[str, tuple[str, ...]] = field(default_factory=dict)
     missing: set[str] = field(default_factory=set)
     lists_patients: bool = True
@@ -100,7 +106,9 @@ class _Probe:
             await self._probe_type(kind)
         try:
             await self._page("Binary", [("_id", _NOBODY), ("_summary", "true")])
-        except RequestError:  # Servers without this search answer with all sorts of statuses.
+        except RequestError as failure:  # Servers without this search answer with all sorts of statuses.
+            if failure.fault.status in (429, 503) or isinstance(failure.__cause__, httpx2.HTTPError | OSError):
+                raise
             self.missing.add("Binary")
         self.lists_patients = await self._search("Patient") is not None
         own = patient_filter("Patient", self.patient)
@@ -136,7 +144,7 @@ class _Probe:
             try:
                 pages[category] = await self._page(kind, [patient_filter(kind, self.patient), ("category", category)])
             except Withheld:
-                pass
+                self.withheld.add(f"{kind} in the category {category}")
             except RequestError as failure:
                 _raise_unless_refusal(failure)
                 continue
@@ -158,13 +166,15 @@ class _Probe:
         if parameters and all(name in ("category", patient_filter(kind, "")[0]) for name, _ in parameters):
             # A warning on any other search may be about its parameters.
             lasting = (one for one in page.notices if not one.is_error and one.issue_type not in _PASSING)
-            self.notices.update(code for one in lasting for code in one.codes[:1] if _CODE.fullmatch(code))
+            codes = {code for one in lasting for code in one.codes[:1] if _CODE.fullmatch(code)}
+            self.notices |= codes
+            self.withheld |= {f"{kind} ({', '.join(sorted(codes))})"} if codes else set()
         return page
 
     def describe(self) -> Iterator[str]:
-        if self.notices:
+        if self.withheld:
             yield (
-                f"warns that it may withhold records ({', '.join(sorted(self.notices))}). A record that the gateway "
+                f"warns that it may withhold records: {'; '.join(sorted(self.withheld))}. A record that the gateway "
                 "cannot see passes on no labels, so let the gateway read all that the server has"
             )
         for kind, categories in self.categories.items():
@@ -180,7 +190,8 @@ class _Probe:
         """Return the settings with what they lack for these findings."""
         traits = settings.traits()
         changes = dict[str, Any]()
-        if not self.notices <= traits.standing_notices:
+        # Accepting a notice is the hospital's decision, so it is proposed even if the default covers it.
+        if not self.notices <= {*(settings.standing_notices or ())}:
             changes["standing_notices"] = tuple(sorted(traits.standing_notices | self.notices))
         if (categories := {**traits.required_categories, **self.categories}) != traits.required_categories:
             changes["required_categories"] = categories

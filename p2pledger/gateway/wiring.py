@@ -206,7 +206,7 @@ class GatewaySetup:
         auth = upstream_auth(self.folder, settings, http, self.now_s, outgoing)
         async with client(limits.upstream_s, auth, outgoing) as own:
             cache = RecordCache(limits.memory_mib * 2**20 // 8)
-            base, traits = settings.upstream.rstrip("/"), settings.server.traits()
+            base, traits = settings.upstream.rstrip("/"), settings.server_settings().traits()
             yield Upstream(own, base, limits.records, cache=cache, public_base=self.urls.base, traits=traits)
 
 

@@ -2,6 +2,7 @@
 
 import json
 from functools import partial
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -9,6 +10,7 @@ from structlog.testing import capture_logs
 
 from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.gateway.bulk_enrolment import BulkEnrolment
+from p2pledger.gateway.disclosure.detail_queue import DetailQueue
 from p2pledger.gateway.people import patient_lists
 from p2pledger.gateway.people.patient_lists import NamedPatients, parse_ids
 from p2pledger.primitives.errors import InvalidInput, Unavailable
@@ -58,6 +60,47 @@ async def test_only_the_stored_entries_of_a_transaction_are_reported_and_logged_
         batch = await send(place, "POST", "", sent | {"type": "batch"})
         assert [one["response"]["status"] for one in batch.json()["entry"]] == ["201", "422"]
         assert not any(b"chosen" in one for one in bodies)
+
+
+@pytest.mark.slow
+async def test_a_refused_entry_is_not_logged_as_written_for_a_new_patient_or_beside_an_update(tmp_path):
+    async with vendor_place(tmp_path, "medplum", rules=3) as (place, mock):
+        place.patient("ann", observation("pulse", meta={"versionId": "1"}))
+        place.consent("ann")
+        intercept(mock, lambda one: b"amended" in one.body and Response.of({}, 400))
+        new = {"subject": {"reference": "urn:uuid:0c3151bd-1cbf-4d64-b04d-cd9187a4c6e0"}}
+        sent = bundle(
+            ("POST", "Patient", {"resourceType": "Patient"}),
+            ("POST", "Observation", observation("x", **new)),
+            ("POST", "Observation", observation("y", status="amended", **new)),
+            ("PUT", "Observation/pulse", observation("pulse", status="amended", meta={"versionId": "1"}, **ANN)),
+        )
+        sent["entry"][0]["fullUrl"] = new["subject"]["reference"]
+        with patch.object(DetailQueue, "keep", autospec=True, side_effect=DetailQueue.keep) as keep:
+            assert (await send(place, "POST", "", sent)).status_code == 422
+        last = {one.id: one for call in keep.call_args_list for one in call.args[1]}.values()
+        assert sorted((one.result, one.action, one.records[0].partition("/_")[0]) for one in last) == [
+            ("done", "create", "Observation/new-1"),
+            ("done", "create", "Patient/new-0"),
+            ("refused", "create", "Observation"),
+            ("refused", "update", "Observation/pulse"),
+        ]
+
+
+@pytest.mark.slow
+async def test_a_notice_that_only_a_lookup_meets_is_told_to_the_reader_and_the_operator(tmp_path):
+    async with vendor_place(tmp_path, "generic") as (place, mock):
+        hiv = {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}]}
+        panel = result("panel", "laboratory", 2020, meta=hiv, hasMember=[{"reference": "Observation/member"}])
+        place.patient("ann", result("potassium", "laboratory", 2021), panel, result("member", "laboratory", 2022))
+        place.consent("ann")
+        notice = {"severity": "warning", "code": "suppressed", "details": {"coding": [{"code": "59204"}]}}
+        mock.admit = lambda search: search.issues.extend([notice] * (search.type == "DiagnosticReport"))
+        with capture_logs() as logs:
+            shown, hidden = [await place.get(f"Observation?patient=ann&date={year}") for year in (2021, 2022)]
+        assert "potassium" in shown.text and "standing notice" in shown.text
+        assert "entry" not in hidden.json(), "a warning would reveal the hidden match"
+        assert [one["type"] for one in logs if one["event"] == "upstream_may_withhold_records"] == ["DiagnosticReport"]
 
 
 @pytest.mark.slow

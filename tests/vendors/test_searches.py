@@ -1,18 +1,22 @@
 """The upstream client works around each lasting trait, and the probe finds it."""
 
 import tomllib
+from dataclasses import replace
 
 import pytest
+import trio
 from msgspec import convert
 
 from p2pledger.demo.r4_server import R4Server
+from p2pledger.gateway.config import OverlaySection
 from p2pledger.gateway.upstream.charts import fetch_by_id
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.gateway.upstream.notices import BY_CATEGORY, WITHHELD, failures_among
 from p2pledger.gateway.upstream.traits import ServerSection
 from p2pledger.gateway.upstream_probe import probe
-from p2pledger.http.errors import RequestError
+from p2pledger.http.errors import TOO_MANY, RequestError
 from p2pledger.primitives.errors import ConfigError
+from tests.privacy.harness.web import Response
 from tests.unit.gateway.place import observation
 from tests.vendors.hosting import client_of, mock_over
 from tests.vendors.layer import Refusal
@@ -93,6 +97,58 @@ async def test_categories_are_asked_for_one_at_a_time_and_a_refused_one_is_a_fai
     mock.admit = admit
     found = await upstream.find(["Observation"], [ANN])
     assert (len(found.items), len(failures_among(found.warnings))) == (3, 1)
+
+
+async def test_categories_are_searched_at_once_and_keep_their_order(autojump_clock):
+    upstream, mock = connect("epic", profile="epic")
+    mock.server.put(result("score", "survey", 2020))
+    mock.server.put(result("smoking", "social-history", 2020))
+    answer = mock.answer
+
+    async def slowly(request):
+        await trio.sleep(1.5 if "social-history" in request.target else 1)
+        return await answer(request)
+
+    mock.answer = slowly
+    found = await upstream.search(["Observation"], [ANN])
+    assert names(found) == ["potassium", "sodium", "pulse", "smoking", "score"]
+    assert (len(mock.asked), trio.current_time()) == (12, 5)
+    with pytest.raises(RequestError) as raised:
+        await replace(upstream, records_max=4).search(["Observation"], [ANN])
+    assert raised.value.fault is TOO_MANY
+
+
+@pytest.mark.parametrize(
+    ("overlay", "lag_s", "page_size"),
+    [
+        ({}, 0, 500),
+        ({"google": {}}, 10, 500),
+        ({"aws": {}}, 10, 100),
+        ({"aws": {}, "server": {"index_lag_s": 3}}, 3, 100),
+    ],
+)
+def test_a_clouds_credentials_bring_its_profile(overlay, lag_s, page_size):
+    traits = convert({"upstream": "https://fhir.cloud.test", **overlay}, OverlaySection).server_settings().traits()
+    assert (traits.index_lag_s, traits.page_size) == (lag_s, page_size)
+
+
+async def test_the_probe_names_what_is_withheld_and_has_the_hospital_accept_the_notices():
+    upstream, _ = connect("epic")
+    report = await probe(upstream, ServerSection(profile="epic"), "ann")
+    assert report.proposed.standing_notices == ("4119", "59022", "59204")
+    assert "DiagnosticReport (4119, 59204)" in report.findings[0] and "category smartdata" in report.findings[0]
+
+
+async def test_the_probe_does_not_take_a_busy_server_for_one_that_lacks_a_search():
+    upstream, mock = connect("generic")
+    answer = mock.answer
+
+    async def busy(request):
+        return Response(503) if "/Binary" in request.target else await answer(request)
+
+    mock.answer = busy
+    with pytest.raises(RequestError, match="503"):
+        await probe(upstream, ServerSection(), "ann")
 
 
 @pytest.mark.parametrize(("settings", "requests"), [({}, 6), ({"offset_limit": True}, 3)])

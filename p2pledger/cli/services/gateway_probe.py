@@ -39,4 +39,4 @@ async def _probe(setup: GatewaySetup, overlay: OverlaySection) -> ProbeReport:
     with trio.fail_after(_PROBE_S):
         async with setup.http_client() as http, setup.upstream(http) as upstream:
             assert upstream is not None
-            return await probe(upstream, overlay.server, overlay.test_patient)
+            return await probe(upstream, overlay.server_settings(), overlay.test_patient)

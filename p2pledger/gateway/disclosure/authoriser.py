@@ -24,10 +24,12 @@ from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.errors import NOT_FOUND
 from p2pledger.gateway.labels.handles import is_plain
 from p2pledger.gateway.labels.lookup import Labeller, LabelLookup
+from p2pledger.gateway.labels.referrers import REFERRERS
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.chart import Chart
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.requests import NOBODY
+from p2pledger.gateway.upstream.notices import WITHHELD
 from p2pledger.http.errors import RequestError
 from p2pledger.records.chart_index import ChartIndex
 
@@ -104,7 +106,13 @@ class Authoriser:
         self, chart: PatientChart, requester: Requester, patient: str, items: Sequence[ExtractedResource]
     ) -> Prediction:
         """Return those of a patient's records that the chain should allow."""
-        return await chart.predict(requester, await self.labeller.begin(patient, items, requester.purpose))
+        withheld = set[str]()
+        labeller = replace(self.labeller, upstream=self.labeller.upstream.noting(withheld))
+        prediction = await chart.predict(requester, await labeller.begin(patient, items, requester.purpose))
+        # Only a visible record earns the warning. One that came with the lookups for a hidden record would reveal it.
+        if withheld and any(withheld.intersection(REFERRERS.get(one.resource_type, ())) for one in prediction.items):
+            return replace(prediction, warnings=(*prediction.warnings, WITHHELD))
+        return prediction
 
     async def predict_by_id(
         self, query: RecordQuery, requester: Requester, patient: str, items: Sequence[ExtractedResource]

@@ -236,7 +236,7 @@ class OverlayExport:
         if is_directory:  # Each is as visible as the record that refers to it.
             items = [item for name in dict.fromkeys(names) for item in await read_if_exists(self._upstream, name)]
         shown = await self._records.preview(query, patient, items)
-        if shown.warnings:  # A lookup has failed, so the reader should try again instead of getting less.
+        if failures_among(shown.warnings):  # The reader should try again instead of getting less.
             raise RequestError(NO_UPSTREAM)
         if is_directory:
             targets = {"/".join(one) for item in shown.items for one in referred_to(item, self._upstream.base)}

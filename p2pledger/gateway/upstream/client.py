@@ -17,6 +17,7 @@ from typing import Any
 from urllib.parse import parse_qsl, quote, urlencode, urljoin, urlsplit
 
 import httpx2
+import structlog
 import trio
 
 from p2pledger.fhir.spans import BundleEnd, ExtractedResource, LeftOut
@@ -70,6 +71,7 @@ _REDIRECTS_MAX = 3
 _STATEMENT_S, _STATEMENT_RETRY_S = 600.0, 10.0
 _OUTCOME_BYTES_MAX = 64 * 1024
 _ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
+_log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +118,41 @@ class _Page:
     notices: tuple[Notice, ...]
 
 
+@dataclass(slots=True)
+class _CollectedPages:
+    """The pages of one search, which may arrive from several categories at once."""
+
+    records_max: int
+    _pages: list[tuple[int, ResultPage]] = field(default_factory=list)
+    _keys: set[object] = field(default_factory=set)
+    _size: int = 0
+
+    def add(self, place: int, page: ResultPage) -> None:
+        """Add a page of the category at this place. Raises TOO_MANY."""
+        self._pages.append((place, page))
+        self._keys.update(key for key, _ in _keyed(page, len(self._keys)))
+        self._size += page.size
+        # A total may be an estimate, so only one far above the limit saves the further pages.
+        is_far_over = page.next_url is not None and (page.total or 0) > 2 * self.records_max
+        if is_far_over or len(self._keys) > self.records_max or self._size > RESPONSE_BYTES_MAX:
+            raise RequestError(TOO_MANY)
+
+    def result(self) -> UpstreamResult:
+        """Return the records in the order of their categories, whichever was answered first."""
+        found, warnings = dict[object, ExtractedResource](), dict[str, None]()
+        for _, page in sorted(self._pages, key=lambda one: one[0]):
+            found.update(_keyed(page, len(found)))
+            warnings.update(dict.fromkeys(page.warnings))
+        return UpstreamResult([*found.values()], tuple(warnings))
+
+
+def _keyed(page: ResultPage, start: int) -> Iterable[tuple[object, ExtractedResource]]:
+    """Pair records with keys, because a server that pages by offset repeats a record when another one is added."""
+    if page.search.path[-1] == "_history":
+        return enumerate(page.items, start)
+    return (((item.resource_type, item.resource.get("id")), item) for item in page.items)
+
+
 class Withheld(RequestError):
     """The server refuses a search with one of its standing notices."""
 
@@ -144,6 +181,8 @@ class Upstream:
     """The gateway's base URL. Clients copy it into records, and it may once have been the server's own."""
     traits: ServerTraits = field(default_factory=ServerTraits)
     _seen_categories: frozenset[str] = frozenset()
+    _withheld_types: set[str] | None = None
+    _logged_types: set[str] = field(default_factory=set)
 
     @property
     def bases(self) -> tuple[str, ...]:
@@ -176,6 +215,10 @@ class Upstream:
     def including(self, categories: Iterable[str]) -> "Upstream":
         """Return a client that also searches these categories of observations, if the server insists on one."""
         return replace(self, _seen_categories=self._seen_categories.union(categories))
+
+    def noting(self, withheld_types: set[str]) -> "Upstream":
+        """Return a client that adds a type to this set when a search for it meets a standing notice."""
+        return replace(self, _withheld_types=withheld_types)
 
     async def search(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> list[ExtractedResource]:
         """Return all results of a search that a decision depends on. Raises NO_UPSTREAM if it has partly failed."""
@@ -221,19 +264,39 @@ class Upstream:
         return UpstreamResult(items)
 
     async def _all_pages(self, path: Sequence[str], parameters: Sequence[tuple[str, str]]) -> UpstreamResult:
-        found, size, warnings = dict[object, ExtractedResource](), 0, dict[str, None]()
-        page: ResultPage | None = await self.first_page(path, parameters)
-        is_split = page is not None and page.search.following() is not None
+        first, pages = await self.first_page(path, parameters), _CollectedPages(self.records_max)
+        own, *further = first.search.split()
+        await self._collect(replace(first, search=own), pages, 0)
+        if not further:
+            return pages.result()
+        numbered = [*enumerate(further, start=1)]
+        # Results and vital signs come first and fill long charts, where the other categories need not be asked for.
+        await self._collect_categories(numbered[:1], pages)
+        await self._collect_categories(numbered[1:], pages)
+        return _in_one_order(pages.result(), path[0], parameters)
+
+    async def _collect(self, page: ResultPage | None, pages: _CollectedPages, place: int) -> None:
         while page is not None:
-            for item in page.items:  # A server that pages by offset repeats a record when another one is added.
-                found[len(found) if path[-1] == "_history" else (item.resource_type, item.resource.get("id"))] = item
-            size += page.size
-            warnings.update(dict.fromkeys(page.warnings))
-            if len(found) > self.records_max or size > RESPONSE_BYTES_MAX:
-                raise RequestError(TOO_MANY)
+            pages.add(place, page)
             page = await self.next_page(page)
-        result = UpstreamResult([*found.values()], tuple(warnings))
-        return _in_one_order(result, path[0], parameters) if is_split else result
+
+    async def _collect_categories(self, searches: Sequence[tuple[int, UpstreamSearch]], pages: _CollectedPages) -> None:
+        """Run several searches at once. One after the other, they would use up the time for a lookup."""
+        waiting, failures = iter(searches), list[RequestError]()
+
+        async def work() -> None:
+            try:
+                for place, search in waiting:
+                    await self._collect(await self._start_further(search), pages, place)
+            except RequestError as failure:
+                failures.append(failure)
+                nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(min(_SEARCHES_AT_ONCE, len(searches))):
+                nursery.start_soon(work)
+        if failures:
+            raise failures[0]
 
     async def first_page(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> ResultPage:
         """Start a search that is read page by page, and so may be of any size. Raises NOT_FOUND as `find` does.
@@ -293,6 +356,7 @@ class Upstream:
         except Withheld:
             if not search.categories:
                 raise
+            self._note_withheld(search.path[0])
             return ResultPage(search, [], 0, (*search.warnings, WITHHELD), None, frozenset())
 
     async def _start_further(self, search: UpstreamSearch) -> ResultPage:
@@ -300,7 +364,7 @@ class Upstream:
         try:
             return await self._start(search)
         except RequestError as failure:
-            if failure.fault not in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
+            if failure.fault not in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM, NOT_FOUND):
                 raise
             return ResultPage(search, [], 0, (incomplete_warning(search.path[0]),), None, frozenset())
 
@@ -310,7 +374,9 @@ class Upstream:
         if page.end is None:
             raise RequestError(NO_UPSTREAM)
         standing, failed = self.traits.standing_notices, incomplete_warning(search.path[0])
-        said = (WITHHELD if one.is_among(standing) else failed for one in page.notices)
+        said = [WITHHELD if one.is_among(standing) else failed for one in page.notices]
+        if WITHHELD in said:
+            self._note_withheld(search.path[0])
         total, time = page.end.head.get("total"), next(values_at(page.end.head, ["meta", "lastUpdated"]), None)
         return ResultPage(
             search,
@@ -323,6 +389,13 @@ class Upstream:
             time if isinstance(time, str) else None,
             page.notices,
         )
+
+    def _note_withheld(self, resource_type: str) -> None:
+        if self._withheld_types is not None:
+            self._withheld_types.add(resource_type)
+        if resource_type not in self._logged_types:
+            self._logged_types.add(resource_type)
+            _log.warning("upstream_may_withhold_records", type=resource_type)
 
     async def records_of(
         self, resource_types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]] = ()

@@ -40,6 +40,10 @@ class UpstreamSearch:
         """Return the search for the next category, if there is one."""
         return replace(self, categories=self.categories[1:]) if len(self.categories) > 1 else None
 
+    def split(self) -> list["UpstreamSearch"]:
+        """Return this search and those that must follow it, each without a successor."""
+        return [replace(self, categories=[one]) for one in self.categories] or [self]
+
     def in_all_categories(self, traits: ServerTraits, seen: Collection[str]) -> "UpstreamSearch":
         """Add the server's categories, or else the usual ones. `seen` has further codes of observations."""
         kind = self.path[0]

@@ -85,7 +85,9 @@ class ServerSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
     """The lasting traits of the upstream server. `gateway check` probes the server and proposes these settings."""
 
     profile: Profile = "generic"
-    """The product, whose [profile](../guides/upstream-servers.md#profiles) gives the defaults of the other settings."""
+    """The product, whose [profile](../guides/upstream-servers.md#profiles) gives the defaults of the other settings.
+    With `[overlay.google]` or `[overlay.aws]`, `generic` stands for `google` or `healthlake`.
+    """
     standing_notices: tuple[_Code, ...] | None = None
     """Warnings that the server always gives, each by its detail code, or by its issue type if it has no code. Results
     with such a warning are shown, and labelled without the records that the server withholds. Any other warning that
