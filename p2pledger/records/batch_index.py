@@ -11,13 +11,20 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+import structlog
+
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.vault.arrivals import LogsArrivals
 from p2pledger.vault.objects import ObjectStore
 
-RELIST_S = 600.0
+RELIST_MIN_S, RELIST_MAX_S = 10.0, 600.0
 """How often all manifests are listed anyway, to find those that were put into a bucket without its arrival log."""
+_LISTING_SHARE = 0.02
+"""Within those bounds, the share of the time that goes into listing."""
+DISTRUST_S = 3600.0
+"""For how long each lookup lists all manifests, once a writer has bypassed the log."""
+_log = structlog.get_logger()
 _NOTE = re.compile(rb"^([0-9a-f]{32}):([0-9a-f]{32})$", re.MULTILINE)
 
 
@@ -34,7 +41,7 @@ class BatchIndex:
         self._waiting: set[bytes] = set()
         """The batches that were listed or announced, but whose manifests we have not read."""
         self._notes_read = 0
-        self._relist_at_s = float("-inf")
+        self._relist_at_s = self._distrusted_until_s = float("-inf")
 
     def batches_of(self, pid: bytes, pid_of: Callable[[bytes], bytes]) -> list[bytes]:
         """Return a patient's batch ids in ascending order, including those that the store no longer has.
@@ -51,12 +58,26 @@ class BatchIndex:
             return sorted(self._by_owner.get(_whose(pid), ()))
 
     def _find_new(self) -> None:
-        arrived = self._arrived()
-        if arrived is None or time.monotonic() >= self._relist_at_s:
-            self._relist_at_s = float("-inf")  # If the listing fails, the next lookup must repeat it.
-            self._waiting = set(self._store.batches())
-            self._relist_at_s = time.monotonic() + RELIST_S
+        arrived, now_s = self._arrived(), time.monotonic()
         self._waiting.update(arrived or ())
+        if arrived is not None and self._distrusted_until_s <= now_s < self._relist_at_s:
+            return
+        is_followed = arrived is not None and self._relist_at_s > float("-inf")
+        self._relist_at_s = float("-inf")  # If the listing fails, the next lookup must repeat it.
+        listed = set(self._store.batches())
+        unexpected = listed - self._indexed - self._waiting
+        self._waiting = listed.union(arrived or ())
+        if is_followed and unexpected and not self._were_announced(unexpected):
+            _log.warning("arrival_log_bypassed", batches=len(unexpected))
+            self._distrusted_until_s = now_s + DISTRUST_S
+        pause_s = (time.monotonic() - now_s) / _LISTING_SHARE
+        self._relist_at_s = now_s + min(max(pause_s, RELIST_MIN_S), RELIST_MAX_S)
+
+    def _were_announced(self, batch_ids: set[bytes]) -> bool:
+        """Return whether these batches may have been logged during the listing."""
+        since = self._arrived()
+        self._waiting.update(self._store.batches() if since is None else since)
+        return since is None or batch_ids.issubset(since)
 
     def _index(self, batch_id: bytes, pid_of: Callable[[bytes], bytes]) -> None:
         try:

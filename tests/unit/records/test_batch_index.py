@@ -4,9 +4,11 @@ import json
 import os
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from obstore.store import MemoryStore as MemoryBucket
+from structlog.testing import capture_logs
 
 from p2pledger.custodian.ingest.seal import prepare_bundle
 from p2pledger.primitives.errors import StoreError
@@ -74,6 +76,13 @@ class Storage:
             shutil.rmtree(self.folder / "v")
 
 
+@pytest.fixture(autouse=True)
+def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    stopped = SimpleNamespace(now_s=0.0, monotonic=lambda: stopped.now_s)
+    monkeypatch.setattr(batch_index, "time", stopped)
+    return stopped
+
+
 @pytest.fixture(params=["folder", "bucket"])
 def storage(tmp_path: Path, request: pytest.FixtureRequest) -> Storage:
     return Storage(tmp_path, request.param)
@@ -106,11 +115,29 @@ def test_a_restore_is_noticed(storage: Storage) -> None:
 def test_batches_of_an_earlier_release_are_found(storage: Storage, monkeypatch: pytest.MonkeyPatch) -> None:
     """In a folder at once, even behind a logged batch; in a bucket at the next listing."""
     if storage.bucket is not None:
-        monkeypatch.setattr(batch_index, "RELIST_S", 0)
+        monkeypatch.setattr(batch_index, "RELIST_MAX_S", 0)
     service, old = storage.open(), storage.put_unlogged(ANN)
     assert chart(service, ANN) == {old}
     later = {storage.put_unlogged(ANN), storage.put(storage.open(), ANN)}
     assert chart(service, ANN) == {old, *later}
+
+
+def test_once_a_writer_has_bypassed_the_log_its_batches_are_found_at_once(tmp_path: Path, clock) -> None:
+    storage = Storage(tmp_path, "bucket")
+    service, batches = storage.open(), {storage.put_unlogged(ANN)}
+    with capture_logs() as logged:
+        assert chart(service, ANN) == batches
+        batches.add(storage.put(storage.open("another home"), ANN))
+        clock.now_s += batch_index.RELIST_MIN_S
+        assert (chart(service, ANN), logged) == (batches, [])
+        clock.now_s += batch_index.RELIST_MIN_S
+        for _ in range(2):
+            batches.add(storage.put_unlogged(ANN))
+            assert chart(service, ANN) == batches
+    assert {one["event"] for one in logged} == {"arrival_log_bypassed"}
+    clock.now_s += batch_index.DISTRUST_S
+    before = storage.listings
+    assert (chart(service, ANN), chart(service, ANN), storage.listings) == (batches, batches, before + 1)
 
 
 def test_a_batch_whose_writer_crashed_after_announcing_it_is_found(tmp_path: Path) -> None:
