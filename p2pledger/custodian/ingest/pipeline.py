@@ -72,7 +72,7 @@ class IngestRun:
                 standing = await trio.to_thread.run_sync(self._standing, patient, knows_versions)
                 parts, sealed = charts.parts(name), partial(_from, progress, done, total)
                 while (part := await trio.to_thread.run_sync(next, parts, None)) is not None:
-                    await trio.to_thread.run_sync(self.survey.add, part.items)
+                    await trio.to_thread.run_sync(self.survey.add, part.items, name)
                     await self._take_part(ledger, part, patient, standing, sealed)
                 await self._demand_committed(ledger, standing.relied_on)
             self._add_up(standing)

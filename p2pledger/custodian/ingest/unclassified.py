@@ -1,14 +1,15 @@
 """Count the codes and security labels that no table knows, and list them in a file for the organisation to classify.
 
 The file is an ordinary code table, whose new rows have the label `?`. It lies beside the `labels` folder, because
-earlier releases would refuse to start with such rows inside. It gets codes and their display names, but no other text
-of a record, since that could be about a patient.
+earlier releases would refuse to start with such rows inside. The file is not encrypted and no erasure reaches it,
+so it gets no text that could be about one patient. Some senders put free text into a code's display name, so a name is
+written only if the records of two patients have it.
 """
 
 import csv
 import io
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -28,6 +29,7 @@ from p2pledger.fhir.code_tables import (
 from p2pledger.fhir.concepts import concepts
 from p2pledger.fhir.sensitivity import unknown_marks
 from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.fhir.subjects import subjects_of
 from p2pledger.primitives.errors import InvalidInput, StoreError
 from p2pledger.primitives.table import read_rows
 from p2pledger.primitives.text import text_of
@@ -38,6 +40,8 @@ _UNDECIDED_MAX = 2_000
 """The most rows of codes that wait in the file. Nobody classifies more at once, and every ingest has to read them."""
 _BYTES_MAX = 64 * 1024 * 1024
 _NAME_MAX = 200
+_VARIANTS_MAX = 8
+"""How many display names are remembered for one code. A code with more of them has free text there."""
 _HEADER = "system,code,label,records,name"
 _INTRODUCTION = """\
 # Replace each ? with N (ordinary) or with labels such as HIV or PSY or R. Rows with a ? have no effect.
@@ -61,16 +65,20 @@ class CodeSurvey:
         """The numbers of records, of their coded concepts, and of those concepts that have no known code."""
         self.codes, self.tags = Counter[UnknownCode](), Counter[UnknownCode]()
         """The number of records that have each."""
-        self._names: dict[UnknownCode, str] = {}
+        self._first_seen = defaultdict[UnknownCode, dict[str, frozenset[str]]](dict)
+        """For each display name of a code, the subjects of the first record that had it."""
+        self._names = defaultdict[UnknownCode, str](str)
+        """The display names that several patients share."""
 
-    def add(self, items: Iterable[ExtractedResource]) -> None:
-        """Count the codes and security labels of these records."""
+    def add(self, items: Iterable[ExtractedResource], patient: str | None = None) -> None:
+        """Count the codes and security labels of these records. Name the `patient` if they are all from one chart."""
         for item in items:
+            subjects = subjects_of(item.resource).names if patient is None else frozenset([patient])
             self.records += 1
-            self.codes.update(self._named(self._unknown_codings(item)))
+            self.codes.update(self._named(subjects, self._unknown_codings(item)))
             marked = [item.resource, {"meta": item.around.get("meta")}]
             tags = unknown_marks(marked, tag_labels(self._tables))
-            self.tags.update(self._named((TAG + (system or NO_SYSTEM), *rest) for system, *rest in tags))
+            self.tags.update(self._named(subjects, ((TAG + (system or NO_SYSTEM), *rest) for system, *rest in tags)))
 
     def _unknown_codings(self, item: ExtractedResource) -> Iterator[tuple[str, str, str]]:
         for concept in concepts(item.resource):
@@ -80,11 +88,19 @@ class CodeSurvey:
                 self.unknown += 1
                 yield from clinical
 
-    def _named(self, codings: Iterable[tuple[str, ...]]) -> list[UnknownCode]:
+    def _named(self, subjects: frozenset[str], codings: Iterable[tuple[str, ...]]) -> list[UnknownCode]:
         found = {UnknownCode(system.strip() or NO_SYSTEM, code.strip()): name for system, code, name in codings}
         for code, name in found.items():
-            self._names[code] = self._names.get(code) or _printable(name)[:_NAME_MAX]
+            if name and not self._names[code]:
+                self._note_name(code, _printable(name)[:_NAME_MAX], subjects)
         return [*found]
+
+    def _note_name(self, code: UnknownCode, name: str, subjects: frozenset[str]) -> None:
+        seen = self._first_seen[code]
+        if subjects and name in seen and seen[name].isdisjoint(subjects):
+            self._names[code] = name
+        elif subjects and len(seen) < _VARIANTS_MAX:
+            seen.setdefault(name, subjects)
 
     def report(self, folder: Path) -> list[str]:
         """Add what is unknown to the file beside the `labels` folder, and return the lines that tell the operator."""
