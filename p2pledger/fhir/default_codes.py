@@ -25,7 +25,7 @@ from p2pledger.fhir.sensitivity import LABELS
 from p2pledger.fhir.terms import Term, index_terms
 
 _SNOMED = "http://snomed.info/sct"
-_LOINC = "http://loinc.org"
+LOINC = "http://loinc.org"
 _RXNORM = "http://www.nlm.nih.gov/research/umls/rxnorm"
 _ATC = "http://www.whocc.no/atc"
 _COVERAGE = "http://terminology.hl7.org/CodeSystem/v3-ActCode"
@@ -124,7 +124,7 @@ _CODES: Mapping[str, Mapping[str, str]] = {
         """,
         "SCA": "127040003 417357006",
     },
-    _LOINC: {
+    LOINC: {
         "HIV": "75622-1 56888-1 20447-9 7917-8 7918-6 29893-5 31201-7 25835-0 25836-8 68961-2",  # serology, RNA
         "PSY": "44249-1 44261-6 89204-2 55757-9 55758-7 69737-5 70274-6 34788-0",  # PHQ, GAD-7, consultation note
         "COGN": "72106-8",  # MMSE
@@ -211,9 +211,16 @@ def _products() -> CodeTable:
 
 @cache
 def _common_codes() -> CodeTable:
-    from p2pledger.fhir.built_tables.common_codes import LOINC, RXNORM, SNOMED
+    from p2pledger.fhir.built_tables import common_codes as built
 
-    return CodeTable(_NAME, {_LOINC: _by_code(LOINC), _RXNORM: _by_code(RXNORM), _SNOMED: _by_code(SNOMED)}, {})
+    by_system = {LOINC: built.LOINC, _RXNORM: built.RXNORM, _SNOMED: built.SNOMED}
+    return CodeTable(_NAME, {system: _by_code(codes) for system, codes in by_system.items()}, {})
+
+
+def sensitive_loinc_codes() -> list[str]:
+    """Return the LOINC codes that the built-in table labels as sensitive, sorted."""
+    known = {**_common_codes().codes[LOINC], **DEFAULT_CODES.codes[LOINC]}
+    return sorted(code for code, labels in known.items() if labels != ("N",))
 
 
 _INTENTS = (("2", "PSY"), ("3", "VIO"))
@@ -221,5 +228,5 @@ _NAME = "p2pledger-3"
 """Increase the number whenever a code, term or label changes."""
 DEFAULT_CODES = replace(
     CodeTable.of(_NAME, [*_rows(), *_further_reasons(CodeTable.of(_NAME, _rows()))]),
-    more={TEXT: _terms, NDC: _products, **dict.fromkeys((_LOINC, _RXNORM, _SNOMED), _common_codes)},
+    more={TEXT: _terms, NDC: _products, **dict.fromkeys((LOINC, _RXNORM, _SNOMED), _common_codes)},
 )

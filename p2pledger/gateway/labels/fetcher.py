@@ -15,7 +15,7 @@ import trio
 from p2pledger.fhir.inheritance import RecordLinks, identifiers_of
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.errors import NO_UPSTREAM, NOT_FOUND, TOO_SLOW
-from p2pledger.gateway.labels.referrers import REFERRERS, Filters, narrowed
+from p2pledger.gateway.labels.referrers import REFERRERS, Filters, Searches, by_sensitive_code, narrowed
 from p2pledger.gateway.r4 import DIRECTORY, OVERLAY
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.search.references import any_of
@@ -54,8 +54,12 @@ class Wanted:
 class Fetcher:
     """Makes the upstream requests for one answer. No method raises because a request has failed."""
 
-    def __init__(self, upstream: Upstream, patient: str, time_limit_s: float, listed_max: int) -> None:
+    def __init__(
+        self, upstream: Upstream, patient: str, time_limit_s: float, listed_max: int, *, reads_files: bool
+    ) -> None:
+        """With `reads_files`, a file that cannot be searched for is downloaded to learn its security labels."""
         self._upstream, self._patient, self._listed_max = upstream, patient, listed_max
+        self._reads_files = reads_files
         self._deadline = trio.current_time() + time_limit_s
         self._requests_left, self._slots = _REQUESTS_MAX, trio.Semaphore(_REQUESTS_AT_ONCE)
         self._finds_identifiers = True
@@ -111,7 +115,7 @@ class Fetcher:
             parameters = [("_id", ",".join(ids)), *([("_summary", "true")] if kind == "Binary" else [])]
             search = replace(self._upstream, records_max=len(ids)).search  # The server might ignore `_id`.
             found = await self._request(partial(search, (kind,), parameters))
-        if kind == "Binary" and (found is SEARCH_REFUSED or found is NOT_FOUND):
+        if kind == "Binary" and not self._reads_files and (found is SEARCH_REFUSED or found is NOT_FOUND):
             # A read would download the whole file. Its own labels are checked when somebody opens it.
             self._named.update({(kind, name): [] for name in ids})
             return
@@ -184,14 +188,33 @@ class Fetcher:
         return None
 
     async def _search_nearby(self, kind: str, targets: Sequence[ExtractedResource], short: int) -> Fault | None:
-        """List the part of a long chart in which the targets' referrers should be. Return the first failure."""
-        *wider, narrowest = narrowed(kind, targets, self._upstream.traits)
+        """List the parts of a long chart in which the targets' referrers should be. Return the first failure.
+
+        Records with a well-known sensitive code are found wherever they are, if the server can search by code.
+        """
+        for ways in narrowed(kind, targets, self._upstream.traits):
+            if (fault := await self._search_part(kind, ways, short)) is not None:
+                return fault
+        for filters in by_sensitive_code() if kind in ("Observation", "DiagnosticReport") else ():
+            found = await self._search_chart(kind, filters, short)
+            if isinstance(found, Fault) and found is not TOO_MANY and not _is_refusal(found):
+                return found
+        return None
+
+    async def _search_part(self, kind: str, ways: Sequence[Searches], short: int) -> Fault | None:
+        """List a part of the chart in the widest way that does not find too much. Return the first failure."""
+        *wider, narrowest = ways
         for searches, count_max in (*((one, short) for one in wider), (narrowest, self._upstream.records_max)):
-            results = [await self._search_chart(kind, filters, count_max) for filters in searches]
-            fault = next((one for one in results if isinstance(one, Fault)), None)
+            fault = await self._search_each(kind, searches, count_max)
             if fault is not TOO_MANY:
                 return fault
         return TOO_MANY
+
+    async def _search_each(self, kind: str, searches: Searches, count_max: int) -> Fault | None:
+        for filters in searches:
+            if isinstance(found := await self._search_chart(kind, filters, count_max), Fault):
+                return found
+        return None
 
     # Requests
 

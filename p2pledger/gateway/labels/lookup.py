@@ -85,7 +85,8 @@ class Labeller:
         limit_s = min(self.time_limit_s, EMERGENCY_S) if purpose == "BTG" else self.time_limit_s
         observations = (item for item in items if item.resource_type == "Observation")
         upstream = self.upstream.including(code for item in observations for code in item.derived(categories_of))
-        lookup = LabelLookup(self, Fetcher(upstream, patient, limit_s, self.listed_max), items)
+        fetcher = Fetcher(upstream, patient, limit_s, self.listed_max, reads_files=self.policy.is_wide)
+        lookup = LabelLookup(self, fetcher, items)
         await lookup.label_items()
         return lookup
 

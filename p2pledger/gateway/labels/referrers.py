@@ -6,15 +6,18 @@ Where a server has no such search and a chart is too long to list, `narrowed` sa
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import date, timedelta
+from functools import cache
 from itertools import pairwise
 
 from p2pledger.fhir.code_tables import codings
+from p2pledger.fhir.default_codes import LOINC, sensitive_loinc_codes
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.search.definitions import PARAMETERS, values_at
 from p2pledger.gateway.search.references import any_of
 from p2pledger.gateway.upstream.traits import USUAL_CATEGORIES, ServerTraits
 
 Filters = tuple[tuple[str, str], ...]
+Searches = Sequence[Filters]
 
 REFERRERS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     "Observation": {"DiagnosticReport": ("result",), "Observation": ("has-member", "derived-from", "focus")},
@@ -37,9 +40,12 @@ REFERRERS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
 """For each type, the types that can pass labels to it by referring to it, with the R4 search parameters that find such
 references. Where R4 has none, the patient's records of that type are listed.
 """
-_MARGIN = timedelta(days=2)
-"""How far the date of a report or panel may lie from that of its results. Both are dated by their specimen."""
+_MARGINS = (timedelta(days=31), timedelta(days=2))
+"""How far from a result its reports and panels are looked for. Both should be dated by their specimen."""
 _PERIODS_MAX = 8
+_WITH_SENSITIVE_PANELS = frozenset({"laboratory", "social-history", "survey"})
+_CODES_AT_ONCE = 100
+"""The most codes in one search. A hundred keep the URL below 4 KiB."""
 
 
 def categories_of(item: ExtractedResource) -> tuple[str, ...]:
@@ -47,27 +53,32 @@ def categories_of(item: ExtractedResource) -> tuple[str, ...]:
     return tuple(code for _, code in codings(item.resource.get("category")))
 
 
-def narrowed(kind: str, targets: Sequence[ExtractedResource], traits: ServerTraits) -> list[list[Filters]]:
-    """Return ways to find the records of one type that probably refer to the targets, which are all of one type.
+def narrowed(kind: str, targets: Sequence[ExtractedResource], traits: ServerTraits) -> list[list[Searches]]:
+    """Return the parts of a chart that may have records of one type which refer to the targets, all of one type.
 
-    Each way is a list of searches. A later way is narrower, and is for a chart in which the one before finds too much.
+    Each part comes with ways to search it. A later way is narrower, and is for when the one before finds too much.
     """
-    if targets[0].resource_type != "Observation":
-        if kind != "Observation":
-            return [[()]]
-        # Vital signs fill long charts, and have no specimen and hardly ever an order.
-        known = traits.required_categories.get(kind) or USUAL_CATEGORIES[kind]
-        others = {code for some in known for code in some.split(",")} - {"vital-signs"}
-        return [[(("category", ",".join(sorted(others))),)]]
-    categories = [item.derived(categories_of) for item in targets]
-    by_category: Filters = ()
-    if kind == "Observation" and all(categories):
-        by_category = (("category", any_of(sorted({code for some in categories for code in some}))),)
-    days = [_day(item) for item in targets]
-    if None in days:
-        return [[by_category]]
-    by_date = [(*by_category, *period) for period in _periods(sorted({*filter(None, days)}))]
-    return [[by_category], by_date] if by_category else [by_date]
+    is_result = targets[0].resource_type == "Observation"
+    days = [_day(item) for item in targets] if is_result else [None]
+    dated = [] if None in days else [[*_periods(sorted({*filter(None, days)}), margin)] for margin in _MARGINS]
+    categories = [item.derived(categories_of) if is_result else () for item in targets]
+    if kind != "Observation" or (is_result and not all(categories)):
+        return [dated or [[()]]]  # The whole list has been tried.
+    own = {code for some in categories for code in some}
+    known = traits.required_categories.get(kind) or USUAL_CATEGORIES[kind]
+    # Vital signs fill long charts. They have no specimen, hardly ever an order, and no members of other categories.
+    others = {code for some in known for code in some.split(",")} - {"vital-signs", *own}
+    if is_result and kind in traits.required_categories:  # Each category costs a request.
+        others &= _WITH_SENSITIVE_PANELS
+    parts = [("category", value) for value in (any_of(sorted(own)), ",".join(sorted(others))) if value]
+    return [[[(part,)], *([(part, *period) for period in periods] for periods in dated)] for part in parts]
+
+
+@cache
+def by_sensitive_code() -> Searches:
+    """Return the searches for the panels and reports that have a built-in sensitive LOINC code, such as the PHQ-9."""
+    codes = [f"{LOINC}|{code}" for code in sensitive_loinc_codes()]
+    return [(("code", ",".join(codes[at : at + _CODES_AT_ONCE])),) for at in range(0, len(codes), _CODES_AT_ONCE)]
 
 
 def _day(item: ExtractedResource) -> date | None:
@@ -75,13 +86,13 @@ def _day(item: ExtractedResource) -> date | None:
     for value in PARAMETERS["Observation"]["date"].values(item.resource):
         with suppress(ValueError):
             day = date.fromisoformat(str(next(values_at(value, ["start"]), value))[:10])
-            return day if date.min + _MARGIN < day < date.max - _MARGIN else None
+            return day if date.min + _MARGINS[0] < day < date.max - _MARGINS[0] else None
     return None
 
 
-def _periods(days: Sequence[date]) -> Iterator[Filters]:
+def _periods(days: Sequence[date], margin: timedelta) -> Iterator[Filters]:
     """Cover these days with a few periods, by leaving out the longest gaps between them."""
     gaps = sorted(((after - before, at) for at, (before, after) in enumerate(pairwise(days), 1)), reverse=True)
-    cuts = sorted(at for gap, at in gaps[: _PERIODS_MAX - 1] if gap > 2 * _MARGIN)
+    cuts = sorted(at for gap, at in gaps[: _PERIODS_MAX - 1] if gap > 2 * margin)
     for first, end in pairwise([0, *cuts, len(days)]):
-        yield ("date", f"ge{days[first] - _MARGIN}"), ("date", f"le{days[end - 1] + _MARGIN}")
+        yield ("date", f"ge{days[first] - margin}"), ("date", f"le{days[end - 1] + margin}")

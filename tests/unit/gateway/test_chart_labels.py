@@ -17,6 +17,7 @@ from trio.testing import MockClock
 
 from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.demo.r4_server import R4Server
+from p2pledger.fhir.code_tables import codings
 from p2pledger.fhir.inheritance import Step, identifiers_of, steps_from_referrer
 from p2pledger.fhir.sensitivity import restricted
 from p2pledger.fhir.spans import ExtractedResource
@@ -96,7 +97,7 @@ class ChartServer:
         start = int(query.get("start", 0))
         end = start + int(query["_count"])
         found = list(self.records[kind].values())
-        for parameter in query.keys() & {"_id", "identifier", "category", *_ELEMENTS}:
+        for parameter in query.keys() & {"_id", "identifier", "category", "code", *_ELEMENTS}:
             found = [one for one in found if _matches(one, parameter, query[parameter].split(","))]
         for parameter in (one.removesuffix(":identifier") for one in query if one.endswith(":identifier")):
             wanted = query[f"{parameter}:identifier"].split(",")
@@ -131,6 +132,8 @@ def _matches(record: Mapping[str, Any], parameter: str, values: Sequence[str]) -
         return record["id"] in values
     if parameter == "identifier":
         return any(name in values for name in identifiers_of(record))
+    if parameter == "code":
+        return any(f"{system}|{code}" in values for system, code in codings(record.get("code")))
     if parameter == "category":
         return "category" not in record or record["category"][0]["coding"][0]["code"] in values
     element = record.get(_ELEMENTS[parameter])
@@ -257,6 +260,7 @@ async def test_a_list_of_letters_does_not_download_them_from_a_server_that_canno
     assert (await server.labels("DocumentReference/letter"), len(server.asked)) == ({"letter": NORMAL}, 1)
     server.traits, server.asked = PROFILES["medplum"], []
     assert (await server.labels("DocumentReference/letter"), server.asked) == ({"letter": NORMAL}, [])
+    assert await server.labels("DocumentReference/letter", judges=LabellingPolicy(is_wide=True)) == {"letter": HIV}
 
 
 async def test_a_new_result_is_held_back_while_its_report_may_be_missing_from_the_index() -> None:
@@ -272,13 +276,29 @@ def result(name: str, category: str, day: str, **members: Any) -> dict[str, Any]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("category", "requests"), [("vital-signs", 5), ("laboratory", 6)])
+@pytest.mark.parametrize(("category", "requests"), [("vital-signs", 7), ("laboratory", 8)])
 async def test_a_result_in_a_long_chart_costs_a_few_requests_without_reverse_search(category: str, requests: int):
     panel = result("panel", "laboratory", "2024-03-05", meta=marked(), hasMember=[to("Observation/count")])
     parts = [result(name, "laboratory", "2024-03-04T10:00:00Z") for name in ("count", "potassium")]
     server = ChartServer(*(result(str(one), category, "2020-01-01") for one in range(5_001)), panel, *parts)
     server.failure = lambda url: 400 if "has-member" in url.params else None
     assert (await server.labels("Observation/potassium"), len(server.asked)) == ({"potassium": NORMAL}, requests)
+    assert await server.labels("Observation/count") == {"count": HIV}
+
+
+@pytest.mark.parametrize(
+    ("category", "day", "code"),
+    [("survey", "2019-01-01", "1"), ("laboratory", "2024-03-30", "1"), ("vital-signs", "2019-01-01", "75622-1")],
+)
+async def test_without_reverse_search_a_panel_is_found_in_another_category_weeks_away_or_by_its_code(
+    category: str, day: str, code: str
+) -> None:
+    panel = result("panel", category, day, code=coded("http://loinc.org", code), hasMember=[to("Observation/count")])
+    others = (result(str(one), "laboratory", "2020-01-01") for one in range(5))
+    server = ChartServer(*others, panel | {"meta": marked()}, result("count", "laboratory", "2024-03-04"))
+    server.traits, server.listed_max = PROFILES["oracle-health"], 3
+    assert await server.labels("Observation/count") == {"count": HIV}
+    server.failure = lambda url: 500 if "code" in url.params else None
     assert await server.labels("Observation/count") == {"count": HIV}
 
 
