@@ -4,6 +4,7 @@ Notes, narratives, conclusions and the contents of files are left out. So is wha
 being about it, such as the reaction of an allergy ("anxiety") or the advice on a prescription ("avoid alcohol").
 """
 
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -16,10 +17,16 @@ _CONCEPTS = frozenset(
 _TITLES = frozenset({"title", "description"})
 _NAMED_RECORDS = frozenset(
     {"medicationReference", "itemReference", "reasonReference", "diagnosisReference", "condition", "addresses"}
-    | {"basedOn", "result", "hasMember", "location", "serviceProvider"}
+    | {"basedOn", "result", "hasMember"}
 )
-"""The references whose display names are read. Those of people are not."""
+"""The references whose display names are read, besides those of places. Those of people are not."""
 _SERVICES = ("Location", "HealthcareService")
+_PLACES = ("location", "serviceProvider")
+_GENERAL = r"(?:general|medical|surgical|hospitals?|primary care|community health|family (?:medicine|practice))"
+_SPECIAL = r"(?:(?:behaviou?ral|mental|sexual) health|psychiatr\w+|addictions?|maternity|fertility|substance \w+)"
+_AND = r"(?: (?:cent(?:er|re)|clinic|services))? (?:and|&) "
+_BESIDE_GENERAL_CARE = re.compile(rf"\b(?:{_GENERAL}{_AND}{_SPECIAL}|{_SPECIAL}{_AND}{_GENERAL})\b", re.IGNORECASE)
+_SPECIAL_PLACE = re.compile(rf"\b(?:{_SPECIAL}|ward|unit)\b", re.IGNORECASE)
 _LEFT_OUT = frozenset(
     {"meta", "text", "extension", "identifier", "note", "reaction", "referenceRange", "timing", "doseAndRate"}
     | {"securityLabel", "education", "adjudication", "total", "payment"}
@@ -55,12 +62,16 @@ def _in_object(value: Mapping[str, Any], element: str) -> Iterator[Concept]:
     if is_concept and not {"coding", "text", "display", "system"}.isdisjoint(value):
         yield _concept(value)
         return
-    if "display" in value and (element in _NAMED_RECORDS or _is_service(value)):
+    if "display" in value and (element in _PLACES or _is_service(value)):
+        yield _place(_string(value, "display"))
+    elif "display" in value and element in _NAMED_RECORDS:
         yield Concept((), _string(value, "display"))
     for name, member in value.items():
         if isinstance(member, str):
-            if name in _TITLES or (name == "name" and kind in _SERVICES):
+            if name in _TITLES:
                 yield Concept((), member)
+            elif name == "name" and kind in _SERVICES:
+                yield _place(member)
         elif name not in _LEFT_OUT:
             for item in member if isinstance(member, list) else (member,):
                 if isinstance(item, dict):
@@ -72,6 +83,15 @@ def _concept(value: Mapping[str, Any]) -> Concept:
     codings = [one for one in listed if isinstance(one, dict)] if isinstance(listed, list) else [value]
     parts = tuple((_string(one, "system"), _string(one, "code"), _string(one, "display")) for one in codings)
     return Concept(parts, _string(value, "text"))
+
+
+def _place(name: str) -> Concept:
+    """Return the name of a place, without a specialty that it lists beside general care.
+
+    A stay at a "Medical and Behavioral Health Center" could be for anything. One on a ward of that name could not.
+    """
+    rest = _BESIDE_GENERAL_CARE.sub(" ", name)
+    return Concept((), name if _SPECIAL_PLACE.search(rest) else rest)
 
 
 def _is_service(reference: Mapping[str, Any]) -> bool:

@@ -34,27 +34,54 @@ TERMS: Mapping[str, str] = {
         thiothixene, chlorpromazine, loxapine, molindone, pimozide, flupentixol, zuclopenthixol, caplyta, cobenfy,
         lybalvi, uzedy, methylphenidate, dexmethylphenidate, lisdexamfetamine, dextroamphetamine, dexamfetamine,
         atomoxetine, viloxazine, qelbree, azstarys, amphetamine & sulfate, amphetamine & aspartate, amphetamine & salt*,
-        amphetamine & extended release, amphetamine & oral, methamphetamine & tablet*
+        amphetamine & extended release, amphetamine & oral, methamphetamine & tablet*,
+        priadel, camcolit, liskonum, quilonum, lustral, cipramil, cipralex, seroxat, aropax, faverin, fevarin, luvox,
+        efexor, zispin, avanza, edronax, valdoxan, manerix, aurorix, zaponex, denzapine, leponex, clopine, zypadhera,
+        xeplion, trevicta, okedi, reagila, sycrest, solian, dolmatil, dogmatil, clopixol, depixol, fluanxol, modecate,
+        largactil, serenace, stelazine, biquelle, sondate, zaluron, elvanse, equasym, medikinet, xaggitin, xenidate,
+        delmosart, amfexa, intuniv, jornay, xelstrym, zurzuvae, zulresso, exxua, secuado, rykindo, buspar, eskalith,
+        thorazine, lofepramine, dosulepin, mianserin, tianeptine, opipramol, sertindole, pericyazine, periciazine,
+        pipamperone, melperone, benperidol, flupenthixol,
+        cbt, dbt & skills, dbt & therapy, dbt & group, dbt & session*, emdr, eye movement desensiti*, rtms, iapt, cmht,
+        talking therap*, behavioral therapy, behavioural therapy, behavioral activation, behavioural activation,
+        interpersonal therapy, exposure therapy, psychodynamic, psychoeducation*, psytx, crisis team,
+        crisis resolution, assertive community treatment, assertive outreach, community treatment order,
+        involuntary hold, 5150 & hold, bpad, ocd, eupd, ednos, arfid, nssi, body dysmorphi*, trichotillomania,
+        hoarding, neurosis, phobic,
+        hads, hamd, ham d, hdrs, ham a, bdi ii, qids, ces d, dass, k 10 & score, kessler & scale, core 10 & score,
+        core om, honos, panss, bprs, ymrs, mdq, y bocs, ybocs, ede q, scoff, eat 26, rcads, sdq,
+        strengths and difficulties, caps 5, ies r, asrs, snap iv, conners, vanderbilt & scale, vanderbilt & parent,
+        vanderbilt & teacher, child behavior checklist
     """,
     "COGN": """
         dementia, alzheimer*, lewy bod*, delirium, cam icu, confusion assessment, cognitive impairment, neurocognitive,
         memory clinic, mmse, mini mental, mini cog, moca, montreal cognitive, donepezil, memantine, rivastigmine,
-        galantamine, tacrine, lecanemab, donanemab, aducanumab, leqembi, kisunla
+        galantamine, tacrine, lecanemab, donanemab, aducanumab, leqembi, kisunla,
+        ebixa, reminyl, nemdatine, adlarity, ^ 4 at $, ^ 4 at score, ^ 4 at test, ace iii, slums & score,
+        slums & exam*, amts & score, abbreviated mental test, 6 cit, gpcog, adas cog
     """,
-    "DVD": "autism, autistic, asperger*, intellectual disabilit*, learning disabilit*, developmental disorder*",
+    "DVD": """
+        autism, autistic, asperger*, intellectual disabilit*, learning disabilit*, developmental disorder*,
+        ados, adi r, m chat, applied behavior analysis
+    """,
     "ETHUD": """
         alcoholic, alcoholics, alcoholism, etoh, ciwa, audit c, delirium tremens, phosphatidylethanol, korsakoff*,
         ethyl glucuronide, alcohol & abuse, alcohol & misuse, alcohol & dependen*, alcohol & withdrawal,
         alcohol & disorder*, alcohol & intoxicat*, alcohol & detox*, alcohol & counsel*, alcohol & rehab*,
         alcohol & harmful, alcohol related, alcohol induced, alcohol level, blood alcohol, breath alcohol,
         unhealthy alcohol, fetal alcohol, ethanol & serum, ethanol & blood, ethanol & urine, ethanol & level,
-        ^ ethanol $, disulfiram, acamprosate, nalmefene & tablet*
+        ^ ethanol $, disulfiram, acamprosate, nalmefene & tablet*,
+        selincro, aa & meeting*, aa & sponsor, aa & referral, al anon, audit & score, audit & questionnaire,
+        cage & questionnaire, sadq, peth, etg, carbohydrate deficient transferrin, problem drink*, binge drink*,
+        heavy drink*, hazardous drink*
     """,
     "OPIOIDUD": """
         opioid use disorder*, recurrent opioid use, opioid & dependen*, opioid & abuse, opioid & misuse,
         opioid & withdrawal, opioid & overdose, opiate & dependen*, opiate & withdrawal, opiate & overdose,
         opioid treatment, opioid substitution, opioid agonist therapy, oud, moud, heroin, cows & score, cows & scale,
-        methadone, buprenorphine, norbuprenorphine, naltrexone, lofexidine, brixadi
+        methadone, buprenorphine, norbuprenorphine, naltrexone, lofexidine, brixadi,
+        subutex, espranor, buvidal, sixmo, physeptone, methadon, levomethadone, adepend, nalorex, revia, eddp,
+        acetylmorphine, sows & scale
     """,
     "ETH": """
         addict*, substance use, substance abuse, substance misuse, substance dependen*, chemical dependen*, drug abuse*,
@@ -63,7 +90,9 @@ TERMS: Mapping[str, str] = {
         drug and alcohol, needle exchange, drug screen*, tox screen, toxicology & screen*, toxicology & urine, dast,
         sbirt, cocaine, benzoylecgonine, methamphetamine*, amphetamine*, mdma, phencyclidine, cannabis, marijuana,
         cannabinoid*, thc, opiates & urine, opiates & screen, benzodiazepine* & urine, barbiturate* & urine,
-        fentanyl & urine, oxycodone & urine
+        fentanyl & urine, oxycodone & urine,
+        narcotics anonymous, twelve step, 12 step & program*, 12 step & group, sober living, sobriety,
+        relapse prevention, syringe service*, pwid, uds & urine, utox, crafft, dudit, asam
     """,
     "HIV": """
         hiv, human immunodeficiency, acquired immunodeficiency, acquired immune deficiency, ^ aids $, aids defining,
@@ -72,14 +101,16 @@ TERMS: Mapping[str, str] = {
         zidovudine, delavirdine, doravirine, efavirenz, etravirine, nevirapine, rilpivirine, amprenavir, atazanavir,
         darunavir, fosamprenavir, indinavir, lopinavir, nelfinavir, ritonavir, saquinavir, tipranavir, cobicistat,
         bictegravir, cabotegravir, dolutegravir, elvitegravir, raltegravir, enfuvirtide, fostemsavir, ibalizumab,
-        lenacapavir, maraviroc, apretude, cabenuva, vocabria, rukobia, sunlenca, yeztugo
+        lenacapavir, maraviroc, apretude, cabenuva, vocabria, rukobia, sunlenca, yeztugo,
+        kivexa, eviplera, rezolsta, rekambys, celsentri, stocrin, telzir, plwh, plhiv
     """,
     "STD": """
         sexually transmitted, venereal, sti, std & screen*, std & test*, std & panel, std & clinic, std & exposure,
         genitourinary medicine, syphili*, neurosyphilis, treponem*, ^ rpr $, rpr & titer, rpr & titre, rpr & reflex,
         rpr & screen*, rpr & serum, rpr & qual*, rpr & quant*, vdrl, reagin, tppa, fta abs, gonorrh*, gonococc*,
         chlamydia*, trachomatis, ct ng, gc ct, ct gc, trichomon*, genitalium, chancroid, lymphogranuloma,
-        herpes & genital*, herpes & anogenital, genital wart*, anogenital wart*, condyloma*
+        herpes & genital*, herpes & anogenital, genital wart*, anogenital wart*, condyloma*,
+        gum clinic, ct and ng, ct and gc, gc and ct, tpha, lgv, nongonococcal
     """,
     "SEX": """
         sexual health, sexual history, sexual orientation, sexual behavio*, sexual activity, sexually active,
@@ -96,7 +127,12 @@ TERMS: Mapping[str, str] = {
         dienogest, norethindrone & 0.35, yaz, natazia, medroxyprogesterone & 150, medroxyprogesterone & 104,
         depo provera, ulipristal, mifepristone, plan b one step, ^ plan b $, clomiphene, clomifene, follitropin,
         urofollitropin, menotropins, ganirelix, cetrorelix, sildenafil, tadalafil, vardenafil, avanafil, flibanserin,
-        bremelanotide, caverject
+        bremelanotide, caverject,
+        microgynon, rigevidon, ovranette, levest, marvelon, gedarel, cilest, cilique, femodene, femodette, millinette,
+        logynon, qlaira, zoely, eloine, lucette, brevinor, norimin, cerazette, cerelle, noriday, norgeston, micronor,
+        slynd, opill, nextstellis, annovera, twirla, phexxi, evra, sayana, noristerat, jaydess, levosert, levonelle,
+        norlevo, postinor, ellaone, mifegyne, mifeprex, medabon, clomid, ovitrelle, puregon, bemfola, spedra, priligy,
+        dapoxetine, gestodene, nomegestrol, cocp, larc, icsi, nipt
     """,
     "GENDER": """
         gender dysphoria, gender incongruence, gender identity, gender affirm*, gender reassignment, sex reassignment,
@@ -106,7 +142,9 @@ TERMS: Mapping[str, str] = {
         partner violence, partner abuse, domestic violence, domestic abuse, spousal abuse, sexual assault, sexual abuse,
         sexual violence, rape, child abuse, child neglect, elder abuse, physical abuse, emotional abuse,
         victim of & abuse, maltreatment, non accidental injury, non accidental trauma, nonaccidental trauma,
-        human trafficking, child protecti*, adult protective, genital mutilation, hark, afraid of your partner
+        human trafficking, child protecti*, adult protective, genital mutilation, hark, afraid of your partner,
+        marac, idva, isva, dash risk, sane exam*, coercive control, forced marriage, modern slavery,
+        sexual exploitation, sexual trauma, fgm
     """,
     "VIO": "assault, assaulted",
     "GDIS": """
@@ -134,7 +172,8 @@ TERMS: Mapping[str, str] = {
         ethinyl estradiol & femhrt, ethinyl estradiol & fyavolv, ethinyl estradiol & jinteli,
         ethinyl estradiol & jevantique, avoid alcoholic, cocaine & goprelto, drospirenone & angeliq,
         levonorgestrel & climara, pre exposure prophylaxis & rabies,
-        medical mental health, medical and mental health, general and psychiatric
+        cbt & cord blood, ocd & knee, ocd & talus, ocd & lesion, ocd & elbow, aa & amyloidosis, aa & aneurysm,
+        fgm & glucose, fgm & sensor, larc & rectal
     """,
 }
 """Terms by label, separated by commas. Those under `N` are exceptions to shorter terms."""

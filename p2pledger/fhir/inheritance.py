@@ -5,9 +5,9 @@ Labels spread in three steps, and what a record gains in one step is not passed 
 1. `DIRECT`. A record has the labels of what it refers to, and a result those of its report or panel. A visit passes on
    what is sensitive about the visit itself: its security labels, its service and its ward. People and other places pass
    on nothing, or a whole chart would be as sensitive as its patient.
-2. `DIAGNOSIS`. A visit gains the labels of its diagnoses and reasons. They go on to its letters, orders and bills, and
-   to what refers to those, but never into ordinary care. A delirium must not hide the potassium of the same stay, not
-   even by way of the laboratory order.
+2. `DIAGNOSIS`. A visit gains the labels of its diagnoses and reasons. They go on to its letters, referrals and bills,
+   and to what refers to those, but never into ordinary care. A delirium must not hide the potassium of the same stay,
+   not even by way of an order that we cannot tell from a referral.
 3. `SHARED`. What exists only for a record shares its labels: its order, specimen, study, booking and file. This comes
    last, so that a blood sample does not carry the labels of one test to another.
 
@@ -44,6 +44,8 @@ _TELL_OF_THE_VISIT = frozenset(
     | _MEDICINES
 )
 """Resource types that can reveal what a visit was about, even if no table knows their codes."""
+_TEST_CATEGORIES = frozenset({"108252007", "363679005", "lab", "laboratory", "imaging", "radiology", "rad"})
+"""SNOMED CT's categories for laboratory and imaging orders, and the usual local codes and names for them."""
 _ABOUT_THE_DIAGNOSIS = frozenset({"reasonCode", "reasonReference", "diagnosis", "hospitalization", "text"})
 """The elements of a visit that say what was wrong with the patient, rather than which service saw the patient."""
 _CONTENTS = frozenset({"Binary", "Media", "Medication", "Substance"})
@@ -92,7 +94,7 @@ class RecordLinks:
     """The ids and identifiers by which other records can refer to it."""
     references: tuple[tuple[str | None, str], ...]
     is_ordinary_care: bool = False
-    """Whether it is a medicine, result, vaccination or allergy, which the diagnoses of its visit do not hide."""
+    """Whether it is a medicine, test, result, vaccination or allergy, which the diagnoses of its visit do not hide."""
 
     @staticmethod
     def of(item: ExtractedResource) -> "RecordLinks":
@@ -110,7 +112,17 @@ def _is_ordinary_care(item: ExtractedResource) -> bool:
         return "medicationReference" in resource or _is_coded(resource.get("medicationCodeableConcept"))
     if kind == "DiagnosticReport":  # Clinical notes are also sent as reports, with their text in `presentedForm`.
         return bool(resource.get("result")) or (_is_coded(resource.get("code")) and "presentedForm" not in resource)
+    if kind == "ServiceRequest":
+        return _is_coded(resource.get("code")) and _is_for_a_test(resource)
     return kind in ("Observation", "Immunization", "AllergyIntolerance")
+
+
+def _is_for_a_test(order: Resource) -> bool:
+    """Return whether an order says that it is for the laboratory or for imaging. Any other could be a referral."""
+    categories = (one for one, _ in objects_in(order.get("category")))
+    names = {str(one.get(name)).lower() for one in categories for name in ("code", "display", "text")}
+    is_loinc = any(one.get("system") == "http://loinc.org" for one, _ in objects_in(order.get("code")))
+    return is_loinc or not names.isdisjoint(_TEST_CATEGORIES)
 
 
 def _is_coded(concept: Any) -> bool:
@@ -151,8 +163,14 @@ def _is_ward(target: str | None, source: str) -> bool:
 
 
 def sources(item: ExtractedResource) -> frozenset[tuple[str | None, str]]:
-    """Return the references from which a record can inherit labels, as (type if given, id or identifier)."""
-    return frozenset(one for one in RecordLinks.of(item).references if one[0] not in _PASS_NOTHING)
+    """Return the references whose targets a record's writer must be able to see, as (type if given, id or identifier).
+
+    These are the references from which it can inherit labels, except the visit number on a result or the like. A
+    laboratory copies that number from the order, and its result must be stored whether or not we know the visit.
+    """
+    found = {one for one in RecordLinks.of(item).references if one[0] not in _PASS_NOTHING}
+    visit_numbers = {(kind, name) for kind, name in found if kind in _VISITS and "|" in name}
+    return frozenset(found if item.resource_type in _TELL_OF_THE_VISIT else found - visit_numbers)
 
 
 @dataclass(frozen=True, slots=True)

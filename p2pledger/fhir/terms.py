@@ -60,7 +60,7 @@ def index_terms(terms: Iterable[Term]) -> TermIndex:
 
 def labels_of_text(text: str, indexes: Sequence[TermIndex]) -> set[Label]:
     """Return the sensitive labels of the terms in a text. In a tie, the earlier index wins."""
-    words = ["^", *_WORD.findall(_folded(text)), "$"]
+    words = ["^", *_WORD.findall(_folded(text).replace("&", " and ")), "$"]
     best: dict[int, Term] = {}
     for index in indexes:
         for start, term in _matches(words, index):

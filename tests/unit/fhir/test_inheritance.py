@@ -66,10 +66,13 @@ ORDINARY = [
     a("DiagnosticReport", "panel", result=[to("Observation/potassium")], basedOn=[to("ServiceRequest/order")], **_AT),
     a("Observation", "potassium", basedOn=[to("ServiceRequest/order")], **_AT),
     *(a(kind, kind, **_AT) for kind in ("Immunization", "AllergyIntolerance", "Procedure")),
+    a("ServiceRequest", "lab", code=LOCAL, category=[coded("http://snomed.info/sct", "108252007")], **_AT),
+    a("ServiceRequest", "scan", code=LOCAL, category=[{"text": "Imaging"}], **_AT),
+    a("ServiceRequest", "inr", code=coded("http://loinc.org", "6301-6"), **_AT),
 ]
 REVEALING = [
     a("Encounter", "ward", partOf=to("Encounter/stay")),
-    a("ServiceRequest", "order", **_AT),
+    a("ServiceRequest", "order", code=LOCAL, **_AT),
     a("MedicationRequest", "free-text", medicationCodeableConcept={"text": "the white pills"}, **_AT),
     a("DiagnosticReport", "note", code=LOCAL, presentedForm=[{"data": "SGk="}], **_AT),
     *(a(kind, kind, **_AT) for kind in ("DocumentReference", "CarePlan", "Claim", "QuestionnaireResponse", "Flag")),
@@ -116,7 +119,7 @@ def test_a_place_that_is_merely_restricted_does_not_label_a_visit() -> None:
 def test_one_setting_keeps_the_wide_inheritance(tmp_path: Path) -> None:
     (tmp_path / "settings.toml").write_text('inheritance = "wide"')
     chart, wide = [*BY_DIAGNOSIS[0], *ORDINARY, *REVEALING], LabellingPolicy.of_folder(tmp_path)
-    assert hidden(chart, wide) - hidden(chart) == {"warfarin", "dose", "panel", "potassium"}
+    assert hidden(chart, wide) - hidden(chart) == {"warfarin", "dose", "panel", "potassium", "lab", "scan", "inr"}
     assert wide.names != LabellingPolicy().names
     for text in ('inheritance = "wider"', 'inherit = "wide"', "inheritance = wide"):
         (tmp_path / "settings.toml").write_text(text)

@@ -52,6 +52,9 @@ def test_a_product_is_known_by_its_code_alone(system, code, expected):
         ("Dépression", "PSY"),
         ("ST depression, and a history of depression", "PSY"),
         ("Lithium level", "PSY"),
+        ("Cipralex 10mg", "PSY"),
+        ("Labor & Delivery", "SEX"),
+        *((name, None) for name in ("Pain score 4 at rest", "Prostate core 10", "Trace amts", "DBT mammogram")),
         *((name, None) for name in ("Hives", "archive", "Hearing aids", "ST depression", "Lithium heparin tube")),
         *((name, None) for name in ("nirmatrelvir 150 MG / ritonavir 100 MG", "amitriptyline", "Call back today")),
     ],
@@ -79,6 +82,23 @@ def test_titles_wards_and_named_medicines_are_read_but_not_people_reactions_or_a
         dosageInstruction=[{"text": "not in pregnancy", "additionalInstruction": [{"text": "not in pregnancy"}]}],
     )
     assert not labels(resourceType="Patient", contact=[{"code": {"text": "psychiatrist"}}])
+
+
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [
+        ("Valley Hospital & Behavioral Health", set()),
+        ("Valley Medical Center and Mental Health Services", set()),
+        ("Valley Psychiatric and General Hospital", set()),
+        ("Valley General Hospital Psychiatry", {"PSY"}),
+        ("Valley Hospital and Clinics, Psychiatry", {"PSY"}),
+        ("Medical and Psychiatric Unit", {"PSY"}),
+        ("Valley Psychiatric Hospital and Addiction Center", {"PSY", "ETH"}),
+    ],
+)
+def test_a_place_that_offers_general_care_too_is_ordinary(name, expected):
+    assert labels(serviceProvider={"display": name}) == labels(resourceType="Location", name=name) == expected
+    assert "PSY" in labels(title=name)
 
 
 @pytest.mark.parametrize("odd", [None, 7, "HIV?", [[]], {"coding": 1}, {"coding": [None, {"code": 1, "display": []}]}])

@@ -151,6 +151,13 @@ async def test_an_identifier_leads_to_a_record_that_its_writer_sees_or_nowhere(p
     assert await found() == [201, 422, 201]
 
 
+async def test_a_result_may_name_a_visit_of_another_system_by_its_number(place: Place) -> None:
+    place.patient("ann")
+    place.consent("ann")
+    visit = {"type": "Encounter", "identifier": {"system": "urn:visits", "value": "7"}}
+    assert (await send(place, "POST", "Observation", observation("x", **ANN, encounter=visit))).status_code == 201
+
+
 async def test_records_are_about_one_patient_of_the_hospital(place: Place) -> None:
     """And stay with that patient."""
     place.patient("ann", observation("pulse", **FIRST))
