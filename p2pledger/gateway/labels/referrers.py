@@ -60,7 +60,8 @@ def narrowed(kind: str, targets: Sequence[ExtractedResource], traits: ServerTrai
     """
     is_result = targets[0].resource_type == "Observation"
     days = [_day(item) for item in targets] if is_result else [None]
-    dated = [] if None in days else [[*_periods(sorted({*filter(None, days)}), margin)] for margin in _MARGINS]
+    margins = () if None in days else _MARGINS
+    dated: list[Searches] = [[*_periods(sorted({*filter(None, days)}), margin)] for margin in margins]
     categories = [item.derived(categories_of) if is_result else () for item in targets]
     if kind != "Observation" or (is_result and not all(categories)):
         return [dated or [[()]]]  # The whole list has been tried.
