@@ -18,6 +18,7 @@ _DAEMONS = (
     "health",
     "signer",
     "vault",
+    "records",
     "custodian",
     "gateway",
     "http",
