@@ -27,7 +27,7 @@ EXTENDED := simulate-all mutants model-short model test-pages privacy gateway-fa
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system privacy gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages screenshots requirements clean
+.PHONY: remote test-remote test-containers help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step released-programs renewals orders observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system privacy gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages lint-pages system-tools test-pages screenshots requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 20
@@ -76,6 +76,10 @@ $(VENV)/.pages: $(VENV)/.runtime requirements/pages.txt
 pages: $(VENV)/.pages  ## build the portal from web/ into the package; Node.js is not needed
 	$(PY) web/build.py
 
+lint-pages: $(VENV)/.pages  ## build the portal, and check web/ with ESLint, Prettier and the type checker
+	$(PY) web/build.py --with-tests || $(PY) web/build.py --with-tests  # A second attempt, in case a download failed.
+	$(PY) web/check.py lint types
+
 screenshots: $(VENV)/.dev pages  ## take the pictures in docs/images from a running portal; needs Chromium
 	$(PY) -m tests.browser.screenshots
 
@@ -114,9 +118,11 @@ test-full: $(VENV)/.dev  ## tier 2: the slow tests, the simulator and real node 
 	$(PYTEST) $(BY_FILE) --tier full
 
 test-system: $(VENV)/.dev  ## tier 3: the tests that need root or Debian packages; installs them, and never skips
-	bash tests/system/install
-	$(MAKE) --no-print-directory pages || $(MAKE) --no-print-directory pages
+	$(MAKE) --no-print-directory --jobs 2 --output-sync system-tools lint-pages
 	$(PYTEST) --tier system --durations 10
+
+system-tools:
+	bash tests/system/install
 
 test-extended: $(VENV)/.dev  ## tier 4, for a schedule and before a release: takes hours and needs root
 	bash tests/system/install

@@ -1,15 +1,53 @@
-"""Type-check the portal's sources and run its tests, which share their test vectors with the Python code."""
+"""Check the portal's sources. `web/build.py --with-tests` installs the tools.
+
+web/check.py              lint, types and tests
+web/check.py lint types   only these
+web/check.py format       rewrite the files that Prettier objects to
+"""
 
 import os
+import subprocess
 import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from build import run
+from build import SOURCES, run
 
-os.environ["PYTHON"] = sys.executable
-run("--input-type=module", "--eval", "(await import('./i18n.ts')).writeModules()")
-run("node_modules/typescript/bin/tsc", "--noEmit")
-run("node_modules/svelte-check/bin/svelte-check", "--threshold", "error")
-run("node_modules/vitest/vitest.mjs", "run", "--testTimeout=60000")
+ESLINT = "node_modules/eslint/bin/eslint.js"
+PRETTIER = "node_modules/prettier/bin/prettier.cjs"
+SVELTE_CHECK = "node_modules/svelte-check/bin/svelte-check"
+WRITE_WORDS = ("--input-type=module", "--eval", "(await import('./i18n.ts')).writeModules()")
+
+STEPS: dict[str, list[tuple[str, ...]]] = {
+    "format": [(PRETTIER, "--write", "--list-different", ".")],
+    "lint": [(PRETTIER, "--check", "."), (ESLINT, "--max-warnings=0", ".")],
+    # svelte-check also checks the .ts files. With TypeScript's native compiler it takes less than half the time.
+    "types": [WRITE_WORDS, (SVELTE_CHECK, "--tsgo", "--incremental", "--threshold=error")],
+    "tests": [("node_modules/vitest/vitest.mjs", "run", "--testTimeout=60000")],
+}
+
+
+def passes(step: str) -> bool:
+    """Run a step's commands, all of them even if one fails, and return whether they succeeded."""
+    has_failed = False
+    for command in STEPS[step]:
+        try:
+            run(*command)
+        except subprocess.CalledProcessError:
+            has_failed = True
+    return not has_failed
+
+
+def main(steps: list[str]) -> None:
+    if not set(steps) <= STEPS.keys():
+        sys.exit(__doc__)
+    if not (SOURCES / ESLINT).exists():
+        sys.exit(f"the tools are missing: run '{sys.executable} {SOURCES / 'build.py'} --with-tests'")
+    os.environ["PYTHON"] = sys.executable  # The tests share their test vectors with the Python code.
+    if failed := [step for step in steps if not passes(step)]:
+        sys.exit(f"failed: {', '.join(failed)}")
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:] or ["lint", "types", "tests"])
