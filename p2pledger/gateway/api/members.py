@@ -11,7 +11,9 @@ from p2pledger.gateway.api.responses.members import chart_page_reply, message_re
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.federation.discovery import PatientFinder
 from p2pledger.gateway.federation.guests import Guests
-from p2pledger.gateway.federation.wire import (
+from p2pledger.gateway.operations.member_requests import MemberRequests
+from p2pledger.gateway.urls import BaseUrls
+from p2pledger.http.federation_wire import (
     CHART_PATH,
     FIND_PATH,
     PATH,
@@ -23,8 +25,6 @@ from p2pledger.gateway.federation.wire import (
     Q,
     read_cosigned,
 )
-from p2pledger.gateway.operations.member_requests import MemberRequests
-from p2pledger.gateway.urls import BaseUrls
 from p2pledger.primitives.ids import AccountKey
 
 

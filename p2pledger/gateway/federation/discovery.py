@@ -12,12 +12,6 @@ from dataclasses import dataclass
 from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.disclosure.prediction import PatientChart
 from p2pledger.gateway.errors import NOT_FOUND
-from p2pledger.gateway.federation.wire import (
-    IDENTIFIERS_MAX,
-    TEXT_MAX,
-    FindPatient,
-    PatientFound,
-)
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.gateway.r4 import supports_search
@@ -25,6 +19,12 @@ from p2pledger.gateway.requests import NOBODY, valid_id
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.upstream.client import Upstream
 from p2pledger.http.errors import RequestError
+from p2pledger.http.federation_wire import (
+    IDENTIFIERS_MAX,
+    TEXT_MAX,
+    FindPatient,
+    PatientFound,
+)
 from p2pledger.moved import names_of
 from p2pledger.primitives.ids import Bytes16
 

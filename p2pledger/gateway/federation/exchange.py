@@ -1,6 +1,6 @@
 """Carry out one reader's exchange with another member's gateway: its offer, the chain's decision, and its records.
 
-`wire.py` describes the steps. What to ask for, and what to do with the records, is left to `sources/remote.py`.
+`http/federation_wire.py` describes the steps. `sources/remote.py` decides what to ask for, and uses the records.
 """
 
 from collections.abc import Callable
@@ -15,7 +15,13 @@ from msgspec.structs import replace
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.gateway.disclosure.decisions import Decisions
 from p2pledger.gateway.disclosure.second_signature import CANNOT_COSIGN
-from p2pledger.gateway.federation.wire import (
+from p2pledger.gateway.precheck.chart import Request
+from p2pledger.gateway.precheck.requester import Requester
+from p2pledger.health.consent.contracts import AccessRequest, sign_pop
+from p2pledger.health.records.commitments import SALT_BYTES, commit
+from p2pledger.http.client import post
+from p2pledger.http.errors import Fault, RequestError
+from p2pledger.http.federation_wire import (
     CHART_PATH,
     CHART_REPLY,
     FIND_PATH,
@@ -35,12 +41,6 @@ from p2pledger.gateway.federation.wire import (
     cosign_request,
     sign_request,
 )
-from p2pledger.gateway.precheck.chart import Request
-from p2pledger.gateway.precheck.requester import Requester
-from p2pledger.health.consent.contracts import AccessRequest, sign_pop
-from p2pledger.health.records.commitments import SALT_BYTES, commit
-from p2pledger.http.client import post
-from p2pledger.http.errors import Fault, RequestError
 from p2pledger.moved import names_of
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import BoxKey

@@ -3,11 +3,11 @@
 from dataclasses import dataclass
 
 from p2pledger.gateway.errors import DENIED
-from p2pledger.gateway.federation.wire import AskRecords, FindPatient
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.requester import Requester
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.http.errors import RequestError
+from p2pledger.http.federation_wire import AskRecords, FindPatient
 from p2pledger.primitives.crypto import BoxKey, SigningKey
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import AccountKey

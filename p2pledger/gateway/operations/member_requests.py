@@ -1,4 +1,4 @@
-"""Serve the upstream server's records to other members' staff, whose own gateways ask for them (`federation/wire.py`).
+"""Serve the upstream server's records to other members' staff, who ask as `http/federation_wire.py` describes.
 
 Such a reader sees what a consent or the chain's default policy allows, once our own node confirms the chain's decision.
 An offer depends on no record that the reader may not see.
@@ -23,19 +23,6 @@ from p2pledger.gateway.disclosure.prediction import PatientChart, Prediction
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import LogEntry, Origin, Trail
 from p2pledger.gateway.errors import DENIED, NO_UPSTREAM, NOT_FOUND
-from p2pledger.gateway.federation.wire import (
-    REQUEST_BYTES_MAX,
-    THE_PATIENT,
-    AskChart,
-    AskRecords,
-    ChartNote,
-    ChartOffer,
-    Offer,
-    OfferedPart,
-    OfferNote,
-    listed_name,
-    name_hash,
-)
 from p2pledger.gateway.labels.lookup import Labeller
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.precheck.requester import Requester
@@ -52,6 +39,19 @@ from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.http.auth.scopes import Scopes
 from p2pledger.http.auth.tokens import Bearer
 from p2pledger.http.errors import RequestError
+from p2pledger.http.federation_wire import (
+    REQUEST_BYTES_MAX,
+    THE_PATIENT,
+    AskChart,
+    AskRecords,
+    ChartNote,
+    ChartOffer,
+    Offer,
+    OfferedPart,
+    OfferNote,
+    listed_name,
+    name_hash,
+)
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected

@@ -27,7 +27,14 @@ from p2pledger.gateway.disclosure.timing import DecisionTiming
 from p2pledger.gateway.errors import DENIED, NEEDS_PATIENT, NO_METHOD, NOT_FOUND
 from p2pledger.gateway.federation.discovery import Demographics
 from p2pledger.gateway.federation.exchange import NO_REMOTE_GATEWAY, NOT_SUPPORTED, Exchange, OldRelease
-from p2pledger.gateway.federation.wire import (
+from p2pledger.gateway.people.member_directory import MemberDirectory
+from p2pledger.gateway.r4 import DIRECTORY, REMOTE, SHARED_TYPES
+from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
+from p2pledger.gateway.search.references import name_of, referred_to
+from p2pledger.gateway.sources.locator import Location, Locator
+from p2pledger.gateway.upstream.client import Upstream
+from p2pledger.http.errors import Fault, RequestError
+from p2pledger.http.federation_wire import (
     PARAMETERS_MAX,
     TEXT_MAX,
     THE_PATIENT,
@@ -37,13 +44,6 @@ from p2pledger.gateway.federation.wire import (
     FindPatient,
     listed_name,
 )
-from p2pledger.gateway.people.member_directory import MemberDirectory
-from p2pledger.gateway.r4 import DIRECTORY, REMOTE, SHARED_TYPES
-from p2pledger.gateway.search.paging import WHOLE, Parameters, Slice
-from p2pledger.gateway.search.references import name_of, referred_to
-from p2pledger.gateway.sources.locator import Location, Locator
-from p2pledger.gateway.upstream.client import Upstream
-from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16, Millis
 

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from p2pledger.gateway.federation.wire import PATH, AskRecords, sign_request
 from p2pledger.gateway.upstream.client import Upstream, UpstreamResult
 from p2pledger.gateway.wiring import RunningGateway
+from p2pledger.http.federation_wire import PATH, AskRecords, sign_request
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Bytes16, Millis
 from p2pledger.wallet.keyring import PersonKeys

@@ -8,8 +8,8 @@ import pytest
 
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.gateway.federation import exchange
-from p2pledger.gateway.federation.wire import PATH
 from p2pledger.http.errors import RequestError
+from p2pledger.http.federation_wire import PATH
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Bytes16
 from tests.unit.gateway.place import Place, observation

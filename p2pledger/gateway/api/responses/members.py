@@ -5,7 +5,10 @@ from collections.abc import Sequence
 from p2pledger.client.encryption import seal_to
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.disclosure.gate import Released
-from p2pledger.gateway.federation.wire import (
+from p2pledger.gateway.operation_outcomes import issues_of, outcome
+from p2pledger.gateway.operations.member_requests import Disclosure
+from p2pledger.gateway.urls import BaseUrls
+from p2pledger.http.federation_wire import (
     OCTETS,
     ChartOffer,
     ChartPage,
@@ -14,9 +17,6 @@ from p2pledger.gateway.federation.wire import (
     RecordsPage,
     SealedPage,
 )
-from p2pledger.gateway.operation_outcomes import issues_of, outcome
-from p2pledger.gateway.operations.member_requests import Disclosure
-from p2pledger.gateway.urls import BaseUrls
 from p2pledger.primitives.codec import encode
 
 

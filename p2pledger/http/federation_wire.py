@@ -1,4 +1,4 @@
-"""Define the messages with which a gateway reads records from another member's gateway.
+"""Define the messages with which a gateway or a staff server reads records from another member's gateway.
 
 1. The reader's gateway asks for records, with the reader's signature: `AskChart`.
 2. The custodian replies with the access requests that the chain must decide first, and an encrypted note: `ChartOffer`.
