@@ -2,7 +2,7 @@
 
 import os
 import subprocess
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -73,14 +73,18 @@ def jpa_server(command: list[str]) -> Iterator[str]:
 
 
 def _loaded(url: str) -> str:
+    load(url, (chart.patient(), *chart.records(), *chart.upstream_only()))
+    return url
+
+
+def load(url: str, records: Iterable[chart.Resource]) -> None:
+    """Store records on a JPA server, under their own ids."""
     entries = [
-        {"resource": one, "request": {"method": "PUT", "url": f"{one['resourceType']}/{one['id']}"}}
-        for one in (chart.patient(), *chart.records(), *chart.upstream_only())
+        {"resource": one, "request": {"method": "PUT", "url": f"{one['resourceType']}/{one['id']}"}} for one in records
     ]
     bundle = {"resourceType": "Bundle", "type": "transaction", "entry": entries}
     answer = httpx2.post(url, json=bundle, timeout=300, trust_env=False)
     assert answer.status_code == 200, answer.text
-    return url
 
 
 @asynccontextmanager
