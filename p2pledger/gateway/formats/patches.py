@@ -1,0 +1,88 @@
+"""Parse a JSON Patch (RFC 6902) or a FHIRPath Patch, and apply it. What the result may be is the writer's business."""
+
+from base64 import b64decode
+from dataclasses import dataclass
+from typing import Any
+
+import jsonpatch
+import jsonpointer
+
+from p2pledger.gateway.formats import exact_json, fhirpath_patch
+from p2pledger.gateway.formats.fhirpath import BadPath
+from p2pledger.gateway.formats.media_types import JSON_PATCH, bare
+from p2pledger.http.errors import Fault, RequestError
+
+OPERATIONS_MAX = 1_000
+_COPIED_BYTES_MAX = 16 * 1024 * 1024
+"""How much a JSON Patch may copy. Each `copy` can double a resource."""
+_MALFORMED = Fault(
+    400,
+    "invalid",
+    f"The body must be a JSON Patch, or a FHIRPath Patch in a Parameters resource, of 1 to {OPERATIONS_MAX:,} "
+    "operations.",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Patch:
+    """The operations of a patch of either kind."""
+
+    operations: list[Any]
+    is_json_patch: bool
+
+    @staticmethod
+    def parse(data: bytes) -> "Patch":
+        """Parse a patch. In a Bundle, a JSON Patch comes inside a Binary. Raises RequestError."""
+        try:
+            found = exact_json.load(data)
+            kind = found.get("resourceType") if isinstance(found, dict) else None
+            if kind == "Binary" and bare(str(found.get("contentType"))) == JSON_PATCH:
+                found = exact_json.load(b64decode(found.get("data"), validate=True))
+        except (ValueError, TypeError) as error:
+            raise RequestError(_MALFORMED) from error
+        operations = found.get("parameter") if kind == "Parameters" else found
+        if not isinstance(operations, list) or not 0 < len(operations) <= OPERATIONS_MAX:
+            raise RequestError(_MALFORMED)
+        return Patch(operations, is_json_patch=kind != "Parameters")
+
+    def applied_to(self, data: bytes) -> bytes:
+        """Return a resource after all operations. Raises RequestError, which never quotes the resource."""
+        resource, copied = exact_json.load(data), 0
+        kind = resource["resourceType"]
+        for number, operation in enumerate(self.operations, start=1):
+            try:
+                if self.is_json_patch:
+                    copied += _copied_size(resource, operation)
+                    if copied > _COPIED_BYTES_MAX:
+                        raise _failure(number, "the patch copies too much")
+                    resource = jsonpatch.JsonPatch([operation]).apply(resource, in_place=True)
+                else:
+                    fhirpath_patch.apply(resource, operation)
+            except BadPath as error:
+                raise _failure(number, str(error)) from error
+            except jsonpatch.JsonPatchTestFailed as error:
+                raise _failure(number, "its test has failed") from error
+            except _JSON_PATCH_ERRORS as error:
+                raise _failure(number, "it is malformed, or its path does not exist") from error
+            if not isinstance(resource, dict) or resource.get("resourceType") != kind:
+                raise _failure(number, "the type of a resource cannot change")
+        try:
+            return exact_json.dump(resource)
+        except ValueError as error:
+            raise RequestError(_MALFORMED) from error
+
+
+_JSON_PATCH_ERRORS = (
+    *(jsonpatch.JsonPatchException, jsonpointer.JsonPointerException),
+    *(TypeError, ValueError, LookupError, RecursionError),
+)
+
+
+def _copied_size(resource: Any, operation: Any) -> int:
+    if not isinstance(operation, dict) or operation.get("op") != "copy":
+        return 0
+    return len(exact_json.dump(jsonpointer.resolve_pointer(resource, operation["from"])))
+
+
+def _failure(number: int, reason: str) -> RequestError:
+    return RequestError(Fault(400, "invalid", f"Operation {number} of the patch cannot be applied: {reason}."))
