@@ -64,8 +64,9 @@ def document(
 ) -> None:
     """Encrypt FILE and store it as a record.
 
-    FILE can be a PDF, an image, DICOM, C-CDA, CSV or anything else up to 16 MiB. The details that consents depend on
-    are not read from the file, so you give the date, labels, authors and encounter as options.
+    FILE can be a PDF, an image, DICOM, C-CDA, CSV or anything else up to 16 MiB. You give the date, labels, authors
+    and encounter that consents depend on. A CDA document also gets the labels of its codes; 'record ingest' reads
+    the other details from it too.
     """
     from p2pledger.cli.records.vault import register_replica_holders
     from p2pledger.custodian.daemon import replicas_of

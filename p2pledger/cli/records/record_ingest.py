@@ -79,9 +79,10 @@ def ingest(
     without_release: bool,
     yes: bool,
 ) -> None:
-    """Encrypt the records in FHIR FILES, store them in the vault and commit them on the chain.
+    """Encrypt the records in FHIR or CDA FILES, store them in the vault and commit them on the chain.
 
     FILES are resources, Bundles, bulk exports or folders of these, of any size, optionally compressed with gzip.
+    A CDA or C-CDA document of up to 16 MiB becomes one record, which is labelled by its codes.
     Nothing is stored until all files have been read. Anything that is not a record of the given patients is left out
     and listed. Records that are already in the vault are skipped, so you can run an interrupted command again.
     Earlier records that inherit a sensitive label from the new ones are relabelled first.
@@ -95,6 +96,7 @@ def ingest(
     Examples:
       p2pledger record ingest bundle.json --patient alice.card
       p2pledger record ingest export/ --patients patients.csv
+      p2pledger record ingest discharge-summary.xml --patient alice.card
     """
     from p2pledger.cli.records.vault import register_replica_holders
     from p2pledger.custodian.daemon import replicas_of
@@ -293,6 +295,12 @@ def _show(connection: Connection, charts: "Charts", taking: "IngestRun") -> None
         say(
             f"{counted(taking.unjudged, 'has', 'have')} codes that no sensitivity table covers. Such records are "
             "labelled normal unless a name, a security label or a related record makes them sensitive"
+        )
+    if taking.survey.unexamined:
+        say(
+            f"{counted(taking.survey.unexamined, 'has', 'have')} content that cannot be examined, such as a scan or "
+            f"free text. It counts as {'restricted' if taking.heirs.origin.judges.restricts_unexamined else 'normal'}; "
+            "unexamined_files in labels/settings.toml decides that"
         )
     for line in taking.survey.report(connection.home().layout.labels):
         say(line)

@@ -13,8 +13,10 @@ from typing import Any, TypeAlias
 
 from cachetools import LRUCache
 
+from p2pledger.custodian.ingest.cda_files import CDA_MEDIA_TYPE
 from p2pledger.custodian.ingest.labelling import LabellingPolicy, LabellingResult, RecordFacts, spread
 from p2pledger.custodian.ingest.spool import LazySequence
+from p2pledger.fhir.file_contents import examine, with_findings
 from p2pledger.fhir.inheritance import Step, steps_from_target
 from p2pledger.fhir.sensitivity import Label, by_reason, coding_of, covers, plain, restricted
 from p2pledger.fhir.spans import ExtractedResource
@@ -134,19 +136,26 @@ class ChartLabeller:
     def _item(self, index: int, stored: Stored, unreadable: set[RecordRef] | None) -> ExtractedResource:
         """Rebuild the item that was ingested: the resource, or else what the manifest says about the record."""
         manifest, entry = stored
-        if entry.media_type == FHIR_JSON:
+        resource: dict[str, Any] = {"resourceType": entry.resource_type, "id": entry.resource_id}
+        if entry.media_type in (FHIR_JSON, CDA_MEDIA_TYPE):
             try:
                 data = self.vault.open_entry(manifest, entry)
-                return ExtractedResource(index, data, json.loads(data, parse_float=str), entry.fhir_id)
+                if entry.media_type == FHIR_JSON:
+                    return ExtractedResource(index, data, json.loads(data, parse_float=str), entry.fhir_id)
+                resource["contained"] = [stated_file(data)]
             except Rejected:
                 if unreadable is None:
                     raise
                 unreadable.add(manifest.ref(entry.index))
-        resource: dict[str, Any] = {"resourceType": entry.resource_type, "id": entry.resource_id}
         if entry.media_type != FHIR_JSON:  # Its custodian stated these.
             resource["securityLabel"] = [coding_of(label) for label in plain(entry.labels)]
             resource["context"] = {"encounter": [{"reference": encounter_name(entry.encounter or "")}]}
         return ExtractedResource(index, json.dumps(resource).encode(), resource, media_type=entry.media_type)
+
+
+def stated_file(data: bytes) -> dict[str, Any]:
+    """Return a Binary with the findings in a file whose labels are stated, so that it does not count as unexamined."""
+    return with_findings({"resourceType": "Binary"}, replace(examine([data]), is_examined=True))
 
 
 def _is_sensitive(entry: ManifestEntry) -> bool:

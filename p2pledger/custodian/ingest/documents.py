@@ -1,16 +1,16 @@
 """Ingest records that are not FHIR resources: PDF, DICOM, C-CDA, images, tables or any other bytes.
 
-What a consent needs to know cannot be read from such a file, so the custodian states the date, labels, authors and
-encounter. That statement is written as a FHIR DocumentReference, and is labelled in the same way as one.
+What a consent needs to know cannot be read from most such files, so the custodian states the date, labels, authors and
+encounter. That statement is written as a FHIR DocumentReference, and is labelled in the same way as one. A CDA document
+also gets the labels of its own codes.
 """
 
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 from p2pledger.client.ledger import LedgerClient, Receipt
-from p2pledger.custodian.ingest.chart_labels import ChartLabeller
+from p2pledger.custodian.ingest.chart_labels import ChartLabeller, stated_file
 from p2pledger.custodian.ingest.commit import commit_missing, keep_and_commit
 from p2pledger.custodian.ingest.heirs import HeirRelabeller
 from p2pledger.custodian.ingest.labelling import LabellingResult
@@ -28,8 +28,6 @@ from p2pledger.records.vault import Vault
 from p2pledger.vault.replicas import Replicas
 from p2pledger.wallet.keyring import Patient
 
-_CONFIDENTIALITY = re.compile(rb"<(?:\w+:)?confidentialityCode\b([^>]*)>")
-_NORMAL = re.compile(rb"""\bcode\s*=\s*["'][ULMN]["']""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,12 +57,12 @@ def document(data: bytes, media_type: str, stated: DocumentMetadata) -> Extracte
         raise InvalidInput(
             f"label {unknown[0]!r} is not one of {', '.join(LABELS)}" if unknown else "a document needs a label"
         )
-    codes = [*stated.labels, *(["R"] if _is_marked(data, media_type) else [])]
     resource: dict[str, Any] = {
         "resourceType": "DocumentReference",
         "date": stated.date,
         "author": [{"reference": author} for author in stated.authors],
-        "securityLabel": [{"coding": [coding_of(LABELS[code])]} for code in codes],
+        "securityLabel": [{"coding": [coding_of(LABELS[code])]} for code in stated.labels],
+        "contained": [stated_file(data)],
     }
     if stated.encounter is not None:
         resource["context"] = {"encounter": [{"reference": "Encounter/" + stated.encounter.removeprefix("Encounter/")}]}
@@ -122,9 +120,3 @@ async def ingest_document(
     prepared = prepare_document(item, origin, patient, standing, origin.as_stored(arrival.judged))
     await heirs.relabel(ledger, patient, arrival, prepared.manifest.revisions.values())
     return prepared, await commit_document(ledger, vault, prepared, standing, heirs.replicas)
-
-
-def _is_marked(data: bytes, media_type: str) -> bool:
-    """Check whether a C-CDA document marks itself, or one of its parts, as more confidential than normal."""
-    marks = _CONFIDENTIALITY.finditer(data.replace(b"\0", b"")) if media_type == "text/xml" else ()  # Also UTF-16.
-    return any(_NORMAL.search(mark[1]) is None for mark in marks)

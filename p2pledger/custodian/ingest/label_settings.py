@@ -15,6 +15,8 @@ class LabelSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     inheritance: Literal["standard", "wide"] = "standard"
     """With `wide`, the diagnoses of a visit also label its medicines, its reports and their results."""
+    unexamined_files: Literal["normal", "restricted"] = "normal"
+    """How a file counts if its content cannot be examined, as that of a scan cannot. It has its records' labels too."""
 
     @staticmethod
     def of_folder(folder: Path) -> "LabelSettings":
@@ -23,4 +25,5 @@ class LabelSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         try:
             return msgspec.toml.decode(path.read_bytes(), type=LabelSettings) if path.exists() else LabelSettings()
         except (msgspec.DecodeError, UnicodeDecodeError, OSError) as error:
-            raise InvalidInput(f'{path}: {error}; the only setting is inheritance = "standard" or "wide"') from error
+            known = 'inheritance = "standard" or "wide", and unexamined_files = "normal" or "restricted"'
+            raise InvalidInput(f"{path}: {error}; the settings are {known}") from error

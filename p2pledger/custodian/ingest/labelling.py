@@ -6,7 +6,8 @@ The organisation's files are in the folder `labels` of its home:
     HIV.*.json     a FHIR ValueSet, whose codes all get the label that the file name begins with
     ask            a program that reads one record per line and replies to each with a line of labels, such as PSY+R,
                    or with an empty line if it does not know
-    settings.toml  inheritance = "wide" lets the diagnoses of a visit label its medicines and reports too
+    settings.toml  inheritance = "wide" lets the diagnoses of a visit label its medicines and reports too;
+                   unexamined_files = "restricted" restricts scans and other files that have no codes
 
 One more table, `unclassified.csv`, lies beside that folder (`unclassified`).
 
@@ -35,6 +36,7 @@ from p2pledger.fhir.code_tables import (
     tag_labels,
 )
 from p2pledger.fhir.default_codes import DEFAULT_CODES
+from p2pledger.fhir.file_contents import findings_in
 from p2pledger.fhir.inheritance import EarlierRecord, RecordLinks, inherited, nothing, without_diagnoses
 from p2pledger.fhir.sensitivity import Label, by_reason, marks, restricted
 from p2pledger.fhir.spans import ExtractedResource
@@ -101,6 +103,8 @@ class LabellingPolicy:
     program: Path | None = None
     is_wide: bool = False
     """Whether the wide rule of inheritance applies (`fhir.inheritance`)."""
+    restricts_unexamined: bool = False
+    """Whether a record is restricted if it has a file that cannot be examined (`fhir.file_contents`)."""
 
     @staticmethod
     def of_folder(folder: Path) -> "LabellingPolicy":
@@ -112,13 +116,19 @@ class LabellingPolicy:
         program = folder / _PROGRAM
         if program in paths and not os.access(program, os.X_OK):
             raise InvalidInput(f"{program} is not executable; run: chmod 700 {program}")
-        is_wide = LabelSettings.of_folder(folder).inheritance == "wide"
-        return LabellingPolicy((*tables, DEFAULT_CODES), program if program in paths else None, is_wide)
+        settings = LabelSettings.of_folder(folder)
+        return LabellingPolicy(
+            (*tables, DEFAULT_CODES),
+            program if program in paths else None,
+            is_wide=settings.inheritance == "wide",
+            restricts_unexamined=settings.unexamined_files == "restricted",
+        )
 
     @property
     def names(self) -> tuple[str, ...]:
         """The names under which a manifest records the tables and the program that labelled it."""
         tables = (*(table.name for table in self.tables), *(["wide-inheritance"] if self.is_wide else []))
+        tables += ("unexamined-files-restricted",) if self.restricts_unexamined else ()
         if self.program is None:
             return tables
         return (f"{_PROGRAM}@{hashlib.sha256(self.program.read_bytes()).hexdigest()[:16]}", *tables)
@@ -145,12 +155,14 @@ class LabellingPolicy:
         return found
 
     def own_labels(self, item: ExtractedResource, answer: Labels | None) -> tuple[set[Label], bool]:
-        """Return a record's labels from its clinical codes, its security tags and the labelling program's `answer`.
+        """Return a record's labels from its clinical codes, security tags and files, and the program's `answer`.
 
         The second value says whether the record has clinical codes that neither a code table nor the program knows.
         """
         found, is_unjudged = item.derived(_by_content, self.tables)
         marked = marks({"meta": item.around["meta"]}, tag_labels(self.tables)) if "meta" in item.around else set()
+        if self.restricts_unexamined and not all(one.is_examined for one in item.derived(findings_in)):
+            marked.add("R")
         return marked.union(found, answer or ()) - {"N"}, is_unjudged and answer is None
 
     def direct_labels(self, item: ExtractedResource, answer: Labels | None, own: set[Label]) -> set[Label]:
@@ -198,6 +210,8 @@ class LabellingPolicy:
 
 def _by_content(item: ExtractedResource, tables: Sequence[CodeTable]) -> tuple[Labels, bool]:
     found, is_unjudged = judge(item.resource, tables)
+    for file in item.derived(findings_in):
+        found |= judge(file.coded, tables)[0] | marks(file.coded, tag_labels(tables))
     return tuple(found | marks(item.resource, tag_labels(tables))), is_unjudged
 
 

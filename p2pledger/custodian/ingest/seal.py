@@ -26,7 +26,7 @@ from p2pledger.fhir.origins import OriginResolver
 from p2pledger.fhir.paging import missing_pages
 from p2pledger.fhir.resources import organisation_references
 from p2pledger.fhir.spans import BundleEnd, ExtractedResource, FileItem, LeftOut, Resource, bundle_resources, read_whole
-from p2pledger.fhir.subjects import SEVERAL, UNKNOWN, PatientResolver, subjects_inside
+from p2pledger.fhir.subjects import SEVERAL, UNKNOWN, PatientResolver, attached_to, subjects_inside
 from p2pledger.health.key_release.deposits import DepositTable
 from p2pledger.health.key_release.policy import label_of
 from p2pledger.health.records.batches import CompartmentCount, RecordBatch
@@ -358,14 +358,16 @@ def prepare_part(
     entries, sources = list[ManifestEntry](), list[str]()
     objects: dict[bytes, bytes] = {}
     taken = [(place, None) for place in range(len(items))] if part.taken is None else part.taken
+    documents = cache(partial(_documents, items))
     for index, (place, earlier) in enumerate(taken):
         item = items[place]
-        name = origin.known_by(item, patient.pid)
+        name, filed = origin.known_by(item, patient.pid), _filed_as(item, documents)
         encounter = part.origins.encounter(
-            {**item.resource, "id": name} if is_server_id(name) else item.resource, stays
+            {**filed.resource, "id": name} if is_server_id(name) else filed.resource, stays
         )
-        authors = part.origins.authors(item.resource, AUTHORS_MAX)
-        about = _read(item, name, judged.labels[place], authors, encounter, origin.month)
+        authors = part.origins.authors(filed.resource, AUTHORS_MAX)
+        about = _read(filed, name, judged.labels[place], authors, encounter, origin.month)
+        about = replace(about, resource_type=item.resource_type)
         for kind, named in about.named():
             handles.add(kind, named)
         _mark(handles, index, about, origin)
@@ -392,6 +394,30 @@ def prepare_part(
     return PreparedBatch(
         batch_operation(manifest), manifest, seal_manifest(manifest, custodian, patient), objects, unjudged
     )
+
+
+def _documents(items: Sequence[ExtractedResource]) -> dict[str, Callable[[], ExtractedResource]]:
+    """Return a function that loads each DocumentReference, by the references that can name it."""
+    found = ((place, one) for place, one in enumerate(items) if one.resource_type == "DocumentReference")
+    return {
+        name: partial(items.__getitem__, place)
+        for place, one in found
+        for name in (f"DocumentReference/{one.resource.get('id')}", one.full_url)
+        if name
+    }
+
+
+def _filed_as(
+    item: ExtractedResource, documents: Callable[[], Mapping[str, Callable[[], ExtractedResource]]]
+) -> ExtractedResource:
+    """Return the record that gives this one its class, date, authors and encounter.
+
+    A Binary has none of these, so it takes those of the document that its `securityContext` names. A consent that
+    excludes the document's visit or year then excludes its file too.
+    """
+    context = next(attached_to(item.resource), None) if item.resource_type == "Binary" else None
+    load = None if context is None else documents().get(context)
+    return item if load is None else load()
 
 
 class Handles:

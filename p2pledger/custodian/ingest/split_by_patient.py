@@ -1,4 +1,4 @@
-"""Sort FHIR files of any size into charts, each with one patient's records in their original order.
+"""Sort FHIR files of any size and CDA files into charts, each with one patient's records in their original order.
 
 All files are read before anything is stored. Meanwhile the resources wait in an encrypted temporary file, so that only
 one part of one chart is in memory at a time. Each resource ends up in a chart, or is counted with the reason why not.
@@ -16,14 +16,16 @@ from io import BytesIO
 from pathlib import Path
 from typing import Any, BinaryIO, TypeAlias
 
+from p2pledger.custodian.ingest.cda_files import CDA_MEDIA_TYPE, cda_record
 from p2pledger.custodian.ingest.labelling import LabellingResult
 from p2pledger.custodian.ingest.spool import LazySequence, Spool
+from p2pledger.fhir.cda import looks_like_xml, names_cda_root
 from p2pledger.fhir.clinical_dates import months_of
 from p2pledger.fhir.origins import OriginResolver
 from p2pledger.fhir.paging import missing_pages
 from p2pledger.fhir.spans import BundleEnd, ExtractedResource, FileItem, LeftOut, Resource, read
 from p2pledger.fhir.subjects import SEVERAL, PatientResolver, Subjects, attached_to, subjects_inside
-from p2pledger.health.records.commitments import RecordRef
+from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
 from p2pledger.health.records.versions import Change
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
@@ -32,11 +34,13 @@ from p2pledger.primitives.text import pieces_of
 from p2pledger.records.vault import Progress, silent
 
 _FHIR_FILE = re.compile(r"\.(json|ndjson|jsonl)(\.gz)?$", re.IGNORECASE)
+_CDA_FILE = re.compile(r"\.(xml|cda|ccda)$", re.IGNORECASE)
+_START_BYTES = 64 * 1024
 _REFERENCE = re.compile(rb'"reference"\s*:\s*"([^"]+)"|"url"\s*:\s*"([^"]*Binary\\?/[^"]+)"')
 _PLACES_SHOWN = 3
 _JUDGED_TOGETHER_MAX = 100_000
 """The most records of one chart that are labelled together, which keeps all their references in memory."""
-_KEPT_BYTES_MAX = 2 * limits.FHIR_RESOURCE_BYTES_MAX
+_KEPT_BYTES_MAX = 4 * limits.FHIR_RESOURCE_BYTES_MAX
 
 OnLeftOut: TypeAlias = Callable[[str, str], object]
 """A callback for each part of the input that does not become a record. It receives the reason and the place."""
@@ -85,6 +89,8 @@ class _Kept(Record, frozen=True):
     full_url: str | None
     bundle: int | None
     """The index of the enclosing Bundle in `Charts._around`."""
+    description: bytes | None = None
+    """For a CDA file, the resource that describes it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,6 +185,12 @@ class Charts:
 
     def _read_file(self, file: BinaryIO, name: str, where: str, done: Callable[[int], None]) -> bytes | None:
         """Read a file, reporting its position to `done`. Return its digest if it is a single Bundle."""
+        is_xml = looks_like_xml(file.read(_START_BYTES))
+        file.seek(0)
+        if is_xml:
+            self._take(name, cda_record(file))
+            done(file.tell())
+            return None
         hashed, places = hashlib.sha256(), 0
         for seen in read(_hashed(pieces_of(file, where), hashed)):
             self._take(name, seen)
@@ -194,10 +206,13 @@ class Charts:
                 yield path
                 continue
             found = sorted(path.rglob("*"))
-            if not any(_FHIR_FILE.search(one.name) for one in found if one.is_file()):
-                raise InvalidInput(f"{path} has no file that ends in .json, .ndjson or .jsonl, with or without .gz")
+            if not any(_FHIR_FILE.search(one.name) or _is_cda(one) for one in found if one.is_file()):
+                raise InvalidInput(
+                    f"{path} has no file that ends in .json, .ndjson or .jsonl, with or without .gz, "
+                    "and no CDA document that ends in .xml"
+                )
             for one in found:
-                if one.is_file() and _FHIR_FILE.search(one.name) and _has_resources(one):
+                if one.is_file() and ((_FHIR_FILE.search(one.name) and _has_resources(one)) or _is_cda(one)):
                     yield one
                 elif one.is_file():
                     self.leave_out("a file without FHIR resources", str(one))
@@ -222,7 +237,8 @@ class Charts:
 
     def _keep(self, found: ExtractedResource, place: str) -> None:
         bundle = len(self._around) if "entry" in found.place else None
-        at = self._spool.put(encode(_Kept(place, found.data, found.full_url, bundle)))
+        description = json.dumps(found.resource).encode() if found.media_type == CDA_MEDIA_TYPE else None
+        at = self._spool.put(encode(_Kept(place, found.data, found.full_url, bundle, description)))
         subjects = self._people.add(found.resource, found.full_url)
         self._inside += [(place, subjects, one) for one in subjects_inside(found.resource, found.full_url) if one]
         if subjects:
@@ -284,8 +300,9 @@ class Charts:
         wanted = {index for index, one in enumerate(self._shared) if one.is_bundled} if is_alone else set()
         self._add(self._attached.get(f"Patient/{patient}", ()), wanted)
         for number, at in enumerate(own):
-            data = self._kept(at).data
-            digest.update(b"\n" + data if number else data)
+            kept = self._kept(at)
+            digest.update(b"\n" + kept.data if number else kept.data)
+            data = kept.description or kept.data
             self._add_named(data, wanted)
             if self._attached:
                 resource = json.loads(data)
@@ -342,9 +359,10 @@ class Charts:
 
     def _extracted(self, places: Sequence[int], index: int) -> ExtractedResource:
         kept = self._kept(places[index])
-        resource: Resource = json.loads(kept.data, parse_float=str)
+        resource: Resource = json.loads(kept.description or kept.data, parse_float=str)
         around = {} if kept.bundle is None else self._around[kept.bundle]
-        return ExtractedResource(index, kept.data, resource, kept.full_url, around, kept.place)
+        media_type = FHIR_JSON if kept.description is None else CDA_MEDIA_TYPE
+        return ExtractedResource(index, kept.data, resource, kept.full_url, around, kept.place, media_type)
 
 
 def _added(progress: Progress, before: int, total: int, done: int) -> None:
@@ -355,6 +373,14 @@ def _has_resources(path: Path) -> bool:
     """Check whether a file in a folder holds FHIR resources. Exports also come with logs and manifests."""
     with path.open("rb") as file:
         return '"resourceType"' in next(pieces_of(file, str(path)), "")
+
+
+def _is_cda(path: Path) -> bool:
+    """Check whether a file in a folder is a CDA document. Exports also come with style sheets and metadata in XML."""
+    if not _CDA_FILE.search(path.name):
+        return False
+    with path.open("rb") as file:
+        return names_cda_root(file.read(_START_BYTES))
 
 
 def _names_of(found: ExtractedResource) -> Iterator[str]:

@@ -27,8 +27,9 @@ from p2pledger.fhir.code_tables import (
     tag_labels,
 )
 from p2pledger.fhir.concepts import concepts
+from p2pledger.fhir.file_contents import findings_in
 from p2pledger.fhir.sensitivity import unknown_marks
-from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.fhir.spans import ExtractedResource, Resource
 from p2pledger.fhir.subjects import subjects_of
 from p2pledger.primitives.errors import InvalidInput, StoreError
 from p2pledger.primitives.table import read_rows
@@ -63,6 +64,8 @@ class CodeSurvey:
         self._tables = tables
         self.records = self.coded = self.unknown = 0
         """The numbers of records, of their coded concepts, and of those concepts that have no known code."""
+        self.unexamined = 0
+        """The number of records that have a file whose content cannot be examined."""
         self.codes, self.tags = Counter[UnknownCode](), Counter[UnknownCode]()
         """The number of records that have each."""
         self._first_seen = defaultdict[UnknownCode, dict[str, frozenset[str]]](dict)
@@ -75,13 +78,16 @@ class CodeSurvey:
         for item in items:
             subjects = subjects_of(item.resource).names if patient is None else frozenset([patient])
             self.records += 1
-            self.codes.update(self._named(subjects, self._unknown_codings(item)))
-            marked = [item.resource, {"meta": item.around.get("meta")}]
+            files = item.derived(findings_in)
+            self.unexamined += not all(one.is_examined for one in files)
+            coded = [item.resource, *(one.coded for one in files)]
+            self.codes.update(self._named(subjects, self._unknown_codings(coded)))
+            marked = [*coded, {"meta": item.around.get("meta")}]
             tags = unknown_marks(marked, tag_labels(self._tables))
             self.tags.update(self._named(subjects, ((TAG + (system or NO_SYSTEM), *rest) for system, *rest in tags)))
 
-    def _unknown_codings(self, item: ExtractedResource) -> Iterator[tuple[str, str, str]]:
-        for concept in concepts(item.resource):
+    def _unknown_codings(self, resources: Sequence[Resource]) -> Iterator[tuple[str, str, str]]:
+        for concept in (one for resource in resources for one in concepts(resource)):
             clinical = [one for one in concept.codings if one[1].strip() and is_clinical_system(one[0])]
             self.coded += bool(clinical)
             if clinical and not is_known(concept, self._tables):

@@ -1,0 +1,280 @@
+"""Read what labelling and filing need from an HL7 CDA document: its header, confidentiality codes and coded entries.
+
+The XML is streamed through expat, so a document of any size takes little memory. A document type declaration is
+refused, and with it every entity and external reference. As in a FHIR resource (`concepts`), narrative text and the
+descriptions of people are not read. `file_contents` turns the result into labels.
+"""
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from xml.parsers import expat
+
+from p2pledger.fhir.code_tables import ICD_10
+from p2pledger.fhir.concepts import Concept
+from p2pledger.primitives.errors import InvalidInput
+
+DEPTH_MAX, ELEMENTS_MAX = 256, 2_000_000
+"""HL7's samples have about 15 elements to the kilobyte, so this allows some 100 MB of entries."""
+_NAME_MAX = 300
+_HEAD_BYTES = 64 * 1024
+_TAG_BYTES_MAX = 4 * 1024 * 1024
+"""The longest tag or comment. expat parses an unfinished one again with every chunk."""
+_ROOT = "ClinicalDocument"
+_CONFIDENTIALITY, _ACT_CODE = "urn:oid:2.16.840.1.113883.5.25", "http://terminology.hl7.org/CodeSystem/v3-ActCode"
+_HL7_VOCABULARY = "urn:oid:2.16.840.1.113883.5."
+"""The code systems for statuses, roles and the like. Only the two above can say that something is sensitive."""
+_SYSTEMS = {
+    "2.16.840.1.113883.4.1": "http://hl7.org/fhir/sid/us-ssn",
+    "2.16.840.1.113883.4.6": "http://hl7.org/fhir/sid/us-npi",
+    "2.16.840.1.113883.5.4": _ACT_CODE,
+    "2.16.840.1.113883.6.1": "http://loinc.org",
+    "2.16.840.1.113883.6.12": "http://www.ama-assn.org/go/cpt",
+    "2.16.840.1.113883.6.96": "http://snomed.info/sct",
+    "2.16.840.1.113883.6.103": "http://hl7.org/fhir/sid/icd-9-cm",
+    "2.16.840.1.113883.12.292": "http://hl7.org/fhir/sid/cvx",
+}
+"""FHIR's names for OIDs, so that one row of a code table serves both. `code_tables` knows further ones."""
+_NAMED_ICD_10 = re.compile(r"icd.?10(?!.*pcs)", re.IGNORECASE)
+_PEOPLE = frozenset(
+    {"recordTarget", "author", "informant", "custodian", "informationRecipient", "legalAuthenticator", "authenticator"}
+    | {"dataEnterer", "performer", "assignedEntity", "associatedEntity"}
+)
+_NAMED_THINGS = frozenset({"manufacturedMaterial", "manufacturedLabeledDrug", "playingEntity"})
+_TIME = re.compile(r"(\d{4})(\d\d)?(\d\d)?(?:(\d\d)(\d\d)?(\d\d)?(?:\.\d+)?)?(?:([+-]\d\d)(\d\d))?")
+
+Coding = tuple[str, str, str]
+"""A system, a code and a display name."""
+Identifier = tuple[str, str]
+"""A system and a value."""
+
+
+@dataclass(slots=True)
+class ClinicalDocument:
+    """What was read from one CDA document."""
+
+    title: str = ""
+    kind: Coding | None = None
+    date: str = ""
+    """When it was written, as a FHIR dateTime. Empty if it does not say."""
+    identifier: Identifier | None = None
+    patients: list[list[Identifier]] = field(default_factory=list)
+    """The identifiers of each patient whom it is about."""
+    authors: list[Identifier | None] = field(default_factory=list)
+    encounter: Identifier | None = None
+    confidentiality: dict[tuple[str, str], None] = field(default_factory=dict)
+    """The system and code of each confidentiality code: of the document, its sections and its entries."""
+    concepts: dict[Concept, None] = field(default_factory=dict)
+    has_entries: bool = False
+    has_embedded_files: bool = False
+
+
+def looks_like_xml(start: bytes) -> bool:
+    """Return whether a file with these first bytes could be XML, in UTF-8 or UTF-16."""
+    return start[:1024].lstrip(b"\xef\xbb\xbf\xfe\xff\0 \t\r\n").startswith(b"<")
+
+
+def names_cda_root(start: bytes) -> bool:
+    """Return whether the first bytes of a file have the start tag of a CDA document."""
+    return re.search(rb"<(?:[\w.-]+:)?ClinicalDocument\b", start[:_HEAD_BYTES].replace(b"\0", b"")) is not None
+
+
+def read_cda(chunks: Iterable[bytes]) -> ClinicalDocument | None:
+    """Read the CDA document in an XML file, even from inside an envelope. Return None for any other file.
+
+    Raises InvalidInput if the file is meant to be a CDA document, but cannot be read to its end.
+    """
+    reader, parser, head, fed = _Reader(), expat.ParserCreate(namespace_separator=" "), b"", 0
+    parser.buffer_text = True
+    parser.StartElementHandler, parser.EndElementHandler = reader.start, reader.end
+    parser.CharacterDataHandler, parser.StartDoctypeDeclHandler = reader.text, _refuse_doctype
+    try:
+        for chunk in chunks:
+            head += chunk[: _HEAD_BYTES - len(head)]
+            # Senders often put a line break before the XML declaration, which is an error in XML.
+            data = chunk if fed or chunk[1:2] == b"\0" else chunk.lstrip()
+            parser.Parse(data, False)
+            fed += len(data)
+            if fed - parser.CurrentByteIndex > _TAG_BYTES_MAX:
+                raise InvalidInput(f"it has a tag or comment of more than {_TAG_BYTES_MAX} bytes")
+        parser.Parse(b"", True)
+    except (expat.ExpatError, InvalidInput, ValueError, LookupError) as error:  # The last two: an unknown encoding.
+        if reader.is_cda or names_cda_root(head):
+            reason = str(error) if isinstance(error, expat.ExpatError | InvalidInput) else "its encoding is unknown"
+            raise InvalidInput(f"the CDA document cannot be read: {reason}") from error
+        return None
+    return reader.finish() if reader.is_cda else None
+
+
+def _refuse_doctype(*_: object) -> None:
+    raise InvalidInput("it has a document type declaration, which is not allowed")
+
+
+@dataclass(slots=True)
+class _Code:
+    """A coded element, while its translations and its original text are being read."""
+
+    codings: list[Coding]
+    text: str = ""
+    reference: str = ""
+    """The ID of the narrative element that has its original text."""
+
+
+@dataclass(slots=True)
+class _Element:
+    name: str
+    is_inside: bool = False
+    """Whether it is part of a CDA document, and not of an envelope."""
+    is_person: bool = False
+    is_reaction: bool = False
+    is_empty_section: bool = False
+    code: _Code | None = None
+    """The coded element that it is, or is part of."""
+    text: str | None = None
+    """Its text so far, if that is needed."""
+    identifier: str = ""
+
+
+class _Reader:
+    """Receives expat's events, and collects a `ClinicalDocument`."""
+
+    def __init__(self) -> None:
+        self.is_cda = False
+        self._document, self._open, self._count = ClinicalDocument(), [_Element("")], 0
+        self._with_text: list[_Element] = []
+        self._narrative: dict[str, str] = {}
+        self._referring: dict[tuple[tuple[Coding, ...], str], None] = {}
+
+    def start(self, qualified: str, attributes: Mapping[str, str]) -> None:
+        name, parent = qualified.rpartition(" ")[2], self._open[-1]
+        self._count += 1
+        if len(self._open) > DEPTH_MAX or self._count > ELEMENTS_MAX:
+            raise InvalidInput(f"it has more than {DEPTH_MAX} levels or {ELEMENTS_MAX:,} elements")
+        element = _Element(
+            name,
+            is_inside=parent.is_inside or name == _ROOT,
+            is_person=parent.is_person or name in _PEOPLE,
+            is_reaction=parent.is_reaction or attributes.get("typeCode") == "MFST",
+            is_empty_section=name == "section" and "nullFlavor" in attributes,
+            code=parent.code,
+        )
+        self._open.append(element)
+        if element.is_inside:
+            self.is_cda = True
+            self._read_header(attributes)
+            self._read_content(element, parent, attributes)
+
+    def _read_header(self, attributes: Mapping[str, str]) -> None:
+        document = self._document
+        if self._open[-1].name not in ("code", "effectiveTime", "id", "recordTarget", "author"):
+            return
+        match [one.name for one in self._open[-4:]]:
+            case [*_, "ClinicalDocument", "code"] if "code" in attributes:
+                document.kind = _coding(attributes)
+            case [*_, "ClinicalDocument", "effectiveTime"]:
+                document.date = _date_time(attributes.get("value", ""))
+            case [*_, "ClinicalDocument", "id"]:
+                document.identifier = _identifier(attributes)
+            case [*_, "ClinicalDocument", "recordTarget"]:
+                document.patients.append([])
+            case ["ClinicalDocument", "recordTarget", "patientRole", "id"]:
+                document.patients[-1] += filter(None, [_identifier(attributes)])
+            case [*_, "ClinicalDocument", "author"]:
+                document.authors.append(None)
+            case ["ClinicalDocument", "author", "assignedAuthor", "id"]:
+                document.authors[-1] = document.authors[-1] or _identifier(attributes)
+            case ["ClinicalDocument", "componentOf", "encompassingEncounter", "id"]:
+                document.encounter = document.encounter or _identifier(attributes)
+
+    def _read_content(self, element: _Element, parent: _Element, attributes: Mapping[str, str]) -> None:
+        document, name = self._document, element.name
+        document.has_entries |= name == "entry"
+        document.has_embedded_files |= name in ("nonXMLBody", "observationMedia") or (
+            attributes.get("representation") == "B64"
+        )
+        if name == "confidentialityCode" or (name, parent.name) == ("translation", "confidentialityCode"):
+            system, code, _ = _coding(attributes)
+            document.confidentiality[system or _CONFIDENTIALITY, code] = None
+        elif element.is_person or parent.is_empty_section:  # The heading of an empty section says nothing.
+            return
+        elif element.code is not None:
+            if name == "translation":
+                element.code.codings.append(_coding(attributes))
+            elif name == "reference":
+                element.code.reference = attributes.get("value", "").removeprefix("#")
+        elif name in ("code", "value") or "codeSystem" in attributes:
+            element.code = _Code([_coding(attributes)])
+        element.identifier = attributes.get("ID", "")
+        if element.identifier or name in ("title", "originalText") or (name == "name" and parent.name in _NAMED_THINGS):
+            element.text = ""
+            self._with_text.append(element)
+
+    def text(self, data: str) -> None:
+        for element in self._with_text:
+            if element.text is not None and len(element.text) < _NAME_MAX:
+                element.text += " " + " ".join(data[: 4 * _NAME_MAX].split())[:_NAME_MAX]
+
+    def end(self, _: str) -> None:
+        element, parent = self._open.pop(), self._open[-1]
+        if element.text is not None:
+            self._with_text.pop()
+            self._keep_text(element, parent, " ".join(element.text.split()))
+        if element.code is not None and parent.code is None:
+            self._keep_code(element.code, has_names=not element.is_reaction)
+
+    def _keep_text(self, element: _Element, parent: _Element, text: str) -> None:
+        if element.identifier:
+            self._narrative[element.identifier] = text
+        if element.name == "originalText" and element.code is not None:
+            element.code.text = text
+        elif element.name in ("title", "name") and text and not element.is_reaction:
+            self._document.concepts[Concept((), text)] = None
+            if (parent.name, element.name) == (_ROOT, "title"):
+                self._document.title = text
+
+    def _keep_code(self, code: _Code, *, has_names: bool) -> None:
+        """Keep a concept. The name of a reaction, such as "anxiety", is not what an allergy is about."""
+        clinical = (one for one in code.codings if one[0] == _CONFIDENTIALITY or not one[0].startswith(_HL7_VOCABULARY))
+        codings = tuple(one if has_names else (*one[:2], "") for one in clinical if one[1] or one[2])
+        if has_names and code.reference and not code.text:
+            self._referring[codings, code.reference] = None
+        elif codings or (has_names and code.text):
+            self._document.concepts[Concept(codings, code.text if has_names else "")] = None
+
+    def finish(self) -> ClinicalDocument:
+        """Return the document, once the narrative that its codes refer to has been read."""
+        for codings, reference in self._referring:
+            self._document.concepts[Concept(codings, self._narrative.get(reference, ""))] = None
+        return self._document
+
+
+def _coding(attributes: Mapping[str, str]) -> Coding:
+    oid = attributes.get("codeSystem", "").strip()
+    # Some national editions of ICD-10 get a new OID every year, so only their names tell what they are.
+    system = ICD_10 if oid not in _SYSTEMS and _NAMED_ICD_10.match(attributes.get("codeSystemName", "")) else _uri(oid)
+    return system, attributes.get("code", "").strip()[:_NAME_MAX], attributes.get("displayName", "")[:_NAME_MAX]
+
+
+def _uri(root: str) -> str:
+    """Return FHIR's name for an OID or a UUID."""
+    if not root or ":" in root:
+        return root
+    return _SYSTEMS.get(root) or (f"urn:uuid:{root.lower()}" if "-" in root else f"urn:oid:{root}")
+
+
+def _identifier(attributes: Mapping[str, str]) -> Identifier | None:
+    root, extension = _uri(attributes.get("root", "").strip()), attributes.get("extension", "").strip()
+    if not root or "nullFlavor" in attributes:
+        return None
+    return (root, extension) if extension else ("urn:ietf:rfc:3986", root)
+
+
+def _date_time(value: str) -> str:
+    """Convert a point in time. FHIR allows no time without a zone, so that is cut down to its date."""
+    found = _TIME.fullmatch(value.strip())
+    if found is None:
+        return ""
+    date = "-".join(filter(None, found.group(1, 2, 3)))
+    if not (found[4] and found[7]):
+        return date
+    return f"{date}T{found[4]}:{found[5] or '00'}:{found[6] or '00'}{found[7]}:{found[8]}"
