@@ -7,7 +7,7 @@ import { LANGUAGES, type Sentences, sentencesIn, writeModules } from './i18n.ts'
 writeModules()
 
 /** Large libraries, which only an open chart needs. They are not stored for offline use. */
-const LIBRARIES = ['plot', 'pdf', 'html']
+const LIBRARIES = ['plot', 'pdf', 'html', 'cda']
 const PDF_FILES = {
   'worker.js': 'legacy/build/pdf.worker.min.mjs',
   'jbig2_nowasm_fallback.js': 'wasm/jbig2_nowasm_fallback.js',

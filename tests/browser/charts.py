@@ -7,6 +7,8 @@ from typing import Any
 
 from fpdf import FPDF
 
+from tests.cda import cda
+
 Resource = dict[str, Any]
 TERMS = "http://terminology.hl7.org/CodeSystem/"
 NEWEST = datetime(2026, 5, 6, 8, 15, tzinfo=UTC)
@@ -116,6 +118,7 @@ def letters() -> list[Resource]:
         "Discharge summary": {"contentType": "text/plain", "data": b64encode(b"Never give <b>heparin</b>.").decode()},
         "Cardiology letter": {"contentType": "text/html", "data": b64encode(HTML_LETTER.encode()).decode()},
         "Operation note": {"contentType": "application/pdf", "url": "Binary/note"},
+        "Transfer letter": {"contentType": "application/xml", "data": b64encode(cda()).decode()},
     }
     documents = [
         record(

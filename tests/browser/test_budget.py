@@ -55,7 +55,7 @@ def test_a_patient_waits_for_100_kb_of_scripts_and_30_kb_of_font(patient: Visito
 
 
 def test_all_screens_have_195_kb_of_scripts_and_the_viewers_750_kb() -> None:
-    """Bound every compressed script. The viewers are the libraries that draw curves and show HTML and PDF letters."""
+    """Bound every compressed script. The viewers are the libraries that draw curves and show letters."""
     sizes = {script: script.with_suffix(".js.br").stat().st_size for script in ASSETS.rglob("*.js")}
     viewers = sum(size for script, size in sizes.items() if script.parent.name in ("libraries", "pdf"))
     words = [[size for script, size in sizes.items() if script.parent.name == folder] for folder in WORD_FOLDERS]

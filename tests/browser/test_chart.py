@@ -101,6 +101,10 @@ def reads_letters(visitor: Visitor) -> None:
     expect(visitor.page.get_by_role("dialog")).to_contain_text("No complications.")
     is_usable(visitor, "Page 2 of 2", "pdf")
     visitor.page.keyboard.press("Escape")
+    visitor.press("Transfer letter")
+    expect(visitor.page.get_by_role("heading", name="Problems", level=4)).to_be_visible()
+    is_usable(visitor, "Type 2 diabetes", "cda")
+    visitor.page.keyboard.press("Escape")
 
 
 @at_both

@@ -29,7 +29,6 @@ from p2pledger.vault.replicas import Replicas
 from p2pledger.wallet.keyring import Patient
 
 
-
 @dataclass(frozen=True, slots=True)
 class DocumentMetadata:
     """The metadata that a custodian states for a document."""

@@ -8,9 +8,13 @@ from pathlib import Path
 import pytest
 
 from p2pledger.custodian.ingest.documents import DocumentMetadata, document, prepare_document
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
+from p2pledger.custodian.ingest.seal import prepare_part
+from p2pledger.custodian.ingest.split_by_patient import Charts
 from p2pledger.primitives.errors import InvalidInput, Rejected
 from p2pledger.records.media import ending_of, line_of, media_type_of
 from p2pledger.records.vault import Vault
+from tests.cda import HIV_TEST, SCHIZOPHRENIA, cda
 from tests.unit.custodian.test_ingest import CUSTODIAN, ORIGIN, PATIENT
 
 PDF = b"%PDF-1.7\n\x00\xff scanned"
@@ -90,3 +94,43 @@ def test_what_is_not_stated_or_not_known_is_refused(
 def test_a_date_that_is_none_is_refused() -> None:
     with pytest.raises(Rejected, match="date"):
         prepare_document(document(PDF, "application/pdf", DocumentMetadata("soon", ("N",))), ORIGIN, PATIENT)
+
+
+def test_a_stated_label_stands_for_a_scan_but_not_against_the_codes_of_a_cda_document() -> None:
+    origin = dataclasses.replace(ORIGIN, judges=LabellingPolicy(restricts_unexamined=True))
+    items = document(PDF, "application/pdf", STATED), document(cda(SCHIZOPHRENIA), "text/xml", STATED)
+    found = [prepare_document(one, origin, PATIENT).manifest.entries[0].labels for one in items]
+    assert found == [("N",), ("PSY", "R")]
+
+
+def test_cda_files_in_a_folder_join_their_patients_chart_with_their_exact_bytes(tmp_path: Path) -> None:
+    patient = {"resourceType": "Patient", "id": "ann", "identifier": [{"system": "urn:oid:2.999.9", "value": "A7"}]}
+    files = {"a.xml": cda(), "b.xml": cda(HIV_TEST), "c.json": json.dumps(patient).encode(), "style.xml": b"<style/>"}
+    for name, data in files.items():
+        (tmp_path / name).write_bytes(data)
+    charts = Charts()
+    charts.read([tmp_path])
+    (part,) = charts.parts("ann")
+    first, second, _ = prepare_part(part, ORIGIN, PATIENT).manifest.entries
+    assert (first.media_type, first.resource_class, first.month, first.labels) == (
+        "text/xml",
+        "document",
+        202203,
+        ("N",),
+    )
+    assert second.labels == ("HIV", "R") and second.resource_id != first.resource_id
+    assert part.items[1].data == cda(HIV_TEST)
+    assert [one.count for one in charts.left_out.values()] == [1]
+
+
+@pytest.mark.parametrize(
+    ("data", "reason"),
+    [
+        (cda("<value>"), "cannot be read: mismatched tag: line 15"),
+        (b"<Bundle/>", "not a CDA document, and FHIR must be JSON"),
+        (cda(header="<recordTarget/>"), "several patients"),
+    ],
+)
+def test_xml_that_cannot_be_filed_is_refused(data: bytes, reason: str) -> None:
+    with pytest.raises(Rejected, match=reason):
+        Charts().read_data(data, "letter.xml")

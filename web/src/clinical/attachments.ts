@@ -5,7 +5,8 @@ import { type Entry, idOf, resourceOf } from './entries'
 import { type Json, listOf } from './fhir'
 import { isExternal } from './source'
 
-export interface Content { mediaType: string; data: Bytes }
+/** `isNarrative` marks the text of a record, which is not a file. */
+export interface Content { mediaType: string; data: Bytes; isNarrative?: boolean }
 export interface Attachment {
   title: string
   /** Null if the content is kept somewhere else. Addresses in records are never contacted. */
@@ -27,7 +28,7 @@ async function fetched({ resource, source, record: referrer }: Entry, attachment
 }
 
 function narrativesOf(part: Json, title = ''): Attachment[] {
-  const own = part?.text?.div ? [{ title, open: async () => ({ mediaType: 'text/html;charset=utf-8', data: utf8(part.text.div) }) }] : []
+  const own = part?.text?.div ? [{ title, open: async () => ({ mediaType: 'text/html;charset=utf-8', data: utf8(part.text.div), isNarrative: true }) }] : []
   return [...own, ...listOf(part?.section).flatMap((one) => narrativesOf(one, one?.title))]
 }
 
@@ -43,8 +44,9 @@ export function attachmentsOf(entry: Entry): Attachment[] {
 /** Decode text in its declared character set. Hospital systems often send Windows-1252 without saying so. */
 export function textOf({ mediaType, data }: Content): string {
   const marked = data[0] === 0xff && data[1] === 0xfe ? 'utf-16le' : data[0] === 0xfe && data[1] === 0xff ? 'utf-16be' : undefined
+  const declared = /^\s*<\?xml[^>]* encoding=["'](?!utf-16)([\w-]+)/i.exec(String.fromCharCode(...data.subarray(0, 200)))?.[1]
   try {
-    return new TextDecoder(marked ?? /charset="?([\w-]+)/.exec(mediaType)?.[1] ?? 'utf-8', { fatal: true }).decode(data)
+    return new TextDecoder(marked ?? /charset="?([\w-]+)/.exec(mediaType)?.[1] ?? declared ?? 'utf-8', { fatal: true }).decode(data)
   } catch {
     return new TextDecoder('windows-1252').decode(data)
   }

@@ -1,0 +1,76 @@
+<!-- A CDA document: whom it is about, who wrote it, and its sections. -->
+<script lang="ts">
+    import type { Snippet } from 'svelte'
+    import { words } from '../words'
+    import type { CdaDocument, CdaSection } from './cda'
+    import { dateText } from './fhir'
+    import type { SafeNode } from './html'
+
+    const { cda, tree }: { cda: CdaDocument; tree: Snippet<[SafeNode[]]> } = $props()
+    const told = words.chart.letter
+    const patients = $derived(
+        cda.patients.map(({ name, birthDate }) => [name, birthDate && dateText(birthDate)].filter(Boolean).join(', ')),
+    )
+    const facts = $derived(
+        [
+            [told.about, patients.join('; ')],
+            [told.writtenBy, [...cda.authors, cda.custodian].filter(Boolean).join('; ')],
+            [told.writtenOn, cda.date && dateText(cda.date)],
+        ].filter(([, value]) => value),
+    )
+</script>
+
+{#snippet restricted()}<span class="badge warning">{told.restricted}</span>{/snippet}
+
+{#snippet sections(some: CdaSection[], level: number)}
+    {#each some as section, at (at)}
+        <svelte:element this={`h${Math.min(level, 6)}`} class="heading">
+            {section.title || told.untitled}
+            {#if section.isRestricted}{@render restricted()}{/if}
+        </svelte:element>
+        {#if section.narrative.length}
+            <div class="narrative">{@render tree(section.narrative)}</div>
+        {:else if !section.sections.length}
+            <p class="soft">{told.noNarrative}</p>
+        {/if}
+        {@render sections(section.sections, level + 1)}
+    {/each}
+{/snippet}
+
+<h3>
+    {cda.title || words.chart.document}
+    {#if cda.isRestricted}{@render restricted()}{/if}
+</h3>
+<dl class="small">
+    {#each facts as [name, value] (name)}
+        <dt class="soft">{name}</dt>
+        <dd>{value}</dd>
+    {/each}
+</dl>
+{@render sections(cda.sections, 4)}
+
+<style>
+    dl {
+        display: grid;
+        grid-template-columns: auto 1fr;
+        gap: 0 0.75rem;
+        margin: 0;
+    }
+    dd {
+        margin: 0;
+    }
+    .heading {
+        margin: 1rem 0 0.3rem;
+        padding-top: 0.6rem;
+        font-size: 1rem;
+        border-top: 1px solid var(--line);
+    }
+    .narrative :global(table) {
+        width: 100%;
+        font-size: 0.9rem;
+    }
+    .narrative :global(caption) {
+        font-weight: 600;
+        text-align: start;
+    }
+</style>
