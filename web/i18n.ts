@@ -7,8 +7,10 @@ export interface Sentences { [key: string]: string | Sentences }
 export const LANGUAGES = ['en', 'de', 'fr', 'it', 'es']
 const CATALOGUE = new URL('../p2pledger/i18n/', import.meta.url)
 const MODULES = new URL('src/words/', import.meta.url)
+/** Areas that are a download of their own, for the screens that need them. */
+export const LOADED_APART = ['consents', 'network']
 /** Areas that the patient's screens do not use, or load apart. */
-const NOT_IN_PAGES = ['accounting', 'consents', 'effects', 'staff', 'terms', 'wallet']
+const NOT_IN_PAGES = ['accounting', 'effects', 'staff', 'terms', 'wallet', ...LOADED_APART]
 const PLACEHOLDER = /\{(\w+)\}/g
 const NOTE = '// Written by web/i18n.ts from p2pledger/i18n. Change the sentences there.\n'
 
@@ -83,5 +85,5 @@ export function writeModules(): void {
   const first = Object.fromEntries(LANGUAGES.map((language) => [language, firstOf(language)]))
   writeFileSync(new URL('index.ts', MODULES), `${NOTE}export const first = ${JSON.stringify(first, null, 2)}\n${writeLanguages('', sentencesIn)}`)
   writeFileSync(new URL('staff.ts', MODULES), NOTE + writeLanguages('staff-', staffSentencesIn))
-  writeFileSync(new URL('consents.ts', MODULES), NOTE + writeLanguages('consents-', (language) => readArea('consents', language)))
+  for (const area of LOADED_APART) writeFileSync(new URL(`${area}.ts`, MODULES), NOTE + writeLanguages(`${area}-`, (language) => readArea(area, language)))
 }

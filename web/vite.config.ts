@@ -2,7 +2,8 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { brotliCompressSync, constants } from 'node:zlib'
 import { svelte } from '@sveltejs/vite-plugin-svelte'
 import { type Plugin, defineConfig } from 'vite'
-import { LANGUAGES, type Sentences, sentencesIn, writeModules } from './i18n.ts'
+import { devServer } from './dev-server.ts'
+import { LANGUAGES, LOADED_APART, type Sentences, sentencesIn, writeModules } from './i18n.ts'
 
 writeModules()
 
@@ -19,11 +20,13 @@ const PDF_FILES = {
   'LICENSE_FOXIT.txt': 'standard_fonts/LICENSE_FOXIT',
 }
 
-/** The files that PDF.js fetches by name (src/clinical/pdf.ts). */
+/** The files that PDF.js fetches by name (src/clinical/pdf.ts), with their sources. */
+const COPIED = Object.fromEntries(Object.entries(PDF_FILES).map(([name, path]) => [`pdf/${name}`, `node_modules/pdfjs-dist/${path}`]))
+
 const pdfFiles: Plugin = {
   name: 'pdf-files',
   generateBundle() {
-    for (const [name, path] of Object.entries(PDF_FILES)) this.emitFile({ type: 'asset', fileName: `pdf/${name}`, source: readFileSync(`node_modules/pdfjs-dist/${path}`) })
+    for (const [fileName, path] of Object.entries(COPIED)) this.emitFile({ type: 'asset', fileName, source: readFileSync(path) })
   },
 }
 
@@ -60,8 +63,14 @@ const compressed: Plugin = {
   },
 }
 
+function folderOf(chunk: string): string {
+  const area = ['staff', ...LOADED_APART].find((one) => LANGUAGES.some((language) => chunk === `${one}-${language}`))
+  if (area) return `words/${area}/`
+  return LANGUAGES.includes(chunk) ? 'words/' : LIBRARIES.includes(chunk) ? 'libraries/' : ''
+}
+
 export default defineConfig({
-  plugins: [svelte(), pdfFiles, worker, compressed],
+  plugins: [svelte(), pdfFiles, worker, compressed, devServer(COPIED)],
   base: './',
   build: {
     target: 'es2022',
@@ -73,7 +82,7 @@ export default defineConfig({
       output: {
         // A patient loads all of these modules anyway, and they compress better as two files than as a dozen.
         codeSplitting: { groups: [{ name: 'first', tags: ['$initial'], priority: 1 }, { name: 'patient', test: /src\/screens\.ts$/ }] },
-        chunkFileNames: ({ name }) => `assets/${LANGUAGES.includes(name) ? 'words/' : name.startsWith('staff-') ? 'words/staff/' : name.startsWith('consents-') ? 'words/consents/' : LIBRARIES.includes(name) ? 'libraries/' : ''}[name]-[hash].js`,
+        chunkFileNames: ({ name }) => `assets/${folderOf(name)}[name]-[hash].js`,
       },
     },
   },

@@ -18,8 +18,6 @@ from tests.browser.world import World
 pytestmark = pytest.mark.pages
 
 VISITS, RUNS = 300, 5
-WORD_FOLDERS = ("words", "staff", "consents")
-"""Each has a script for every language, of which a visitor loads one."""
 SLOW_NETWORK = {"offline": False, "latency": 150, "downloadThroughput": 200_000, "uploadThroughput": 93_750}
 FIRST_PAINT = """new Promise((done) => new PerformanceObserver((seen) => seen.getEntriesByName('first-contentful-paint')
     .forEach((paint) => done(paint.startTime))).observe({type: 'paint', buffered: true}))"""
@@ -58,7 +56,9 @@ def test_all_screens_have_195_kb_of_scripts_and_the_viewers_750_kb() -> None:
     """Bound every compressed script. The viewers are the libraries that draw curves and show letters."""
     sizes = {script: script.with_suffix(".js.br").stat().st_size for script in ASSETS.rglob("*.js")}
     viewers = sum(size for script, size in sizes.items() if script.parent.name in ("libraries", "pdf"))
-    words = [[size for script, size in sizes.items() if script.parent.name == folder] for folder in WORD_FOLDERS]
+    # Each of these folders has a script for every language, of which a visitor loads one.
+    folders = {script.parent for script in sizes if "words" in script.relative_to(ASSETS).parts}
+    words = [[size for script, size in sizes.items() if script.parent == folder] for folder in folders]
     screens = sum(sizes.values()) - viewers - sum(map(sum, words)) + sum(map(max, words))
     print(f"all screens with the largest language: {screens} bytes; viewers: {viewers} bytes")
     assert 0 < screens <= 195_000

@@ -19,6 +19,7 @@ ROOT = Path(__file__).parents[2]
 FOLDERS = ("docs", "configs", "bench", "examples", "tests")
 PAGES = [
     *sorted(ROOT.glob("*.md")),
+    ROOT / "web" / "README.md",
     *(path for folder in FOLDERS for path in sorted(ROOT.glob(f"{folder}/**/*.md"))),
 ]
 LINK = re.compile(r"\]\((?!https?:)([^)#\s]*)(?:#([^)\s]+))?\)")

@@ -16,4 +16,4 @@ function keepForOffline(): void {
 document.documentElement.lang = language
 const screens = Promise.all([import('./screens'), loadWords()]).then(([loaded]) => loaded)
 mount(Welcome, { target: document.querySelector('#app')!, props: { screens } })
-screens.then(keepForOffline, console.warn)
+if (import.meta.env.PROD) screens.then(keepForOffline, console.warn)

@@ -1,11 +1,11 @@
 <script lang="ts">
-  import { words } from '../words'
   import { type Activity, Live } from './api.svelte'
   import { figure, namedKinds } from './format'
   import Transactions from './Transactions.svelte'
+  import { networkWords } from './words'
 
   const { isPaused }: { isPaused: boolean } = $props()
-  const told = words.network
+  const told = networkWords
   const live = new Live<Activity>(() => 'activity', () => isPaused)
   const kinds = $derived(namedKinds(live.value?.kinds ?? {}))
 </script>

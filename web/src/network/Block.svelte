@@ -5,9 +5,10 @@
   import { type Activity, type BlockDetail, type Match, get, statusOf } from './api.svelte'
   import { figure, instant } from './format'
   import Transactions from './Transactions.svelte'
+  import { networkWords } from './words'
 
   const { query }: { query: string } = $props()
-  const told = words.network
+  const told = networkWords
   const PAGE = 100
   let count = $state(PAGE)
 

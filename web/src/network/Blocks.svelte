@@ -1,11 +1,11 @@
 <script lang="ts">
   import Table from '../parts/Table.svelte'
-  import { words } from '../words'
   import { type Blocks, Live } from './api.svelte'
   import { figure, instant, namedKinds, shortHash } from './format'
+  import { networkWords } from './words'
 
   const { isPaused }: { isPaused: boolean } = $props()
-  const told = words.network
+  const told = networkWords
   let before = $state<number | null>(null)
   const page = new Live<Blocks>(() => `blocks?limit=8${before ? `&before=${before}` : ''}`, () => isPaused)
 

@@ -1,10 +1,10 @@
 <script lang="ts">
   import Form from '../parts/Form.svelte'
-  import { words } from '../words'
   import { type Demo, enterAsPatient } from './demo'
+  import { networkWords } from './words'
 
   const { demo }: { demo: Demo } = $props()
-  const told = words.network.demo
+  const told = networkWords.demo
   let chosen = $state(0)
   const hospital = $derived(demo.hospitals[chosen]!)
 </script>

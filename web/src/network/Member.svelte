@@ -1,12 +1,12 @@
 <script lang="ts">
   import Form from '../parts/Form.svelte'
-  import { words } from '../words'
   import { type Member, type Status } from './api.svelte'
   import { type Demo, switchNode } from './demo'
   import { figure } from './format'
+  import { networkWords } from './words'
 
   const { member, vaults, demo, changed }: { member: Member; vaults: Status['vaults']; demo: Demo | null; changed: (demo: Demo) => void } = $props()
-  const told = words.network
+  const told = networkWords
   const TONES = { voting: 'success', 'not-voting': 'warning', down: 'danger', unknown: '' }
 </script>
 

@@ -1,11 +1,11 @@
 <!-- The network page. The address's fragment holds the height or hash of the block that is shown. -->
 <script lang="ts">
   import Header from '../parts/Header.svelte'
-  import { words } from '../words'
   import Block from './Block.svelte'
   import Overview from './Overview.svelte'
+  import { networkWords } from './words'
 
-  const told = words.network
+  const told = networkWords
   const searched = () => new URLSearchParams(location.hash.slice(1)).get('q')
   let query = $state(searched())
   let typed = $state('')

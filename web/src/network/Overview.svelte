@@ -9,8 +9,9 @@
   import DemoRoles from './DemoRoles.svelte'
   import { figure } from './format'
   import Member from './Member.svelte'
+  import { networkWords } from './words'
 
-  const told = words.network
+  const told = networkWords
   const TONES = { valid: 'success', expiring: 'warning', expired: 'danger', unchecked: 'danger' }
   let isPaused = $state(false)
   let demo = $state.raw<Demo | null>(null)

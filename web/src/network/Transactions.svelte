@@ -1,11 +1,11 @@
 <script lang="ts">
   import Table from '../parts/Table.svelte'
-  import { words } from '../words'
   import { type Transaction } from './api.svelte'
   import { figure, shortHash } from './format'
+  import { networkWords } from './words'
 
   const { transactions }: { transactions: readonly Transaction[] } = $props()
-  const told = words.network
+  const told = networkWords
 </script>
 
 {#if transactions.length}

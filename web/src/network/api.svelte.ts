@@ -1,9 +1,9 @@
 /** The network API (p2pledger/portal/network/model.py). Its answers are the server's statements, without proofs. */
 
 import { onMount } from 'svelte'
-import { type Words } from '../words'
+import type { networkWords } from './words'
 
-type Told = Words['network']
+type Told = (typeof networkWords)
 export type Kind = keyof Told['kinds']
 export type Kinds = Partial<Record<Kind, number>>
 
