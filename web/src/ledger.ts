@@ -5,16 +5,18 @@
  * whoever serves the page where that server is not known; and through another member's once the person chooses one.
  */
 
-import { type Bytes, demand, equal, hex, random, unhex } from './core/bytes'
+import { type Bytes, demand, equal, fail, hex, random, unhex } from './core/bytes'
 import { type Value } from './core/codec'
 import { Code, ProofError, Refused, Unavailable, unless } from './core/errors'
 import { Founding, type Member, UnknownValidators } from './core/founding'
 import { type Persona, type Signer, signerOf } from './core/keyring'
 import { transaction } from './core/operations'
-import { type Row, bytes, maybe, number, row, text } from './core/rows'
+import { type Row, maybe, row } from './core/rows'
 import { Session } from './core/session'
 import { type Kind, Values, keyOf } from './core/values'
 import { checkReceipt } from './core/verify'
+import { decodeAccountReply, decodeOrganisationsReply, decodePassagesReply, decodeReceiptReply, decodeValuesReply } from './core/wire/chain'
+import { decodeOrganisation } from './core/wire/state'
 import { type Kept, keep, kept } from './keep'
 
 const TRANSACTION_MS = 600_000
@@ -183,7 +185,7 @@ export class Ledger {
       } catch (error) {
         if (!(error instanceof UnknownValidators)) throw error
         const { epoch } = this.founding
-        const passages = row((await session.call('passages', epoch))[0]).map(row)
+        const { passages } = await session.ask('passages', decodePassagesReply, epoch)
         for (const passage of passages.slice(this.founding.epoch - epoch)) this.founding.follow(passage)
         if (this.founding.epoch === epoch) throw error
         await keep('charters', this.founding.charters)
@@ -192,7 +194,7 @@ export class Ledger {
   }
 
   async proven(session: Session, question: 'affairs' | 'values' | 'duties', ...fields: Value[]): Promise<Values> {
-    const reply = await session.call(question, ...fields)
+    const reply = await session.ask(question, decodeValuesReply, ...fields)
     return this.believed(session, () => measured(() => new Values(this.founding, reply)))
   }
 
@@ -220,10 +222,11 @@ export class Ledger {
 
   /** The organisations that the node lists and those `named`, each with its proven name and keys. */
   async members(session: Session, named: readonly Bytes[] = []): Promise<Member[]> {
-    const listed = row((await session.call('organisations'))[0]).map((one) => bytes(row(one)[0]))
+    const listed = (await session.ask('organisations', decodeOrganisationsReply)).organisations.map(([id]) => id)
     const found = await this.rows(session, 'organisation', [...listed, ...named])
     return found
-      .map(([id, name, kind, account, box]) => ({ organisation: bytes(id), name: text(name), kind: text(kind), account: bytes(account), box: bytes(box) }))
+      .map(decodeOrganisation)
+      .map(({ id, name, kind, account, box }) => ({ organisation: id, name, kind, account, box }))
       .sort((a, b) => a.name.localeCompare(b.name))
   }
 
@@ -242,12 +245,12 @@ export class Ledger {
 
   /** As `submit`, for operations that take effect together or not at all. */
   async submitAll(persona: Asker, operations: readonly Value[], cosigners: readonly Signer[] = []): Promise<number> {
-    const nonce = await this.ask(persona, async (session) => number((await session.call('account'))[1]))
+    const nonce = await this.ask(persona, async (session) => (await session.ask('account', decodeAccountReply)).nextNonce)
     const { id, data } = await transaction(this.chain, persona, nonce, this.nowMs() + TRANSACTION_MS, operations, cosigners)
     return this.ask(persona, async (session) => {
       await session.call('submit', data).catch(unless(Code.nonce)) // the node before may have taken it
-      const [, evidence] = await session.call('receipt', persona.account, nonce, true, 30_000)
-      const receipt = await this.believed(session, () => checkReceipt(this.founding, row(evidence)))
+      const { evidence } = await session.ask('receipt', decodeReceiptReply, persona.account, nonce, true, 30_000)
+      const receipt = await this.believed(session, () => checkReceipt(this.founding, evidence ?? fail('a receipt without its proof')))
       demand(equal(receipt.transaction, id), 'the receipt of something else')
       if (receipt.code !== 0) throw new Refused(receipt.code)
       return receipt.height

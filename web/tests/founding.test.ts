@@ -4,12 +4,14 @@ import { type Value, pack } from '../src/core/codec'
 import { publicOf, said, sha256, sign, tagged } from '../src/core/crypto'
 import { Founding, UnknownValidators } from '../src/core/founding'
 import { Values } from '../src/core/values'
+import { decodeAnchor, decodeEpochChangeProof } from '../src/core/wire/chain'
 
 // A ledger of one validator, who hands over to another. The tests in a browser meet real ones.
 const [founder, heir, thief] = [1, 2, 3].map((fill) => new Uint8Array(32).fill(fill)) as [Bytes, Bytes, Bytes]
 const ZERO = new Uint8Array(32)
-const seats = (seed: Bytes) => [[publicOf(seed), ZERO, ZERO]]
-const genesis = [2, 'one', 0, [], [[ZERO, 'A', 'hospital', publicOf(founder), ZERO, publicOf(founder), ZERO]]]
+const ID = new Uint8Array(16)
+const seats = (seed: Bytes) => [[publicOf(seed), ZERO, ID]]
+const genesis = [2, 'one', 0, [], [[ID, 'A', 'hospital', publicOf(founder), ZERO, publicOf(founder), ZERO, ZERO]]]
 const chain = tagged('p2pl/genesis/1', pack(genesis))
 const founded = () => new Founding(pack([genesis, [sign(founder, chain)]]), chain)
 const hashOf = (header: Value) => tagged('p2pl/block/1', pack(header))
@@ -22,14 +24,14 @@ function certificate(seed: Bytes, last: Value[]): Value {
   return ['commit', last[2]!, 0, last[3]!, hashOf(last), [[0, sign(seed, said('p2pl/commit/1', chain, vote))]]]
 }
 
-const anchor = (seed: Bytes, ...headers: Value[][]) => [headers, certificate(seed, headers.at(-1)!)]
+const anchor = (seed: Bytes, ...headers: Value[][]) => decodeAnchor([headers, certificate(seed, headers.at(-1)!)])
 const charter = (seed: Bytes) => [2, 1, 11, seats(seed), []]
 const last = header(founder, 0, 10, { next: charter(heir) })
 
 test('new validators are believed after their passage, and old ones no further than it', () => {
   const founding = founded()
   expect(() => founding.headers(anchor(heir, header(heir, 1, 12)))).toThrow(UnknownValidators)
-  founding.follow([last, certificate(founder, last), charter(heir)])
+  founding.follow(decodeEpochChangeProof([last, certificate(founder, last), charter(heir)]))
   expect(founding.headers(anchor(heir, header(heir, 1, 12)))[0]!.height).toBe(12)
   expect(founding.headers(anchor(founder, header(founder, 0, 9)))[0]!.height).toBe(9)
   for (const height of [10, 11]) expect(() => founding.headers(anchor(founder, header(founder, 0, height)))).toThrow('after the end')
@@ -37,16 +39,16 @@ test('new validators are believed after their passage, and old ones no further t
 })
 
 test('a passage needs the old validators’ signatures over this very charter', () => {
-  expect(() => founded().follow([last, certificate(founder, last), charter(thief)])).toThrow('another charter')
-  expect(() => founded().follow([last, certificate(thief, last), charter(heir)])).toThrow('not signed')
+  expect(() => founded().follow(decodeEpochChangeProof([last, certificate(founder, last), charter(thief)]))).toThrow('another charter')
+  expect(() => founded().follow(decodeEpochChangeProof([last, certificate(thief, last), charter(heir)]))).toThrow('not signed')
 })
 
 test('values are dated by the last empty block before any transaction', () => {
   const dated = (...isBusy: boolean[]) => {
     const headers: Value[][] = []
     isBusy.forEach((busy, at) => headers.push(header(founder, 0, at + 1, { parent: hashOf(headers.at(-1) ?? null), batches: busy ? [ZERO] : [] })))
-    return new Values(founded(), [1, [], anchor(founder, ...headers), false]).provenMs
+    return new Values(founded(), { tag: 83, id: 1, height: 1, values: [], anchor: anchor(founder, ...headers), isCut: false }).provenMs
   }
   expect([dated(true, false, false), dated(false, true, false), dated(false, false, true, false)]).toEqual([3000, 1000, 2000])
-  expect(() => new Values(founded(), [1, [], anchor(founder, header(founder, 0, 5)), false])).toThrow('does not begin')
+  expect(() => new Values(founded(), { tag: 83, id: 1, height: 1, values: [], anchor: anchor(founder, header(founder, 0, 5)), isCut: false })).toThrow('does not begin')
 })

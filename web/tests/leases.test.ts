@@ -4,11 +4,12 @@ import { unhex } from '../src/core/bytes'
 import { unpack } from '../src/core/codec'
 import { shownUnder } from '../src/core/leases'
 import { checkLog } from '../src/core/log'
-import { row } from '../src/core/rows'
+import { decodeLogHead } from '../src/core/wire/state'
+import { decodeAccessDetail } from '../src/core/wire/vault'
 
 const vectors = JSON.parse(readFileSync(new URL('../../tests/vectors/leases.json', import.meta.url), 'utf8'))
-const lines = checkLog(unhex(vectors.pid), row(unpack(unhex(vectors.head))), { lines: vectors.lines.map(unhex), releases: [] })
-const answers = (vectors.answers as string[]).map((one) => row(unpack(unhex(one))))
+const lines = checkLog(unhex(vectors.pid), decodeLogHead(unpack(unhex(vectors.head))), { lines: vectors.lines.map(unhex), releases: [] })
+const answers = (vectors.answers as string[]).map((one) => decodeAccessDetail(unpack(unhex(one))))
 const lease = lines[0]!
 
 test('a close is folded into its lease, but a request that imitates one stays in the log', () => {
@@ -20,7 +21,7 @@ test('the list that the gateway has hashed is proven', () => {
 })
 
 test('an answer that is missing, moved, repeated or changed is noticed', () => {
-  const changed = answers.with(0, answers[0]!.with(11, ['Goal/b', 'Goal/größe']))
+  const changed = answers.with(0, { ...answers[0]!, records: ['Goal/b', 'Goal/größe'] })
   for (const forged of [[], answers.slice(0, 2), answers.toReversed(), [...answers, answers[1]!], changed]) expect(shownUnder(lease, forged).proof).toBe('mismatch')
 })
 

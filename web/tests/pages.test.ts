@@ -53,14 +53,14 @@ test('consents, their cards and their ends are the bytes that Python makes', asy
 test('a log that is longer than a reply is asked for page by page', async () => {
   const pid = new Uint8Array(16)
   const all = Array.from({ length: 5 }, (_, at) => new Uint8Array([at]))
-  const head = [5, pid, 3, pid]
+  const head = { count: 5, hash: pid, releases: 3, releasesHash: pid }
   const ask = async (line: number, report: number) => {
     const lines = all.slice(line - 1, line + 1)
-    return [pid, 7, lines, head, [], [], [], line + lines.length > 5 ? all.slice(0, 3).slice(report - 1, report + 1) : []]
+    return { lines, releases: line + lines.length > 5 ? all.slice(0, 3).slice(report - 1, report + 1) : [] }
   }
   expect(await wholeLog(head, ask)).toEqual({ lines: all, releases: all.slice(0, 3) })
-  expect(await wholeLog([3, pid, 0, pid], ask), 'what came after the proven head is left').toEqual({ lines: all.slice(0, 3), releases: [] })
-  await expect(wholeLog(head, async () => [pid, 7, [], head, [], [], [], []])).rejects.toThrow('ends before')
+  expect(await wholeLog({ ...head, count: 3, releases: 0 }, ask), 'what came after the proven head is left').toEqual({ lines: all.slice(0, 3), releases: [] })
+  await expect(wholeLog(head, async () => ({ lines: [], releases: [] }))).rejects.toThrow('ends before')
 })
 
 test('every number and length is read in its shortest form, and in no other', () => {

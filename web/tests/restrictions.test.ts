@@ -7,6 +7,7 @@ import { ProofError } from '../src/core/errors'
 import { permit, restrict } from '../src/core/restricting'
 import { readRestriction, withDetail } from '../src/core/restrictions'
 import { row } from '../src/core/rows'
+import { decodeConversion } from '../src/core/wire/vault'
 
 const id = (fill: number) => new Uint8Array(16).fill(fill)
 const pid = id(1)
@@ -41,6 +42,6 @@ test('rows are joined only where their readers see the same', () => {
 })
 
 test('a hospital can offer only her own restrictions for signing again', () => {
-  expect(readConversion(pid, [id(9), [restrict(pid, {})]]).operations).toHaveLength(1)
-  for (const other of [restrict(id(2), {}), restrict(pid, {}).with(0, 20), permit(null, [])]) expect(() => readConversion(pid, [id(9), [other]])).toThrow(ProofError)
+  expect(readConversion(pid, decodeConversion([id(9), [restrict(pid, {})]])).operations).toHaveLength(1)
+  for (const other of [restrict(id(2), {}), restrict(pid, {}).with(0, 20), permit(null, [])]) expect(() => readConversion(pid, decodeConversion([id(9), [other]]))).toThrow(ProofError)
 })

@@ -3,11 +3,12 @@ import { expect, test } from 'vitest'
 import { hex, unhex, utf8 } from '../src/core/bytes'
 import { pack, unpack } from '../src/core/codec'
 import { sha256 } from '../src/core/crypto'
-import { boxOpener, openCapsule, openObject, readJointKey } from '../src/core/opening'
+import { boxOpener, openCapsule, openObject } from '../src/core/opening'
+import { decodeThresholdKey } from '../src/core/wire/state'
 
 const vectors = JSON.parse(readFileSync(new URL('../../tests/vectors/threshold.json', import.meta.url), 'utf8'))
 const reader = sha256(utf8('the reader'))
-const key = readJointKey(unpack(unhex(vectors.ceremony.key)))
+const key = decodeThresholdKey(unpack(unhex(vectors.ceremony.key)))
 const capsule = unhex(vectors.long_term.capsule)
 const shares = new Map(Object.entries(vectors.long_term.shares as Record<string, string>).map(([index, sealed]) => [Number(index), unhex(sealed)]))
 const open = (some: Map<number, Uint8Array>) => openCapsule(key, capsule, unpack(unhex(vectors.label)), unpack(unhex(vectors.access)), reader, some)

@@ -1,15 +1,16 @@
 /** What stands about a patient, read from proven values (p2pledger/health/watched_keys.py). */
 
 import { type Bytes, demand, equal, u64 } from './bytes'
-import { readRecoveryCode } from './claim'
-import { pack } from './codec'
+import { type Value, pack } from './codec'
 import { sha256 } from './crypto'
+import { sourceOf } from './decoding'
 import { ENROLMENT_VERSION, type Status, readStatus } from './enrolment'
 import { BLOCK_MARK } from './readers'
 import { type Restriction } from './restrictions'
-import { type Row, bytes, capped, maybe, number, row, text } from './rows'
+import { capped, maybe, number } from './rows'
 import { type Condition, readCondition } from './templates'
 import { type Values } from './values'
+import * as state from './wire/state'
 
 export interface Permission {
   consent: Bytes
@@ -85,82 +86,84 @@ export interface Affairs {
   deskRecovery?: { isAllowed: boolean; dueMs: number | null }
 }
 
-function readPermission([granted, , uses, revoked]: Row, paper: readonly Bytes[]): Permission {
-  const [, consent, pid, capacity, base, actors, purposes, compartments, months, fromMs, toMs, most, exceptions, btg, document, , labels, classes, ...named] = row(granted)
-  const isNarrower = [months, classes].some((limit) => limit !== null) || [exceptions, labels ?? [], ...named.slice(0, 3)].some((list) => row(list).length > 0)
+function readPermission({ terms, uses, revoked }: state.Consent, paper: readonly Bytes[]): Permission {
+  const { consentId: consent, compartments, labels, classes, exceptions, actorCommits: actors, maxUses } = terms
+  const isNarrower = terms.months !== null || classes !== null || [exceptions, labels ?? [], terms.records, terms.authors, terms.encounters].some((list) => list.length > 0)
   const isPart = isNarrower || compartments !== null
   return {
-    compartments: isNarrower || compartments === null ? undefined : row(compartments).map(bytes),
-    classCount: classes === null || labels !== null ? undefined : row(classes).length,
-    pid: bytes(pid), isPaper: paper.some((id) => equal(id, bytes(consent))), hasExceptions: row(exceptions).length > 0,
-    consent: bytes(consent), isDenial: base === 'deny', isForAnybody: row(actors).length === 0, isByProxy: capacity !== 'patient',
-    isBlock: base === 'deny' && equal(bytes(document), BLOCK_MARK), actors: row(actors).map(bytes),
-    extent: isPart ? 'part' : labels === null ? 'all' : 'plain', purposes: row(purposes).map(text),
-    fromMs: capped(fromMs), toMs: capped(toMs), isRevoked: revoked !== null, isUsedUp: most !== 0 && number(uses) >= number(most),
-    emergency: text(btg) as Permission['emergency'],
+    compartments: isNarrower || compartments === null ? undefined : compartments,
+    classCount: classes === null || labels !== null ? undefined : classes.length,
+    pid: terms.pid, isPaper: paper.some((id) => equal(id, consent)), hasExceptions: exceptions.length > 0,
+    consent, isDenial: terms.base === 'deny', isForAnybody: actors.length === 0, isByProxy: terms.capacity !== 'patient',
+    isBlock: terms.base === 'deny' && equal(terms.docCommit, BLOCK_MARK), actors,
+    extent: isPart ? 'part' : labels === null ? 'all' : 'plain', purposes: terms.purposes,
+    fromMs: capped(terms.validFromMs), toMs: capped(terms.validToMs), isRevoked: revoked !== null, isUsedUp: maxUses !== 0 && uses >= maxUses,
+    emergency: terms.btg,
   }
 }
 
-function readProxy([terms, , isOwnChoice]: Row): Proxy {
-  const [, , person, kind, powers, , toMs] = row(terms)
-  return { person: bytes(person), powers: row(powers) as Proxy['powers'], toMs: capped(toMs), isOwnChoice: isOwnChoice === true, isParent: kind === 'parent' }
+function readProxy({ terms, isByPatient }: state.Proxy): Proxy {
+  return { person: terms.proxy, powers: terms.powers, toMs: capped(terms.validToMs), isOwnChoice: isByPatient, isParent: terms.kind === 'parent' }
 }
 
-export function readDeletion([request, , , askedMs, dueMs, decided, holders, certified]: Row): Deletion {
-  const [, id, pid, , , records] = row(request)
-  const verdict = decided === null ? null : row(row(decided)[0])[2]
-  const status = verdict === null ? 'requested' : verdict === 'refuse' ? 'refused' : row(certified).length === row(holders).length ? 'erased' : 'erasing'
-  return { id: bytes(id), pid: bytes(pid), records: number(records), askedMs: number(askedMs), dueMs: capped(dueMs), status, isPartial: verdict === 'partial' }
+export function readDeletion(value: Value): Deletion {
+  const { request, requestedMs, dueMs, decided, holders, certified } = state.decodeErasure(value)
+  const verdict = decided && decided.terms.verdict
+  const status = verdict === null ? 'requested' : verdict === 'refuse' ? 'refused' : certified.length === holders.length ? 'erased' : 'erasing'
+  return { id: request.eraseId, pid: request.pid, records: request.nRecords, askedMs: requestedMs, dueMs: capped(dueMs), status, isPartial: verdict === 'partial' }
 }
 
 /** A change of guardians takes effect by block time, unless the patient is frozen. */
-export function readGuardianship([terms, , proposed, , , untilMs, isFrozen]: Row, timeMs: number): Guardianship {
+export function readGuardianship(value: Value, timeMs: number): Guardianship {
+  const { terms, proposed, frozenMs: untilMs, isFrozen } = state.decodeGuardianship(value)
   const frozenMs = isFrozen && timeMs < capped(untilMs) ? capped(untilMs) : null
-  const changesMs = proposed === null ? null : Math.max(capped(row(proposed)[1]), frozenMs ?? 0)
+  const changesMs = proposed === null ? null : Math.max(capped(proposed.fromMs), frozenMs ?? 0)
   const hasChanged = changesMs !== null && changesMs <= timeMs
-  const [, , needed, commitments, delayMs] = row(hasChanged ? row(proposed)[0] : terms)
-  const newest = sha256(pack(row(proposed === null ? terms : row(proposed)[0])))
+  const { threshold, guardians, delayMs } = proposed && hasChanged ? proposed.terms : terms
+  const newest = sha256(pack(sourceOf(proposed?.terms ?? terms)))
   return {
-    needed: number(needed), count: row(commitments).length, commitments: row(commitments).map(bytes), delayMs: capped(delayMs),
+    needed: threshold, count: guardians.length, commitments: guardians, delayMs: capped(delayMs),
     newest, changesMs: hasChanged ? null : changesMs, frozenMs,
   }
 }
 
-export const readRecovery = (id: Bytes, fields: Row): Recovery => ({ id, dueMs: capped(fields[4]), isBeyondVeto: fields[5] === true })
+export function readRecovery(id: Bytes, value: Value): Recovery {
+  const { dueMs, isBeyondVeto } = state.decodePatientRecovery(value)
+  return { id, dueMs: capped(dueMs), isBeyondVeto }
+}
 
 function readDeskRecovery(values: Values, pid: Bytes, account: Bytes): Affairs['deskRecovery'] {
   if (values.version < ENROLMENT_VERSION) return undefined
-  const allowed = maybe(row, values.get('deskRecovery', pid))
-  const code = allowed?.[0] ? readRecoveryCode(row(allowed[0])) : null
-  return { isAllowed: allowed !== null, dueMs: code && equal(code.lostKey, account) && values.provenMs < code.expiresMs ? code.dueMs : null }
+  const allowed = maybe(state.decodeDeskRecovery, values.get('deskRecovery', pid))
+  const code = allowed?.pending
+  return { isAllowed: allowed !== null, dueMs: code && equal(code.lostKey, account) && values.provenMs < code.expiresMs ? capped(code.dueMs) : null }
 }
 
 function readJointKey(values: Values): JointKey | null {
   const epoch = maybe(number, values.get('newestKey'))
   if (epoch === null) return null
-  const [, , , commitments] = row(row(values.get('jointKey', u64(epoch)))[0])
-  return { epoch, point: bytes(row(commitments)[0]) }
+  return { epoch, point: state.decodeActiveKey(values.get('jointKey', u64(epoch))).key.commitments[0]! }
 }
 
 /** Throws ProofError where the pid is not that of this key, or a permission is left out. A merged duplicate has no key. */
 export function readAffairs(values: Values, pid: Bytes, account: Bytes = new Uint8Array(32)): Affairs {
-  demand(equal(bytes(row(values.get('identity', pid))[2]), account), 'the affairs of somebody else')
+  demand(equal(state.decodeIdentity(values.get('identity', pid)).key, account), 'the affairs of somebody else')
   const status = readStatus(values, pid)
-  const permissions = values.all('consent', pid).map((one) => readPermission(one, status?.paper ?? []))
-  demand(permissions.length === (maybe(row, values.get('consentCount', pid))?.[0] ?? 0), 'a permission is left out')
+  const permissions = values.all('consent', pid).map((one) => readPermission(state.decodeConsent(one), status?.paper ?? []))
+  demand(permissions.length === (maybe(state.decodeConsentTotals, values.get('consentCount', pid))?.count ?? 0), 'a permission is left out')
   for (const one of permissions) one.condition = readCondition(values, pid, one.consent)
   const { height, provenMs } = values
-  const rules = row(values.get('rules'))
-  const guarded = maybe(row, values.get('guardianship', pid))
-  const pending = guarded && maybe(bytes, guarded[3])
+  const rules = state.decodeHealthParameters(values.get('rules'))
+  const guarded = values.get('guardianship', pid)
+  const pending = guarded === null ? null : state.decodeGuardianship(guarded).pending
   return {
-    pid, status, height, provenMs, delayMinMs: capped(rules[8]), jointKey: readJointKey(values),
+    pid, status, height, provenMs, delayMinMs: capped(rules.recoveryDelayMinMs), jointKey: readJointKey(values),
     version: values.version, deskRecovery: readDeskRecovery(values, pid, account),
-    policy: rules[0] === 'all-normal' ? 'open' : rules[0] === 'basic-normal' ? 'treatment' : 'closed',
+    policy: rules.defaultPolicy === 'all-normal' ? 'open' : rules.defaultPolicy === 'basic-normal' ? 'treatment' : 'closed',
     permissions: permissions.sort((a, b) => b.fromMs - a.fromMs),
-    proxies: values.all('proxy', pid).filter(([, , , ended]) => ended === null).map(readProxy).filter((one) => one.toMs > provenMs),
+    proxies: values.all('proxy', pid).map(state.decodeProxy).filter(({ ended }) => ended === null).map(readProxy).filter((one) => one.toMs > provenMs),
     deletions: values.all('erasure').map(readDeletion).filter((one) => equal(one.pid, pid)).sort((a, b) => b.askedMs - a.askedMs),
-    guardianship: guarded && readGuardianship(guarded, provenMs),
-    recovery: pending && readRecovery(pending, row(values.get('recovery', pending))),
+    guardianship: guarded === null ? null : readGuardianship(guarded, provenMs),
+    recovery: pending && readRecovery(pending, values.get('recovery', pending)),
   }
 }

@@ -4,7 +4,8 @@ import { type Bytes, concat, equal, utf8 } from './bytes'
 import { type Value } from './codec'
 import { tagged, x25519 } from './crypto'
 import { type Signer, signerOf } from './keyring'
-import { type Row, bytes, capped, maybe } from './rows'
+import { capped } from './rows'
+import { decodeIssuedCode, decodeRecoveryCode } from './wire/state'
 
 const PURPOSE = 'p2pl/claim-code/1'
 const ALPHABET = '0123456789ABCDEFGHJKMNPQRSTVWXYZ'
@@ -34,19 +35,20 @@ export function wrap(secret: Bytes, key: Bytes, pid: Bytes): Bytes {
 export const firstBoxSecrets = (first: FirstBox | null, pid: Bytes, secrets: readonly Bytes[]): Bytes[] =>
   first ? secrets.map((key) => wrap(first.wrapped, key, pid)).filter((secret) => equal(x25519.getPublicKey(secret), first.box)) : []
 
-export const readIssuedCode = ([pid, custodian, expiresMs, wrappedBox, replacedMs, usedMs]: Row): IssuedCode => ({
-  pid: bytes(pid), custodian: bytes(custodian), expiresMs: capped(expiresMs), wrappedBox: bytes(wrappedBox),
-  replacedMs: maybe(capped, replacedMs), usedMs: maybe(capped, usedMs),
-})
+export function readIssuedCode(value: Value): IssuedCode {
+  const code = decodeIssuedCode(value)
+  return { ...code, expiresMs: capped(code.expiresMs) }
+}
 
 /** The patient's key at the custodian sends it, and the code's key cosigns. */
 export const claim = (code: ClaimCode, { pid, wrappedBox }: IssuedCode, boxSecret: Bytes): Value =>
   [66, pid, x25519.getPublicKey(boxSecret), wrap(wrap(wrappedBox, code.wrappingKey, pid), boxSecret, pid)]
 
 /** A code with which the desk replaces a lost key (p2pledger/health/enrolment/desk_recovery.py). */
-export const readRecoveryCode = ([pid, custodian, , lostKey, dueMs, expiresMs]: Row) => ({
-  pid: bytes(pid), custodian: bytes(custodian), lostKey: bytes(lostKey), dueMs: capped(dueMs), expiresMs: capped(expiresMs),
-})
+export function readRecoveryCode(value: Value) {
+  const { pid, custodian, lostKey, dueMs, expiresMs } = decodeRecoveryCode(value)
+  return { pid, custodian, lostKey, dueMs: capped(dueMs), expiresMs: capped(expiresMs) }
+}
 
 /** Either answer also cancels a pending code. */
 export const allowDeskRecovery = (pid: Bytes, isAllowed: boolean): Value => [86, pid, isAllowed]

@@ -3,13 +3,13 @@
 import { type Permission } from './affairs'
 import { type Bytes, demand, equal, hex } from './bytes'
 import { type Value } from './codec'
+import { sourceOf } from './decoding'
 import { type Actor } from './readers'
-import { RESTRICT } from './restricting'
-import { readActor } from './restrictions'
-import { type Row, bytes, maybe, row, text } from './rows'
-import { type VaultLine } from './vault'
+import { type Row, bytes, row } from './rows'
+import { type VaultLine, askVault } from './vault'
+import * as wire from './wire/vault'
 
-const KINDS = { describe: [184, 184], preview: [185, 185], visits: [186, 186], essentials: [187, 187] } as const
+const QUESTIONS = { describe: 184, preview: 185, visits: 186, essentials: 187 }
 /** `ConsentRevoke` and `DefaultRestore`, which name an earlier consent. */
 const ENDING: unknown[] = [21, 27]
 const VISITS_MAX = 256
@@ -68,60 +68,26 @@ export function joinRoles(rows: readonly Effect[]): Effect[] {
   })
 }
 
-function readExtents(both: Row): Extents {
-  demand(both.length === 2 && both.every((one) => one === 'all' || one === 'some' || one === 'none'), 'an unknown extent')
-  return both as Extents
-}
-
-const readSight = ([extents, otherwise, through, limitedBy]: Row): Sight => ({
-  extents: readExtents(row(extents)),
-  otherwise: readExtents(row(otherwise)),
-  through: row(through).map((one) => maybe(bytes, one)),
-  limitedBy: row(limitedBy).map(bytes),
-})
-
-function readEffect([audience, purposes, sight, before]: Row): Effect {
-  const [reader, organisation, roles, namedIn] = row(audience)
-  return {
-    audience: { reader: reader ? readActor(row(reader)) : null, organisation: maybe(bytes, organisation), roles: row(roles).map(text), namedIn: maybe(bytes, namedIn) },
-    purposes: row(purposes).map(text),
-    sight: readSight(row(sight)),
-    before: before ? readSight(row(before)) : null,
-  }
-}
-
 /** Throws ProofError for anything but restrictions of this patient, so that a server cannot have her sign a permission. */
-export function readConversion(pid: Bytes, [consent, restrictions]: Row): Conversion {
-  const operations = row(restrictions).map(row)
-  demand(operations.every(([kind, , of, capacity]) => kind === RESTRICT && equal(bytes(of), pid) && capacity === 'patient'), 'something else than a restriction')
-  return { consent: bytes(consent), operations }
+export function readConversion(pid: Bytes, { consentId, restrictions }: wire.Conversion): Conversion {
+  demand(restrictions.every((one) => equal(one.pid, pid) && one.capacity === 'patient'), 'something else than a restriction')
+  return { consent: consentId, operations: restrictions.map(sourceOf) }
 }
 
 /** `people` are the staff whom she has blocked. */
 export async function fetchOverview(vault: VaultLine, pid: Bytes, people: readonly Bytes[]): Promise<Overview> {
-  const [rows, hasUnknownReaders, signAgain, replacingDefault] = await vault.askVault(KINDS.describe, pid, people)
-  return {
-    rows: row(rows).map(row).map(readEffect),
-    hasUnknownReaders: hasUnknownReaders === true,
-    signAgain: row(signAgain).map((one) => readConversion(pid, row(one))),
-    replacingDefault: row(replacingDefault).map(bytes),
-  }
+  const { rows, hasUnknownReaders, signAgain, replacingDefault } = await askVault(vault, QUESTIONS.describe, wire.decodeEffectsReply, pid, people)
+  return { rows, hasUnknownReaders, signAgain: signAgain.map((one) => readConversion(pid, one)), replacingDefault }
 }
 
 export async function fetchPreview(vault: VaultLine, pid: Bytes, people: readonly Bytes[], { operations, openings = [] }: Draft): Promise<Preview> {
-  const [changes, hasUnknownReaders, stillOpen, obstacles, emergency] = await vault.askVault(KINDS.preview, pid, operations, openings, people)
-  return {
-    changes: row(changes).map(row).map(readEffect),
-    hasUnknownReaders: hasUnknownReaders === true,
-    stillOpen: row(stillOpen).map(row).map(readEffect),
-    obstacles: row(obstacles).map(bytes),
-    emergency: maybe(text, emergency) as Preview['emergency'],
-  }
+  const { changes, hasUnknownReaders, stillOpen, obstacles, breakGlass } = await askVault(vault, QUESTIONS.preview, wire.decodePreviewReply, pid, operations, openings, people)
+  return { changes, hasUnknownReaders, stillOpen, obstacles, emergency: breakGlass }
 }
 
 /** Return the handles of the two classes that hold allergies and medicines. */
 export async function fetchEssentialClasses(vault: VaultLine, pid: Bytes): Promise<Bytes[]> {
-  const classes = row((await vault.askVault(KINDS.essentials, pid))[0]).map(bytes)
+  const { classes } = await askVault(vault, QUESTIONS.essentials, wire.decodeEssentialsReply, pid)
   demand(classes.length === 2, 'other classes than allergies and medicines')
   return classes
 }
@@ -130,8 +96,8 @@ export async function fetchEssentialClasses(vault: VaultLine, pid: Bytes): Promi
 export async function fetchVisitHandles(vault: VaultLine, pid: Bytes, ids: readonly string[]): Promise<{ own: Bytes[]; unclear: Bytes[] }[]> {
   const found = []
   for (let at = 0; at < ids.length; at += VISITS_MAX) {
-    const [visits, unclear] = await vault.askVault(KINDS.visits, pid, ids.slice(at, at + VISITS_MAX))
-    found.push(...row(visits).map((own) => ({ own: row(own).map(bytes), unclear: row(unclear).map(bytes) })))
+    const { visits, unclear } = await askVault(vault, QUESTIONS.visits, wire.decodeVisitsReply, pid, ids.slice(at, at + VISITS_MAX))
+    found.push(...visits.map((own) => ({ own, unclear })))
   }
   demand(found.length === ids.length && found.every((one) => one.own.length), 'a visit without its handle')
   return found

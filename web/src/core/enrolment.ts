@@ -2,8 +2,10 @@
 
 import { type Bytes } from './bytes'
 import { type FirstBox } from './claim'
-import { type Row, bytes, maybe, number, row, text } from './rows'
+import { type Value } from './codec'
+import { maybe } from './rows'
 import { type Values } from './values'
+import { decodeHistoryEntry, decodePatientStatus } from './wire/state'
 
 export type HistoryKind = 'enrolled' | 'paper-consent' | 'objection' | 'paper-withdrawn' | 'code-issued' | 'claimed' | 'merged' | 'separated' | 'recovery-code' | 'recovered'
 
@@ -37,17 +39,16 @@ export const ENROLMENT_VERSION = 3
 
 /** Returns null for a patient who registered with their own key and was never merged. */
 export function readStatus(values: Values, pid: Bytes): Status | null {
-  const status = values.version < ENROLMENT_VERSION ? null : maybe(row, values.get('patientStatus', pid))
+  const status = values.version < ENROLMENT_VERSION ? null : maybe(decodePatientStatus, values.get('patientStatus', pid))
   if (!status) return null
-  const [enrolledMs, , entries, paper, merged, direct, , owner, firstBox] = status
+  const { enrolledMs, history, paper, merged, direct, owner, firstBox } = status
   return {
-    enrolledMs: maybe(number, enrolledMs), entries: number(entries), paper: row(paper).map(bytes),
-    merged: row(merged).map((merge) => bytes(row(merge)[0])), direct: row(direct).map(bytes), owner: maybe(bytes, owner),
-    firstBox: firstBox === null ? null : { box: bytes(row(firstBox)[0]), wrapped: bytes(row(firstBox)[1]) },
+    enrolledMs, entries: history, paper, merged: merged.map((merge) => merge.pid), direct, owner,
+    firstBox: firstBox && { box: firstBox[0], wrapped: firstBox[1] },
   }
 }
 
-export const readEntry = (pid: Bytes, [kind, timeMs, , , isByPatient, clerk, document, , other]: Row): HistoryEntry => ({
-  pid, kind: text(kind) as HistoryKind, timeMs: number(timeMs), isByPatient: isByPatient === true,
-  clerk: maybe(bytes, clerk), document: maybe(bytes, document), other: maybe(bytes, other),
-})
+export function readEntry(pid: Bytes, value: Value): HistoryEntry {
+  const { kind, timeMs, isByPatient, clerk, document, other } = decodeHistoryEntry(value)
+  return { pid, kind, timeMs, isByPatient, clerk, document, other }
+}

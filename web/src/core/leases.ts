@@ -4,7 +4,7 @@ import { equal } from './bytes'
 import { pack } from './codec'
 import { tagged } from './crypto'
 import { type Line } from './log'
-import { type Row, bytes, number, row, text } from './rows'
+import { type AccessDetail } from './wire/vault'
 
 const ANSWER = 'p2pl/lease-answer/1'
 
@@ -16,14 +16,14 @@ export interface ShownList {
 }
 
 /** `details` are all of the patient's, in the custodian's order (`fetchDetailRows`). */
-export function shownUnder(line: Line, details: readonly Row[]): ShownList {
+export function shownUnder(line: Line, details: readonly AccessDetail[]): ShownList {
   // An access and its late report share only the last 8 bytes of their ids.
   const from = line.lease ? 0 : 8
-  const isOurs = (one: Row) => row(one[12]).some((id) => equal(bytes(id).subarray(from), line.access.subarray(from)))
-  const answers = details.filter((one) => isOurs(one) && !['create', 'update'].includes(text(one[3])))
-  const records = [...new Set(answers.flatMap((one) => row(one[11]).map(text)))]
+  const isOurs = (one: AccessDetail) => one.accessIds.some((id) => equal(id.subarray(from), line.access.subarray(from)))
+  const answers = details.filter((one) => isOurs(one) && !['create', 'update'].includes(one.action))
+  const records = [...new Set(answers.flatMap((one) => one.records))]
   if (!line.lease?.head) return { records, proof: 'stated' }
   let head = tagged(ANSWER, pack([line.access]))
-  for (const one of answers) head = tagged(ANSWER, pack([head, bytes(one[0]), number(one[2]), text(one[3]), row(one[11])]))
+  for (const one of answers) head = tagged(ANSWER, pack([head, one.id, one.timeMs, one.action, one.records]))
   return { records, proof: equal(head, line.lease.head) && records.length === line.records ? 'proven' : 'mismatch' }
 }

@@ -3,8 +3,10 @@
 import { type Bytes, concat, demand, equal, hex, utf8 } from './bytes'
 import { unpack } from './codec'
 import { tagged } from './crypto'
+import { type Decoder, list } from './decoding'
 import { Code } from './errors'
-import { type Row, bytes, maybe, number, row, text } from './rows'
+import { type LogReply } from './wire/chain'
+import { type LogHead, type LogLine, decodeLogLine, decodePolicyVerdict, decodeReleaseLine } from './wire/state'
 
 export interface Line {
   pid: Bytes
@@ -49,18 +51,18 @@ const stemOf = (line: Pick<Line, 'organisation' | 'access'>) => hex(line.organis
 /** As in p2pledger/portal/staff/record_requests.py. */
 const NO_RECORD = utf8('p2pl/no-record/1')
 const START = new Uint8Array(32)
-const EMPTY: Row = [0, START, 0, START]
+const EMPTY: LogHead = { count: 0, hash: START, releases: 0, releasesHash: START }
 
 /** As many lines as a head counts, page by page. `ask` gets a LogReply, which may be of a later checkpoint. */
-export async function wholeLog(head: Row | null, ask: (line: number, report: number) => Promise<Row>): Promise<LogParts> {
-  const [count, reported] = [number((head ?? EMPTY)[0]), number((head ?? EMPTY)[2])]
+export async function wholeLog(head: LogHead | null, ask: (line: number, report: number) => Promise<Pick<LogReply, 'lines' | 'releases'>>): Promise<LogParts> {
+  const { count, releases: reported } = head ?? EMPTY
   let lines: Bytes[] = []
   let releases: Bytes[] = []
   while (lines.length < count || releases.length < reported) {
     const reply = await ask(lines.length + 1, releases.length + 1)
     const before = Math.min(lines.length, count) + Math.min(releases.length, reported)
-    lines = lines.concat(row(reply[2]).map(bytes))
-    releases = releases.concat(row(reply[7]).map(bytes))
+    lines = lines.concat(reply.lines)
+    releases = releases.concat(reply.releases)
     demand(Math.min(lines.length, count) + Math.min(releases.length, reported) > before, 'the list ends before the ledger says so')
   }
   return { lines: lines.slice(0, count), releases: releases.slice(0, reported) }
@@ -72,44 +74,53 @@ function policiesIn(labels: readonly Bytes[], decision: number): Line['policies'
   if (!pieces.length || (decision !== 0 && decision !== Code.policy)) return undefined
   const data = concat(...pieces.map((one) => one.subarray(4)))
   try {
-    const verdicts = row(unpack(data.subarray(0, data.lastIndexOf(0x80)))).map(row)
-    return verdicts.map(([name, , reason]) => ({ name: text(name), reason: maybe(text, reason) }))
+    const verdicts = list(decodePolicyVerdict)(unpack(data.subarray(0, data.lastIndexOf(0x80))))
+    return verdicts.map(({ name, reason }) => ({ name, reason }))
       .filter(({ name, reason }) => /^[a-z][a-z0-9-]{0,31}$/.test(name) && (reason === null) === (decision === 0))
   } catch {
     return undefined // Before protocol version 3, a reader could choose labels that only look like a note.
   }
 }
 
-function chained(pid: Bytes, items: readonly Bytes[], purpose: string, [count, end]: Row, mayHaveGaps: boolean): Row[] {
+/** One of the two hash chains of a log: its lines, or the reports of released keys. */
+export interface HashChain<T> { decode: Decoder<T>; purpose: string; count: number; end: Bytes }
+export type Linked = Pick<LogLine, 'pid' | 'sequence' | 'previous'>
+
+export const chainsOf = (head: LogHead) => ({
+  lines: { decode: decodeLogLine, purpose: 'p2pl/log-line/1', count: head.count, end: head.hash },
+  releases: { decode: decodeReleaseLine, purpose: 'p2pl/release-line/1', count: head.releases, end: head.releasesHash },
+})
+
+function chained<T extends Linked>(pid: Bytes, items: readonly Bytes[], { decode, purpose, count, end }: HashChain<T>, mayHaveGaps: boolean): T[] {
   let previous = START as Bytes | null
   const rows = items.flatMap((item, at) => {
     if (mayHaveGaps && !item.length) {
       previous = null
       return []
     }
-    const line = row(unpack(item))
-    demand(equal(bytes(line[0]), pid) && line[1] === at + 1 && (!previous || equal(bytes(line[2]), previous)), `line ${at + 1} does not follow`)
+    const line = decode(unpack(item))
+    demand(equal(line.pid, pid) && line.sequence === at + 1 && (!previous || equal(line.previous, previous)), `line ${at + 1} does not follow`)
     previous = tagged(purpose, item)
     return [line]
   })
-  demand(items.length === count && (!previous || equal(previous, bytes(end))), 'the list ends elsewhere than the ledger says')
+  demand(items.length === count && (!previous || equal(previous, end)), 'the list ends elsewhere than the ledger says')
   return rows
 }
 
 /** All lines up to a proven head: none is missing, added or changed. A lease and its close give one Line. Throws ProofError. */
-export function checkLog(pid: Bytes, head: Row | null, log: LogParts, mayHaveGaps = false): Line[] {
+export function checkLog(pid: Bytes, head: LogHead | null, log: LogParts, mayHaveGaps = false): Line[] {
   const lastLost = log.lines.findLastIndex((item) => !item.length) + 1
-  const reports = chained(pid, log.releases, 'p2pl/release-line/1', (head ?? EMPTY).slice(2), mayHaveGaps)
-  const released = new Set(reports.map((report) => hex(bytes(report[5]))))
-  const rows = chained(pid, log.lines, 'p2pl/log-line/1', head ?? EMPTY, mayHaveGaps)
+  const chains = chainsOf(head ?? EMPTY)
+  const released = new Set(chained(pid, log.releases, chains.releases, mayHaveGaps).map((report) => hex(report.accessId)))
+  const rows = chained(pid, log.lines, chains.lines, mayHaveGaps)
   const lines = rows.map((line) => ({
-    pid, number: number(line[1]), timeMs: number(line[4]), access: bytes(line[6]), person: maybe(bytes, line[8]),
-    organisation: bytes(line[9]), purpose: text(line[10]), decision: number(line[11]), basis: text(line[12]),
-    consent: maybe(bytes, line[13]), records: number(line[16]), scope: bytes(line[17]), reason: maybe(bytes, line[18]),
-    policies: policiesIn(row(line[15]).map(bytes), number(line[11])),
-    ...(number(line[1]) < lastLost && { isUnproven: true }),
-    isEmpty: row(line[14]).length === 1 && equal(bytes(row(line[14])[0]), NO_RECORD),
-    isReleased: released.has(hex(bytes(line[6]))) || [GATEWAY, OUTAGE, LEASE].includes(markOf(bytes(line[6]))),
+    pid, number: line.sequence, timeMs: line.timeMs, access: line.accessId, person: line.actor,
+    organisation: line.organisation, purpose: line.purpose, decision: line.decision, basis: line.basis,
+    consent: line.consentId, records: line.nRecords, scope: line.scopeCommit, reason: line.reasonCommit,
+    policies: policiesIn(line.labels, line.decision),
+    ...(line.sequence < lastLost && { isUnproven: true }),
+    isEmpty: line.compartments.length === 1 && equal(line.compartments[0]!, NO_RECORD),
+    isReleased: released.has(hex(line.accessId)) || [GATEWAY, OUTAGE, LEASE].includes(markOf(line.accessId)),
   }))
   // A stranger can name any organisation, so only a known reader's late report counts.
   const late = lines.filter((line) => markOf(line.access) === OUTAGE && line.person !== null && line.decision !== Code.unknownActor)
@@ -118,13 +129,13 @@ export function checkLog(pid: Bytes, head: Row | null, log: LogParts, mayHaveGap
 }
 
 /** Marks the leases, and folds each close into its lease (p2pledger/health/access/leases.py). */
-function withLeases(lines: Line[], rows: readonly Row[]): Line[] {
+function withLeases(lines: Line[], rows: readonly LogLine[]): Line[] {
   const open = new Map<string, Line>()
   const kept: Line[] = []
   for (const [at, line] of lines.entries()) {
-    const [mark, id, scope] = [markOf(line.access), hex(line.access.subarray(4)), bytes(rows[at]![17])]
+    const [mark, id, scope] = [markOf(line.access), hex(line.access.subarray(4)), rows[at]!.scopeCommit]
     // A reader can imitate the id of a close, but must then name a compartment.
-    const isClose = mark === CLOSE && !row(rows[at]![14]).length && !['none', 'btg'].includes(line.basis)
+    const isClose = mark === CLOSE && !rows[at]!.compartments.length && !['none', 'btg'].includes(line.basis)
     const lease = isClose ? open.get(id) : undefined
     if (lease) {
       Object.assign(lease, { records: line.records, lease: { head: scope } })

@@ -7,8 +7,10 @@ import { xchacha20poly1305 } from '@noble/ciphers/chacha.js'
 import { type Bytes, concat, demand, fail } from './bytes'
 import { type Value, pack, unpack } from './codec'
 import { BASE, ORDER, type Point, asPoint, asScalar, little, sha256, wide, x25519 } from './crypto'
-import { type Row, bytes, row } from './rows'
+import { bytes } from './rows'
 import { boxCipher } from './sealing'
+import { type EqualLogs, type ReleasedShare, decodeCapsule, decodeReleasedShare, decodeSealed } from './wire/records'
+import { type ThresholdKey, decodeActiveKey } from './wire/state'
 
 const XCHACHA20_POLY1305 = 1
 const NO_NONCE = new Uint8Array(24)
@@ -63,12 +65,10 @@ export function coefficient(index: number, indices: readonly number[]): bigint {
   return mod(above * inverse(below))
 }
 
-export interface JointKey { keyEpoch: number; shareEpoch: number; holders: number; commitments: readonly Bytes[] }
+export type JointKey = ThresholdKey
 
-export const readJointKey = (value: Value): JointKey => {
-  const [keyEpoch, shareEpoch, holders, commitments] = value as Row
-  return { keyEpoch: keyEpoch as number, shareEpoch: shareEpoch as number, holders: holders as number, commitments: commitments as Bytes[] }
-}
+/** From the state value of a key epoch. */
+export const readJointKey = (active: Value | undefined): JointKey => decodeActiveKey(active).key
 
 /** X_i, from the public commitments. */
 function publicShare(key: JointKey, index: number): Point {
@@ -78,8 +78,8 @@ function publicShare(key: JointKey, index: number): Point {
 const challenge = (purpose: string, data: Value) => mod(little(wide(purpose, pack(data))))
 
 /** Whether log_B X_i = log_U D_i for this access: names a validator that lies. */
-function isProved(proof: Row, key: Point, base: Point, image: Point, context: Bytes): boolean {
-  const [e, z] = [asScalar(proof[0] as Bytes), asScalar(proof[1] as Bytes)]
+function isProved(proof: EqualLogs, key: Point, base: Point, image: Point, context: Bytes): boolean {
+  const [e, z] = [asScalar(proof.e), asScalar(proof.z)]
   const first = BASE.multiplyUnsafe(z).subtract(key.multiplyUnsafe(e))
   const second = base.multiplyUnsafe(z).subtract(image.multiplyUnsafe(e))
   return challenge('p2pl/dleq/1', [context, key.toBytes(), base.toBytes(), image.toBytes(), first.toBytes(), second.toBytes()]) === e
@@ -89,19 +89,19 @@ function isProved(proof: Row, key: Point, base: Point, image: Point, context: By
 export function openCapsule(
   key: JointKey, capsule: Bytes, label: Value, access: Value, reader: Bytes, shares: ReadonlyMap<number, Bytes>,
 ): { contentKey: Bytes; wrong: number[] } {
-  const [u, , , , wrapped] = unpack(capsule) as Row
+  const { u, wrapped } = decodeCapsule(unpack(capsule))
   const named = pack(label)
   const context = (index: number) => pack([label, sha256(capsule), access, index, key.shareEpoch])
-  const open = (good: ReadonlyMap<number, Row>): Bytes => {
+  const open = (good: ReadonlyMap<number, ReleasedShare>): Bytes => {
     const indices = [...good.keys()]
-    const secret = indices.map((index) => asPoint(good.get(index)![0] as Bytes).multiplyUnsafe(coefficient(index, indices))).reduce((a, b) => a.add(b))
-    return decrypt(wide('p2pl/capsule-key/1', named, secret.toBytes()).slice(0, 32), NO_NONCE, wrapped as Bytes, named)
+    const secret = indices.map((index) => asPoint(good.get(index)!.image).multiplyUnsafe(coefficient(index, indices))).reduce((a, b) => a.add(b))
+    return decrypt(wide('p2pl/capsule-key/1', named, secret.toBytes()).slice(0, 32), NO_NONCE, wrapped, named)
   }
-  const read = new Map<number, Row>()
+  const read = new Map<number, ReleasedShare>()
   const wrong: number[] = []
   for (const [index, sealed] of [...shares].sort(([a], [b]) => a - b))
     try {
-      read.set(index, unpack(openSealed(reader, sealed, context(index))) as Row)
+      read.set(index, decodeReleasedShare(unpack(openSealed(reader, sealed, context(index)))))
     } catch {
       wrong.push(index)
     }
@@ -113,10 +113,10 @@ export function openCapsule(
     } catch {
       // one of them lies: the proofs say who
     }
-  const good = new Map<number, Row>()
+  const good = new Map<number, ReleasedShare>()
   for (const [index, share] of read) {
-    const image = asPoint(share[0] as Bytes)
-    if (isProved(share[1] as Row, publicShare(key, index), asPoint(u as Bytes), image, context(index))) good.set(index, share)
+    const image = asPoint(share.image)
+    if (isProved(share.proof, publicShare(key, index), asPoint(u), image, context(index))) good.set(index, share)
     else wrong.push(index)
   }
   demand(good.size >= threshold, `${good.size} good shares, ${threshold} are needed`)
@@ -138,12 +138,12 @@ export function boxOpener(secret: Bytes): (sealed: Bytes) => Bytes | null {
 
 /** A record or manifest of the vault, by the patient's box, which is the last; null where that is another key's. */
 export async function openObject(sealed: Bytes, context: Bytes, open: (box: Bytes) => Bytes | null): Promise<Bytes | null> {
-  const [algorithm, nonce, ciphertext, boxes] = row(unpack(sealed))
-  const key = open(bytes(row(boxes).at(-1)))
+  const { algorithm, nonce, ciphertext, keys } = decodeSealed(unpack(sealed))
+  const key = open(bytes(keys.at(-1)))
   if (key === null) return null
-  const bound = pack([context, algorithm!, boxes!])
-  if (algorithm === XCHACHA20_POLY1305) return decrypt(key, bytes(nonce), bytes(ciphertext), bound)
+  const bound = pack([context, algorithm, keys])
+  if (algorithm === XCHACHA20_POLY1305) return decrypt(key, nonce, ciphertext, bound)
   const aes = await crypto.subtle.importKey('raw', concat(key), 'AES-GCM', false, ['decrypt'])
-  const opened = crypto.subtle.decrypt({ name: 'AES-GCM', iv: concat(bytes(nonce)), additionalData: concat(bound) }, aes, concat(bytes(ciphertext)))
+  const opened = crypto.subtle.decrypt({ name: 'AES-GCM', iv: concat(nonce), additionalData: concat(bound) }, aes, concat(ciphertext))
   return opened.then((data) => new Uint8Array(data), () => fail('sealed bytes that do not open'))
 }

@@ -2,8 +2,9 @@
 
 import { type Affairs, type Proxy } from './affairs'
 import { type Bytes, equal } from './bytes'
-import { maybe, number, row } from './rows'
+import { maybe } from './rows'
 import { type Values, keyOf } from './values'
+import { decodeProxyRules } from './wire/state'
 
 type Patient = Pick<Affairs, 'pid' | 'status'>
 const DAY_MS = 86_400_000
@@ -18,8 +19,8 @@ export function withLimit({ pid, status }: Patient, proxy: Proxy, values: Pick<V
   if (status?.owner && equal(status.owner, proxy.person)) return proxy
   if (status?.merged.some((one) => settingAt(one) === 'withheld')) return { ...proxy, limit: { fromMs: 0, reason: 'merged' } }
   if (settingAt(pid) === 'withheld') return { ...proxy, limit: { fromMs: 0, reason: 'withheld' } }
-  const ages = maybe(row, maybe(row, values.get('proxyRules'))?.[0] ?? null)
+  const ages = maybe(decodeProxyRules, values.get('proxyRules'))?.age
   if (!ages || !proxy.isParent || settingAt(pid) === 'included') return { ...proxy, limit: { fromMs: null } }
-  const days = Math.ceil(((number(ages[2]) - number(ages[1])) * DAYS_IN_FOUR_YEARS) / 4)
+  const days = Math.ceil(((ages.majority - ages.age) * DAYS_IN_FOUR_YEARS) / 4)
   return { ...proxy, limit: { fromMs: Math.max(0, proxy.toMs - days * DAY_MS), reason: 'age' } }
 }

@@ -5,7 +5,8 @@ import { type Value, pack } from './codec'
 import { isSigned, said, tagged } from './crypto'
 import { type Member } from './founding'
 import { type ActorKind } from './operations'
-import { NEVER_MS, type Row, bytes, text } from './rows'
+import { NEVER_MS } from './rows'
+import { decodeSignedName } from './wire/privacy'
 
 export interface Actor { kind: ActorKind; handle: Bytes }
 
@@ -25,9 +26,10 @@ export const block = (pid: Bytes, { kind, handle }: Actor, id: Bytes = random(16
 export const isPersonalGroup = (handle: Bytes, employer: Bytes): boolean => equal(handle.subarray(0, 8), tagged('p2pl/personal-group/1', employer).subarray(0, 8))
 
 /** Return the person in a SignedName, or null unless it is for a personal group and their employer has signed it. */
-export function checkName(chain: Bytes, members: readonly Member[], [organisation, handle, name, signature]: Row) {
-  const employer = members.find((one) => equal(one.organisation, bytes(organisation)))
-  if (!employer || !isPersonalGroup(bytes(handle), employer.organisation)) return null
-  const message = said('p2pl/staff-name/1', chain, pack([employer.organisation, bytes(handle), text(name)]))
-  return isSigned(employer.account, message, bytes(signature)) ? { employer, handle: bytes(handle), name: `${text(name)}, ${employer.name}` } : null
+export function checkName(chain: Bytes, members: readonly Member[], signed: Value) {
+  const { organisation, handle, name, signature } = decodeSignedName(signed)
+  const employer = members.find((one) => equal(one.organisation, organisation))
+  if (!employer || !isPersonalGroup(handle, employer.organisation)) return null
+  const message = said('p2pl/staff-name/1', chain, pack([employer.organisation, handle, name]))
+  return isSigned(employer.account, message, signature) ? { employer, handle, name: `${name}, ${employer.name}` } : null
 }

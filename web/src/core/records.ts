@@ -3,16 +3,17 @@
 import { type Bytes, compare, concat, demand, equal, fail, random, utf8 } from './bytes'
 import { type Value, pack, unpack } from './codec'
 import { sha256 } from './crypto'
+import { bytes16, list, oneOf, sourceOf, tuple } from './decoding'
 import { WrongFile } from './errors'
 import { openObject } from './opening'
 import { commit } from './operations'
-import type { ListedBatch } from './own-records'
-import { type Row, bytes, maybe, number, row, text } from './rows'
+import type { ListedBatch, SealedRecord } from './own-records'
 import { sealTo } from './sealing'
 import { rootFromPath } from './verify'
+import { type CopiedBatch, type ManifestEntry, type RecordBatch, decodeCopiedBatch, decodeManifest } from './wire/records'
 
 type BoxOpener = (sealed: Bytes) => Bytes | null
-export interface CopiedBatch { id: Bytes; manifest: Bytes; records: Row[] }
+export type { CopiedBatch }
 export interface OwnRecord { batch: Bytes; index: number; mediaType: string; data: Bytes; /** 202611 */ month: number }
 export interface ShelvedRecord extends OwnRecord {
   compartment: Bytes
@@ -24,10 +25,8 @@ export interface ShelvedRecord extends OwnRecord {
 /** Parse a file from the desk. Throws WrongFile. */
 export function readCopy(file: Bytes): { pid: Bytes; batches: CopiedBatch[] } {
   try {
-    const [format, of, batches] = row(unpack(file))
-    demand(format === 'p2pledger/sealed-copy/1', 'another file')
-    const copied = row(batches).map(row).map(([id, manifest, records]) => ({ id: bytes(id), manifest: bytes(manifest), records: row(records).map(row) }))
-    return { pid: bytes(of), batches: copied }
+    const [, pid, batches] = tuple(oneOf('p2pledger/sealed-copy/1'), bytes16, list(decodeCopiedBatch))(unpack(file))
+    return { pid, batches }
   } catch {
     throw new WrongFile('not a copy of records')
   }
@@ -44,7 +43,7 @@ export interface ListedRecord {
   resourceClass: string
   compartment: Bytes
   /** Decrypt the record, given its proof and ciphertext, and verify it against the ledger. Throws ProofError. */
-  open(sealed: Row): Promise<ShelvedRecord>
+  open(sealed: SealedRecord): Promise<ShelvedRecord>
 }
 
 /**
@@ -52,36 +51,32 @@ export interface ListedRecord {
  *
  * Anybody can encrypt something to a patient, so each record must lead to the root in the batch's proven `terms`.
  */
-export async function listBatch(batch: ListedBatch, terms: Row, patient: Bytes, openers: readonly BoxOpener[]): Promise<ListedRecord[] | null> {
-  demand(equal(bytes(terms[2]), patient), 'the records of somebody else')
+export async function listBatch(batch: ListedBatch, terms: RecordBatch, patient: Bytes, openers: readonly BoxOpener[]): Promise<ListedRecord[] | null> {
+  demand(equal(terms.pid, patient), 'the records of somebody else')
   for (const opener of openers) {
     const manifest = await openObject(batch.manifest, concat(utf8('p2pl/manifest/1'), batch.id), opener)
     if (manifest === null) continue
-    const entries = new Map(row(row(unpack(manifest))[4]).map(row).map((entry) => [entry[0], entry]))
+    const entries = new Map(decodeManifest(unpack(manifest)).entries.map((entry) => [entry.index, entry]))
     return batch.indices.map((index) => {
-      const entry = row(entries.get(index))
-      const [, , , , , size, type, id, date, , resourceClass, , compartment] = entry
+      const entry = entries.get(index) ?? fail('a record that its manifest does not have')
       return {
-        batch: batch.id, index, size: number(size), type: text(type), id: maybe(text, id), date: maybe(text, date) ?? '',
-        resourceClass: text(resourceClass), compartment: bytes(compartment), open: (sealed) => openRecord(sealed, entry, terms, opener),
+        batch: batch.id, index, size: entry.size, type: entry.resourceType, id: entry.resourceId, date: entry.clinicalDate ?? '',
+        resourceClass: entry.resourceClass, compartment: entry.compartment, open: (sealed) => openRecord(sealed, entry, terms, opener),
       }
     })
   }
   return null
 }
 
-async function openRecord([proof, sealed]: Row, entry: Row, terms: Row, opener: BoxOpener): Promise<ShelvedRecord> {
-  const [, batch, patient, custodian, , size, root] = terms
-  const [leaf, , path] = row(proof)
-  const [, commitment, , , , month, compartments, , labels, , visit] = row(leaf)
-  const [index, salt, mediaType, compartment] = [number(entry[0]), bytes(entry[2]), text(entry[4]), bytes(entry[12])]
-  const reached = rootFromPath(sha256(concat(Uint8Array.of(0), pack(leaf!))), index, number(size), row(path).map(bytes))
-  demand(row(compartments).some((one) => equal(bytes(one), compartment)), 'a record in another compartment')
-  const data = (await openObject(bytes(sealed), pack(['p2pl/record/1', [batch!, index], patient!, custodian!]), opener)) ?? fail('a record that does not open')
+async function openRecord([{ leaf, path }, sealed]: SealedRecord, entry: ManifestEntry, terms: RecordBatch, opener: BoxOpener): Promise<ShelvedRecord> {
+  const { index, salt, mediaType, compartment } = entry
+  const reached = rootFromPath(sha256(concat(Uint8Array.of(0), pack(sourceOf(leaf)))), index, terms.n, path)
+  demand(leaf.compartments.some((one) => equal(one, compartment)), 'a record in another compartment')
+  const data = (await openObject(sealed, pack(['p2pl/record/1', [terms.batchId, index], terms.pid, terms.custodian]), opener)) ?? fail('a record that does not open')
   demand(salt.length === 32 && Object.hasOwn(ENDINGS, mediaType), 'a commitment that is cut elsewhere')
-  demand(equal(reached, bytes(root)) && equal(commit(salt, mediaType, data), bytes(commitment)), 'a record that the ledger does not have')
-  const encounter = visit && entry[13] ? { id: text(entry[13]), handle: bytes(visit) } : undefined
-  return { batch: bytes(batch), index, mediaType, data, month: number(month), compartment, isSensitive: row(labels).length > 0, encounter }
+  demand(equal(reached, terms.root) && equal(commit(salt, mediaType, data), leaf.commitment), 'a record that the ledger does not have')
+  const encounter = leaf.encounter && entry.encounter ? { id: entry.encounter, handle: leaf.encounter } : undefined
+  return { batch: terms.batchId, index, mediaType, data, month: leaf.month, compartment, isSensitive: leaf.labels.length > 0, encounter }
 }
 
 /** `MEDIA_TYPES` of p2pledger/health/records/commitments.py, and how their files end. */

@@ -1,4 +1,4 @@
-/** Decoded values are rows of fields. Each reader throws ProofError for a field of another type. */
+/** Decoded values are rows of fields. Each reader throws ProofError for a field of another type. Records have decoders in ./wire. */
 
 import { type Bytes, demand } from './bytes'
 import { type Value } from './codec'

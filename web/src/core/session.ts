@@ -8,11 +8,13 @@ import { type Bytes, concat, demand, equal, random, utf8 } from './bytes'
 import { Refused, Unavailable } from './errors'
 import { type Value, pack, unpack } from './codec'
 import { said } from './crypto'
+import { type Decoder } from './decoding'
 import { type Signer } from './keyring'
-import { type Row, bytes, number, row } from './rows'
+import { type Row, row } from './rows'
+import { decodeChallenge, decodeFailed, decodeFailure } from './wire/chain'
 
 const [MESSAGE, HELLO] = [1, 3]
-const [CHALLENGE, ANSWER, WELCOME, FAILURE, VAULT_FAILURE] = [1, 2, 3, 30, 21]
+const [ANSWER, WELCOME] = [2, 3]
 const QUESTIONS = { submit: 10, receipt: 11, log: 15, account: 16, organisations: 23, shares: 24, guardians: 27, passages: 40, affairs: 80, values: 81, duties: 82, heldLines: 175 }
 /** E_FORMAT of a node that is older than the question, E_BUSY, E_UNAVAILABLE, E_STALE: another node may answer. */
 const NOT_HERE = [1, 10, 67, 86]
@@ -33,10 +35,10 @@ export class Session {
   static async open(address: string, node: Bytes, chain: Bytes, signer: Signer, givenUp?: AbortSignal): Promise<Session> {
     const session = new Session(new WebSocket(address), givenUp)
     try {
-      const [kind, of, nonce] = await session.exchange(HELLO, null, HELLO_MS)
-      demand(kind === CHALLENGE && equal(bytes(of), chain), 'the node is of another ledger')
+      const challenge = decodeChallenge(await session.exchange(HELLO, null, HELLO_MS))
+      demand(equal(challenge.chain, chain), 'the node is of another ledger')
       const own = concat(DECLARATION, random(24))
-      const signature = await signer.sign(said('p2pl/client-hello/1', chain, pack([node, bytes(nonce), own])))
+      const signature = await signer.sign(said('p2pl/client-hello/1', chain, pack([node, challenge.nonce, own])))
       const [answer] = await session.exchange(HELLO, [ANSWER, signer.account, own, signature], HELLO_MS)
       if (answer !== WELCOME) throw new Unavailable('the node does not let us in')
       return session
@@ -46,18 +48,23 @@ export class Session {
     }
   }
 
+  /** Ask a node, and decode its reply. Throws Refused, Unavailable, ProofError. */
+  async ask<T>(question: keyof typeof QUESTIONS, decode: Decoder<T>, ...fields: Value[]): Promise<T> {
+    const reply = await this.exchange(MESSAGE, [QUESTIONS[question], ++this.last, ...fields], REPLY_MS)
+    if (reply[0] === decodeFailure.tag) throw failure(decodeFailure(reply).code)
+    demand(reply[1] === this.last, 'the answer to another question')
+    return decode(reply)
+  }
+
   /** The reply without its kind and id; throws Refused, Unavailable, ProofError. */
   async call(question: keyof typeof QUESTIONS, ...fields: Value[]): Promise<Row> {
-    const [kind, id, ...reply] = await this.exchange(MESSAGE, [QUESTIONS[question], ++this.last, ...fields], REPLY_MS)
-    if (kind === FAILURE) throw failure(number(reply[0]))
-    demand(id === this.last, 'the answer to another question')
-    return reply
+    return (await this.ask(question, row, ...fields)).slice(2)
   }
 
   /** As `call`, at a vault, whose questions have no ids. */
   async askVault([asked, answered]: readonly [number, number], ...fields: Value[]): Promise<Row> {
     const [kind, ...reply] = await this.exchange(MESSAGE, [asked, ...fields], VAULT_MS)
-    if (kind === VAULT_FAILURE) throw failure(number(reply[0]))
+    if (kind === decodeFailed.tag) throw failure(decodeFailed([kind, ...reply]).code)
     demand(kind === answered, 'the answer to another question')
     return reply
   }

@@ -1,8 +1,10 @@
 /** Templates that a patient can make the condition of a permission (p2pledger/health/policies/conditions.py). */
 
 import { type Bytes, equal, utf8 } from './bytes'
-import { type Row, bytes, number, row, text } from './rows'
+import { type Value } from './codec'
+import { bytes16, list, tuple } from './decoding'
 import { type Values } from './values'
+import { decodeCondition, decodeDeployment } from './wire/state'
 
 export interface Template {
   name: string
@@ -13,14 +15,14 @@ export interface Template {
 }
 export interface Condition { template: Template; values: readonly number[] }
 
-export const readTemplate = (name: string, [, , , , , sentences, settings, status]: Row): Template => ({
-  name, sentences: Object.fromEntries(row(sentences).map((one) => row(one).map(text))),
-  settings: row(settings).map(text), status: text(status) as Template['status'],
-})
+export function readTemplate(name: string, value: Value): Template {
+  const { sentences, settings, status } = decodeDeployment(value)
+  return { name, sentences: Object.fromEntries(sentences), settings, status }
+}
 
 export function readCondition(values: Values, pid: Bytes, consent: Bytes): Condition | undefined {
-  const found = values.all('conditions', pid)[0]?.map(row).find(([id]) => equal(bytes(id), consent))
+  const found = list(tuple(bytes16, decodeCondition))(values.all('conditions', pid)[0] ?? []).find(([id]) => equal(id, consent))
   if (!found) return undefined
-  const [name, chosen] = row(found[1])
-  return { template: readTemplate(text(name), row(values.get('deployment', utf8(text(name))))), values: row(chosen).map(number) }
+  const [, { template, settings }] = found
+  return { template: readTemplate(template, values.get('deployment', utf8(template))), values: settings }
 }

@@ -3,8 +3,9 @@
 import { type Bytes, concat, demand, hex } from './bytes'
 import { type Value, unpack } from './codec'
 import { type Founding } from './founding'
-import { type Row, bytes, maybe, number, row } from './rows'
+import { type Row, row } from './rows'
 import { checkValue } from './verify'
+import { type ValuesReply } from './wire/chain'
 
 const PREFIXES = {
   organisation: 0x10, keyOwner: 0x12, identity: 0x13, rules: 0x15, patientStatus: 0x17, patientHistory: 0x18, claimCode: 0x19,
@@ -25,20 +26,20 @@ export class Values {
   readonly isCut: boolean
   private readonly values = new Map<string, Value>()
 
-  /** From a ValuesReply; throws ProofError. */
-  constructor(founding: Founding, [height, values, anchor, isCut]: Row) {
-    this.height = number(height)
-    this.isCut = isCut === true
-    const headers = founding.headers(row(anchor))
+  /** Throws ProofError. */
+  constructor(founding: Founding, { height, values, anchor, isCut }: ValuesReply) {
+    this.height = height
+    this.isCut = isCut
+    const headers = founding.headers(anchor)
     demand(headers[0]!.height === height, 'a proof that does not begin at its checkpoint')
     this.version = headers[0]!.version
-    const root = headers.flatMap((header) => header.stateRoots).find((one) => one[0] === height)
+    const root = headers.flatMap((header) => header.stateRoots).find((one) => one.height === height)
     demand(root !== undefined, `no state root of height ${height}`)
-    const busy = headers.findIndex((header, at) => at > 0 && !header.isEmpty)
+    const busy = headers.findIndex((header, at) => at > 0 && header.batches.length > 0)
     this.provenMs = headers.at(busy < 0 ? -1 : busy - 1)!.timeMs
-    for (const [key, value, proof] of row(values).map(row)) {
-      checkValue(row(proof), bytes(key), maybe(bytes, value), bytes(root[1]))
-      this.values.set(hex(bytes(key)), value === null ? null : unpack(bytes(value)))
+    for (const { key, value, proof } of values) {
+      checkValue(proof, key, value, root.root)
+      this.values.set(hex(key), value && unpack(value))
     }
   }
 

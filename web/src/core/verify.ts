@@ -7,21 +7,21 @@
 import { type Bytes, compare, concat, demand, equal } from './bytes'
 import { pack } from './codec'
 import { sha256, tagged } from './crypto'
+import { sourceOf } from './decoding'
 import { type Founding } from './founding'
-import { type Row, bytes, number, row } from './rows'
+import { bytes } from './rows'
+import { type ReceiptEvidence, type StateProof } from './wire/chain'
 
 /** The state under `root` says `value` at `key`; null: proven to be absent. */
-export function checkValue(proof: Row, key: Bytes, value: Bytes | null, root: Bytes): void {
-  const leaves = row(proof[0]).map((leaf) => row(leaf).map(bytes))
-  const path = row(proof[1]).map(bytes)
+export function checkValue({ leaves, path }: StateProof, key: Bytes, value: Bytes | null, root: Bytes): void {
   const hashed = tagged('p2pl/state-key/1', key)
   // The members can raise the depth. Leaves and nodes hash differently, so only the true depth leads to the root.
   const depth = path.length / 7
-  demand([6, 7, 8, 9].includes(depth) && path.every((one) => one.length === 32), 'a state proof of another length')
+  demand([6, 7, 8, 9].includes(depth), 'a state proof of another length')
   const bucketOf = (name: Bytes) => ((name[0]! << 24) | (name[1]! << 16) | (name[2]! << 8) | name[3]!) >>> (32 - 3 * depth)
   const bucket = bucketOf(hashed)
   leaves.forEach((leaf, at) => {
-    demand(leaf.length === 2 && leaf.every((part) => part.length === 32) && bucketOf(leaf[0]!) === bucket, 'a leaf in the wrong bucket')
+    demand(bucketOf(leaf[0]!) === bucket, 'a leaf in the wrong bucket')
     demand(at === 0 || compare(leaves[at - 1]![0]!, leaf[0]!) < 0, 'leaves out of order')
   })
   let reached = leaves.length ? sha256(concat(new Uint8Array([0]), ...leaves.flat())) : sha256(new Uint8Array())
@@ -53,12 +53,10 @@ export function rootFromPath(leaf: Bytes, index: number, size: number, path: rea
 export interface Receipt { height: number; transaction: Bytes; code: number }
 
 /** A receipt that is final (ReceiptEvidence). */
-export function checkReceipt(founding: Founding, [executed, proof, anchor]: Row): Receipt {
-  const receipt = row(row(executed)[0])
-  const height = number(receipt[0])
-  const { executed: upTo, effectsRoots } = founding.headers(row(anchor))[0]!
-  const leaf = sha256(concat(new Uint8Array([0, 0x72]), pack(receipt)))
-  const reached = rootFromPath(leaf, number(receipt[1]), number(row(proof)[0]), row(row(proof)[1]).map(bytes))
-  demand(equal(reached, bytes(effectsRoots[height - (upTo - effectsRoots.length) - 1])), 'the receipt is not in the tree of its height')
-  return { height, transaction: bytes(receipt[2]), code: number(receipt[3]) }
+export function checkReceipt(founding: Founding, { executed: { receipt }, proof, anchor }: ReceiptEvidence): Receipt {
+  const { executedHeight, effectsRoots } = founding.headers(anchor)[0]!
+  const leaf = sha256(concat(new Uint8Array([0, 0x72]), pack(sourceOf(receipt))))
+  const reached = rootFromPath(leaf, receipt.index, proof.size, proof.path)
+  demand(equal(reached, bytes(effectsRoots[receipt.height - (executedHeight - effectsRoots.length) - 1])), 'the receipt is not in the tree of its height')
+  return receipt
 }

@@ -2,15 +2,14 @@
 
 import { recordKey } from '../clinical/source'
 import { type Permission } from '../core/affairs'
-import { hex } from '../core/bytes'
+import { fail, hex } from '../core/bytes'
 import { firstBoxSecrets } from '../core/claim'
 import { Unavailable } from '../core/errors'
 import { type Wallet } from '../core/keyring'
 import { boxOpener } from '../core/opening'
-import { fetchManifests, fetchRecords } from '../core/own-records'
+import { type SealedRecord, fetchCopy, fetchManifests, fetchRecords } from '../core/own-records'
 import { type CopiedBatch, type ListedRecord, type ShelvedRecord, listBatch } from '../core/records'
-import { type Row, bytes, number, row } from '../core/rows'
-import { fetchCopy } from '../core/vault'
+import { decodeRecordedBatch } from '../core/wire/records'
 import { keep, kept } from '../keep'
 import { shown, words } from '../words'
 import { type Patient } from './patient.svelte'
@@ -31,7 +30,7 @@ export type Shelves = Record<string, Shelf>
 
 /** FetchOwnPart's limit. */
 const FETCHED_MAX = 2048
-const indexOf = ([proof]: Row) => number(row(row(proof)[0])[0])
+const indexOf = ([proof]: SealedRecord) => proof.leaf.index
 
 /** Return the manifests, and the records too if they come from a file or from a vault that can only send everything. */
 async function download({ ledger, persona }: Patient, file?: readonly CopiedBatch[]) {
@@ -39,13 +38,13 @@ async function download({ ledger, persona }: Patient, file?: readonly CopiedBatc
   const manifests = file ? null : await ledger.atVault(persona, (vault) => fetchManifests(vault).catch(unlessOutdated))
   const copy = manifests ? [] : (file ?? (await ledger.atVault(persona, fetchCopy)))
   return {
-    batches: manifests ?? copy.map((one) => ({ ...one, indices: one.records.map(indexOf) })),
-    copied: manifests ? null : new Map(copy.flatMap(({ id, records }) => records.map((one) => [recordKey(id, indexOf(one)), one] as const))),
+    batches: manifests ?? copy.map((one) => ({ id: one.batchId, manifest: one.manifest, indices: one.records.map(indexOf) })),
+    copied: manifests ? null : new Map(copy.flatMap(({ batchId, records }) => records.map((one) => [recordKey(batchId, indexOf(one)), one] as const))),
   }
 }
 
-async function fetchSealed({ ledger, persona }: Patient, wanted: readonly ListedRecord[]): Promise<Map<string, Row>> {
-  const found = new Map<string, Row>()
+async function fetchSealed({ ledger, persona }: Patient, wanted: readonly ListedRecord[]): Promise<Map<string, SealedRecord>> {
+  const found = new Map<string, SealedRecord>()
   for (let at = 0; at < wanted.length; at += FETCHED_MAX) {
     const some = await ledger.atVault(persona, (vault) => fetchRecords(vault, wanted.slice(at, at + FETCHED_MAX)))
     for (const { batch, index, sealed } of some) found.set(recordKey(batch, index), sealed)
@@ -54,7 +53,7 @@ async function fetchSealed({ ledger, persona }: Patient, wanted: readonly Listed
 }
 
 /** The browser stores which kind of record each compartment holds, and nothing of the records. */
-async function decrypt(patient: Patient, wanted: readonly ListedRecord[], sealed: Map<string, Row>): Promise<ShelvedRecord[]> {
+async function decrypt(patient: Patient, wanted: readonly ListedRecord[], sealed: Map<string, SealedRecord>): Promise<ShelvedRecord[]> {
   const records: ShelvedRecord[] = []
   for (const one of wanted) {
     const found = sealed.get(recordKey(one.batch, one.index))
@@ -70,12 +69,12 @@ export async function openChart(patient: Patient, wallet: Wallet, file?: readonl
   const { ledger, persona, view } = patient
   const { batches, copied } = await download(patient, file)
   const proven = await ledger.ask(persona, (session) => ledger.rows(session, 'batch', batches.map((one) => one.id)))
-  const terms = new Map(proven.map(([one]) => [hex(bytes(row(one)[1])), row(one)]))
+  const terms = new Map(proven.map(decodeRecordedBatch).map((one) => [hex(one.terms.batchId), one.terms]))
   const own = await allBoxSecrets(patient, wallet)
   const secrets = [...own, ...firstBoxSecrets(view.status?.firstBox ?? null, view.pid, own)]
   const openers = secrets.map(boxOpener)
   const lists = []
-  for (const batch of batches) lists.push(await listBatch(batch, row(terms.get(hex(batch.id))), persona.did, openers))
+  for (const batch of batches) lists.push(await listBatch(batch, terms.get(hex(batch.id)) ?? fail('a batch that the ledger does not have'), persona.did, openers))
   return {
     listed: lists.flatMap((some) => some ?? []),
     hasClosed: lists.includes(null),

@@ -14,7 +14,7 @@ import { type Ledger } from '../ledger'
 /** The wallet that opens old records, too. The server must reach as many validators as the joint key needs. */
 export async function withEarlierKeys(ledger: Ledger, patient: Persona, wallet: Wallet, { key_epoch, capsule, sealed }: Escrow): Promise<Wallet> {
   const [active] = await ledger.ask(patient, (session) => ledger.rows(session, 'jointKey', [u64(key_epoch)]))
-  const joint = readJointKey(row(row(active)[0]))
+  const joint = readJointKey(active)
   const recovery = recoveryId(patient.did, patient.account)
   const shares = new Map<number, Bytes>()
   const failures = await ledger.askEach(patient, async (session) => {

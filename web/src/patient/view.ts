@@ -11,9 +11,11 @@ import { type Line, type LogParts, checkLog, wholeLog } from '../core/log'
 import { type Verdict } from '../core/operations'
 import { limitKeys, withLimit } from '../core/proxy-limits'
 import { RESTRICTIONS_VERSION, withDetail } from '../core/restrictions'
-import { type Row, bytes, capped, maybe, row } from '../core/rows'
+import { capped, maybe } from '../core/rows'
 import { type Session } from '../core/session'
 import { type Values, keyOf } from '../core/values'
+import { decodeAccountReply, decodeHeldLinesReply, decodeLogReply } from '../core/wire/chain'
+import { type LogHead, decodeEmergencyAccess, decodeLogHead } from '../core/wire/state'
 import { KEYS_MAX, type Ledger, measured } from '../ledger'
 import { type Names, namesOf } from '../names'
 
@@ -42,7 +44,7 @@ export interface Given { whom: string; card: string }
  */
 export function fetchView(ledger: Ledger, persona: Persona, seen: number, wanted: number): Promise<View | null> {
   return ledger.ask(persona, async (session) => {
-    const pid = maybe(bytes, (await session.call('account'))[2])
+    const pid = (await session.ask('account', decodeAccountReply)).identity
     if (pid === null) return null
     const isThere = (found: Values) => {
       demand(found.height >= seen, 'an older answer than this device has seen')
@@ -62,8 +64,8 @@ export function fetchView(ledger: Ledger, persona: Persona, seen: number, wanted
     const clerks = history.map((entry) => ({ organisation: persona.organisation, person: entry.clerk ?? null }))
     const members = await ledger.members(session, [persona.organisation, ...lines.map((line) => line.organisation)])
     const reviews: View['reviews'] = {}
-    for (const [access, , , , dueMs, found] of await ledger.rows(session, 'brokenGlass', lines.filter(isEmergency).map((line) => line.access)))
-      reviews[hex(bytes(access))] = { dueMs: capped(dueMs), verdict: found === null ? null : (row(found)[1] as Verdict) }
+    const emergencies = await ledger.rows(session, 'brokenGlass', lines.filter(isEmergency).map((line) => line.access))
+    for (const { accessId, dueMs, review } of emergencies.map(decodeEmergencyAccess)) reviews[hex(accessId)] = { dueMs: capped(dueMs), verdict: review && review.verdict }
     const names = await namesOf(ledger.chain, members, [...lines.filter(isStaff), ...clerks], ledger.serverFor(persona.organisation))
     const lost = { gaps: records.flatMap((one) => one.gaps), lacksReports: records.some((one) => one.lacksReports) }
     return { ...affairs, ...lost, proxies: await withLimits(ledger, session, affairs), permissions, lines, history, claimed, members, reviews, names }
@@ -73,8 +75,8 @@ export function fetchView(ledger: Ledger, persona: Persona, seen: number, wanted
 /** Fetches and verifies the whole access log and history of one identity. */
 async function fetchRecord(ledger: Ledger, persona: Persona, session: Session, values: Values, affairs: Affairs) {
   const { pid, status } = affairs
-  const head = maybe(row, values.get('logHead', pid))
-  const whole = await wholeLog(head, (line, report) => session.call('log', pid, line, report)).catch(unlessUnavailable)
+  const head = maybe(decodeLogHead, values.get('logHead', pid))
+  const whole = await wholeLog(head, (line, report) => session.ask('log', decodeLogReply, pid, line, report)).catch(unlessUnavailable)
   const log = whole ?? (await restOfLog(ledger, persona, pid, head!))
   const lines = measured(() => checkLog(pid, head, log, !whole))
   const lost = { gaps: gapsIn(pid, log, affairs.provenMs), lacksReports: log.releases.some((one) => !one.length) }
@@ -116,11 +118,11 @@ function unlessUnavailable(error: unknown): null {
 }
 
 /** Asks every node, so that a line counts as lost only if none of them has it. Throws Unavailable if too few answer. */
-async function restOfLog(ledger: Ledger, persona: Persona, pid: Bytes, head: Row): Promise<LogParts> {
+async function restOfLog(ledger: Ledger, persona: Persona, pid: Bytes, head: LogHead): Promise<LogParts> {
   const answers: LogParts[] = []
   const failures = await ledger.askEach(persona, async (session) => {
-    const whole = await wholeLog(head, (line, report) => session.call('log', pid, line, report)).catch(unlessUnavailable)
-    answers.push(whole ?? (await heldLog(head, (first, ofReleases) => session.call('heldLines', pid, first, ofReleases))))
+    const whole = await wholeLog(head, (line, report) => session.ask('log', decodeLogReply, pid, line, report)).catch(unlessUnavailable)
+    answers.push(whole ?? (await heldLog(head, (first, ofReleases) => session.ask('heldLines', decodeHeldLinesReply, pid, first, ofReleases))))
   })
   const faulty = Math.floor((ledger.founding.charters.at(-1)!.seats.length - 1) / 3)
   const needed = Math.min(faulty + 1, answers.length + failures.length)

@@ -52,7 +52,7 @@ export async function* openRecords(ledger: Ledger, reader: Persona, access: Acce
   for (const epoch of new Set(access.sealed.map((one) => number(one[3])))) {
     if (epoch === ONE_TIME) continue
     const [active] = await ledger.ask(reader, (session) => ledger.rows(session, 'jointKey', [u64(epoch)]))
-    const key = readJointKey(row(row(active)[0]))
+    const key = readJointKey(active)
     const alike = access.sealed.filter((one) => one[3] === epoch)
     for (let at = 0; at < alike.length; at += PORTION) {
       const records = alike.slice(at, at + PORTION)

@@ -1,7 +1,7 @@
 /** The officer's calls (p2pledger/portal/staff/officer). */
 
 import { type Verdict } from '../../core/operations'
-import { type Complaint } from '../../core/privacy'
+import { type Complaint } from '../../core/wire/privacy'
 import { words } from '../../words'
 import { roleName, told } from '../words'
 

@@ -4,7 +4,9 @@ import { type Deletion, readDeletion } from '../../core/affairs'
 import { type Bytes, hex } from '../../core/bytes'
 import { Code, unless } from '../../core/errors'
 import { type Persona } from '../../core/keyring'
-import { bytes, capped, number, row } from '../../core/rows'
+import { bytes, capped } from '../../core/rows'
+import { decodeAccess, decodeKeyOwner } from '../../core/wire/access'
+import { decodeEmergencyAccess } from '../../core/wire/state'
 import { type Ledger } from '../../ledger'
 import { memberOf, namesOf, staffId } from '../../names'
 
@@ -18,11 +20,10 @@ export const fetchDuties = (ledger: Ledger, officer: Persona, wanted: number): P
   ledger.ask(officer, async (session) => {
     const values = await ledger.provenWhen((found) => found.height >= wanted, () => ledger.proven(session, 'duties'))
     const members = await ledger.members(session)
-    const open = values.all('brokenGlass').filter((used) => used[5] === null).map(([access, pid, organisation, , dueMs]) => {
-      const [request, author] = row(values.get('access', bytes(access)))
-      const person = bytes(row(values.get('keyOwner', bytes(author)))[1])
-      const asked = { records: number(row(request)[8]), reason: bytes(row(request)[15]) }
-      return { access: bytes(access), pid: bytes(pid), organisation: bytes(organisation), person, ...asked, dueMs: capped(dueMs) }
+    const open = values.all('brokenGlass').map(decodeEmergencyAccess).filter((used) => used.review === null).map(({ accessId, pid, organisation, dueMs }) => {
+      const { request, author } = decodeAccess(values.get('access', accessId))
+      const person = decodeKeyOwner(values.get('keyOwner', author)).id
+      return { access: accessId, pid, organisation, person, records: request.nRecords, reason: bytes(request.reasonCommit), dueMs: capped(dueMs) }
     })
     const names = await namesOf(ledger.chain, members, open)
     const nameOf = (one: (typeof open)[number]) => names[staffId(one)] ?? hex(one.person)

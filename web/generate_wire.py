@@ -1,0 +1,230 @@
+"""Generate the TypeScript decoders in src/core/wire from the Python records: `python -m web.generate_wire`.
+
+Each record becomes an interface and a function `decodeName`, built from the combinators of src/core/decoding.ts. The
+decoders check what a TypeScript type can say, and fixed byte lengths. Other limits are left to the code that uses them.
+"""
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from pkgutil import resolve_name
+from typing import NamedTuple
+
+import msgspec.inspect as schema
+
+from p2pledger.primitives.codec import ByLength
+
+FOLDER = Path(__file__).parent / "src" / "core" / "wire"
+
+MODULES = {
+    "chain": (
+        "chain.genesis:SignedGenesis",
+        "network.epoch_api:PassagesReply",
+        "network.bulk_read_api:ValuesReply",
+        "network.ledger_api:Challenge",
+        "network.ledger_api:Failure",
+        "network.ledger_api:AccountReply",
+        "network.ledger_api:OrganisationsReply",
+        "network.ledger_api:ReceiptReply",
+        "network.api:LogReply",
+        "network.lines_api:HeldLinesReply",
+        "vault.wire:Failed",
+    ),
+    "state": (
+        "health.parameters:HealthParameters",
+        "health.identity.directory:Organisation",
+        "health.identity.directory:Identity",
+        "health.identity.guardian_state:Guardianship",
+        "health.identity.guardian_state:PatientRecovery",
+        "health.enrolment.status:PatientStatus",
+        "health.enrolment.status:HistoryEntry",
+        "health.enrolment.claims:IssuedCode",
+        "health.enrolment.desk_recovery:DeskRecovery",
+        "health.consent.contracts:Consent",
+        "health.consent.contracts:ConsentTotals",
+        "health.consent.restrictions:ConsentDetail",
+        "health.consent.proxies:Proxy",
+        "health.consent.proxy_rules:ProxyRules",
+        "health.deployed.catalogue:Deployment",
+        "health.access.log:LogHead",
+        "health.access.log:LogLine",
+        "health.access.policy_notes:PolicyVerdict",
+        "health.access.break_glass:EmergencyAccess",
+        "health.key_release.release_log:ReleaseLine",
+        "health.records.erasure:Erasure",
+        "health.threshold_key.contracts:ActiveKey",
+    ),
+    "privacy": (
+        "vault.wire:Done",
+        "vault.privacy_wire:ExplainedReply",
+        "vault.custodian_wire:SlipsReply",
+        "vault.portal_wire:SignedName",
+    ),
+    "records": (
+        "health.records.batches:RecordedBatch",
+        "portal.record_copies:CopiedBatch",
+        "records.manifest:Manifest",
+        "records.manifest:_Sealed",
+        "threshold.capsule:Capsule",
+        "threshold.long_term:ReleasedShare",
+        "vault.patient_wire:OwnReply",
+    ),
+    "vault": (
+        "vault.details_wire:DetailsReply",
+        "vault.effects_wire:EffectsReply",
+        "vault.effects_wire:PreviewReply",
+        "vault.effects_wire:VisitsReply",
+        "vault.effects_wire:EssentialsReply",
+        "vault.privacy_wire:ScopeReply",
+    ),
+    "access": ("health.access.contracts:Access", "health.identity.directory:KeyOwner"),
+}
+"""The records of each generated module. Those that they contain are added, to the first module that needs them.
+
+A browser loads a module as a whole, so the modules are cut by when a screen needs them.
+"""
+
+UNREAD = {"ErasedEntry", "HandleName", "HolderCertificate", "OpenVote", "PolicyException"}
+"""Contained records whose fields no screen reads. They stay undecoded values, which keeps the scripts small."""
+CONSTANTS_MAX = 16
+"""A longer list of strings is a code system, such as HL7's purposes of use, and is decoded as any string."""
+
+
+class Expression(NamedTuple):
+    """A Python type in TypeScript."""
+
+    type: str
+    decoder: str
+
+
+class Module:
+    """The source of one generated module, as it is collected."""
+
+    def __init__(self, name: str, homes: dict[str, tuple[str, object]]) -> None:
+        self._name = name
+        self._homes = homes
+        """The module and the Python type of each TypeScript name, shared by all modules."""
+        self._imports: dict[str, set[str]] = {}
+        self._declarations: list[str] = []
+
+    def add(self, path: str) -> None:
+        """Declare the record or the union of records at `module:Name`."""
+        kind = resolve_name(f"p2pledger.{path}")
+        expression = self._expression(info := schema.type_info(kind))
+        if not isinstance(info, schema.StructType):
+            name = path.partition(":")[2]
+            self._declarations.append(
+                f"/** `p2pledger.{path.replace(':', '.')}` */\nexport type {name} = {expression.type}\n"
+                f"export const decode{name} = {expression.decoder}\n"
+            )
+
+    def source(self) -> str:
+        """Return the text of the module's file."""
+        imports = [
+            f"import {{ {', '.join(sorted(names))} }} from '{path}'\n" for path, names in sorted(self._imports.items())
+        ]
+        note = "// Written by `python -m web.generate_wire` from the Python records. Do not edit.\n"
+        return "\n".join([note, "".join(imports), *self._declarations])
+
+    def _use(self, name: str, path: str = "../decoding") -> str:
+        self._imports.setdefault(path, set()).add(name)
+        return name.removeprefix("type ")
+
+    def _call(self, combinator: str, parts: list[Expression]) -> str:
+        return f"{self._use(combinator)}({', '.join(part.decoder for part in parts)})"
+
+    def _expression(self, info: schema.Type) -> Expression:
+        match info:
+            case schema.BoolType():
+                return Expression("boolean", self._use("boolean"))
+            case schema.IntType():
+                return Expression("number", self._use("integer"))
+            case schema.StrType():
+                return Expression("string", self._use("text", "../rows"))
+            case schema.BytesType():
+                return Expression(self._use("type Bytes", "../bytes"), self._bytes_decoder(info))
+            case schema.LiteralType():
+                return self._constants(info.values)
+            case schema.EnumType():
+                return self._constants([one.value for one in info.cls])
+            case schema.VarTupleType():
+                item = self._expression(info.item_type)
+                return Expression(f"Array<{item.type}>", self._call("list", [item]))
+            case schema.TupleType():
+                items = [self._expression(one) for one in info.item_types]
+                return Expression(f"[{', '.join(item.type for item in items)}]", self._call("tuple", items))
+            case schema.UnionType():
+                return self._union(info)
+            case schema.StructType() if info.cls.__name__ not in UNREAD:
+                return self._record(info)
+            case schema.StructType() | schema.CustomType(cls=ByLength()):
+                return Expression(self._use("type Row", "../rows"), self._use("row", "../rows"))
+        raise TypeError(f"no TypeScript decoder for {info}: add one to {Path(__file__).name}")
+
+    def _constants(self, values: Sequence[object]) -> Expression:
+        if len(values) > CONSTANTS_MAX and all(isinstance(value, str) for value in values):
+            return self._expression(schema.StrType())
+        written = [repr(value) for value in values]
+        return Expression(" | ".join(written), f"{self._use('oneOf')}({', '.join(written)})")
+
+    def _bytes_decoder(self, info: schema.BytesType) -> str:
+        if info.min_length is None or info.min_length != info.max_length:
+            return self._use("bytes", "../rows")
+        length = info.min_length
+        return self._use(f"bytes{length}") if length in (16, 32) else f"{self._use('fixedBytes')}({length})"
+
+    def _union(self, info: schema.UnionType) -> Expression:
+        members = [self._expression(one) for one in info.types if not isinstance(one, schema.NoneType)]
+        either = members[0]
+        if len(members) > 1:  # TypeScript refuses this for anything but tagged records.
+            either = Expression(" | ".join(one.type for one in members), self._call("union", members))
+        return Expression(f"{either.type} | null", self._call("nullable", [either])) if info.includes_none else either
+
+    def _record(self, info: schema.StructType) -> Expression:
+        name = info.cls.__name__.lstrip("_")
+        if name not in self._homes:
+            self._homes[name] = (self._name, info.cls)
+            self._declare(name, info)
+        home, kind = self._homes[name]
+        if kind is not info.cls:
+            raise TypeError(f"{kind} and {info.cls} would have the same name in TypeScript")
+        if home != self._name:
+            self._use(f"type {name}", f"./{home}")
+            self._use(f"decode{name}", f"./{home}")
+        return Expression(name, f"decode{name}")
+
+    def _declare(self, name: str, info: schema.StructType) -> None:
+        fields = {_camel_case(field.name): self._expression(field.type) for field in info.fields}
+        types = "".join(f"  {field}: {one.type}\n" for field, one in fields.items())
+        decoders = "".join(f"  {field}: {one.decoder},\n" for field, one in fields.items())
+        if info.tag is None:
+            start = f"{self._use('record')}<{name}>("
+        else:
+            types, start = f"  tag: {info.tag!r}\n{types}", f"{self._use('tagged')}<{name}>({info.tag!r}, "
+        self._declarations.append(
+            f"/** `{info.cls.__module__}.{info.cls.__name__}` */\nexport interface {name} {{\n{types}}}\n"
+            f"export const decode{name} = {start}{{\n{decoders}}})\n"
+        )
+
+
+def _camel_case(name: str) -> str:
+    return re.sub(r"_(\w)", lambda found: found[1].upper(), name)
+
+
+def render() -> dict[str, str]:
+    """Return the source of each generated file, by its name."""
+    homes: dict[str, tuple[str, object]] = {}
+    files = {}
+    for name, paths in MODULES.items():
+        module = Module(name, homes)
+        for path in paths:
+            module.add(path)
+        files[f"{name}.ts"] = module.source()
+    return files
+
+
+if __name__ == "__main__":
+    for stale in FOLDER.glob("*.ts"):
+        stale.unlink()
+    for file, source in render().items():
+        (FOLDER / file).write_text(source, encoding="utf-8")
