@@ -90,6 +90,7 @@ class R4Server:
             Route(BASE + "/{type}", self._create, methods=["POST"]),
         ]
         changing.append(Route(BASE + "/{type}/{id}", self._update, methods=["PUT"]))
+        changing.append(Route(BASE + "/{type}/{id}", self._delete, methods=["DELETE"]))
         return Starlette(routes=[*changing, *(Route(BASE + path, handler) for path, handler in routes.items())])
 
     async def _metadata(self, request: Request) -> Response:
@@ -117,16 +118,33 @@ class R4Server:
         match = request.headers.get("if-match", "")
         return self._stored(request, json.loads(await request.body()), request.path_params["id"], match)
 
+    async def _delete(self, request: Request) -> Response:
+        self._note(request)
+        return self._deleted(request.path_params["type"], request.path_params["id"])
+
+    def _deleted(self, kind: str, identifier: str) -> Response:
+        """Delete a resource, unless another one refers to it."""
+        if any(f'"{kind}/{identifier}"'.encode() in one.data for one in self.records.values()):
+            return _response(b'{"resourceType":"OperationOutcome","issue":[]}', 409)
+        self.records.pop((kind, identifier), None)
+        return Response(status_code=204)
+
     async def _transact(self, request: Request) -> Response:
         """Apply a transaction Bundle atomically, and resolve its internal references."""
         self._note(request)
         before, found, places = dict(self.records), list[dict[str, Any]](), dict[str, str]()
         for entry in json.loads(await request.body())["entry"]:
             kind, _, identifier = entry["request"]["url"].partition("/")
-            done = self._stored(request, entry["resource"], identifier or None, entry["request"].get("ifMatch", ""))
+            if entry["request"]["method"] == "DELETE":
+                done = self._deleted(kind, identifier)
+            else:
+                done = self._stored(request, entry["resource"], identifier or None, entry["request"].get("ifMatch", ""))
             if done.status_code >= 400:
                 self.records = before
                 return done
+            if done.status_code == 204:
+                found.append({"response": {"status": "204"}})
+                continue
             where = done.headers["location"]
             places[entry.get("fullUrl", "")] = f"{kind}/{where.split('/')[-3]}"
             told = {"status": str(done.status_code), "location": where, "etag": done.headers["etag"]}

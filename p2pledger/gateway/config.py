@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec import Meta
 
-from p2pledger.gateway.r4 import OVERLAY
+from p2pledger.gateway.r4 import DELETABLE, OVERLAY
 from p2pledger.gateway.upstream.traits import ServerSection
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.vocabulary import Role
@@ -93,6 +93,17 @@ class AwsSection(_Section, frozen=True):
     """The profile to use. Empty: the default one."""
 
 
+class DeleteSection(_Section, frozen=True):
+    """Which records staff may delete from the upstream server. Sensitive records are never deleted."""
+
+    types: tuple[str, ...] = ()
+    """The resource types that can be deleted, such as `Observation`. Empty: none."""
+    server_checks_references: bool = True
+    """Whether the upstream server refuses to delete a record that another refers to, as HAPI does. That refusal could
+    reveal a hidden record, so only somebody who may read the patient's whole chart can then delete.
+    """
+
+
 class OverlaySection(_Section, frozen=True):
     """The upstream FHIR server. Required in overlay mode."""
 
@@ -108,6 +119,7 @@ class OverlaySection(_Section, frozen=True):
     server: ServerSection = ServerSection()
     google: GoogleSection | None = None
     aws: AwsSection | None = None
+    delete: DeleteSection = DeleteSection()
     enrol: bool = True
     """Whether the gateway enrols the upstream server's patients at first sight and follows `Patient.link`. If not, it
     serves only the patients in your identifier table.
@@ -316,6 +328,7 @@ def validate_config(settings: dict[str, Any], source: str) -> GatewayConfig:
         _check_url("overlay.upstream", config.overlay.upstream, ("https", "http"))
         _check_credentials(config.overlay)
         config.overlay.server.check()
+        _check_deletable(config.overlay.delete.types)
     elif config.mode == "overlay":
         raise ConfigError(
             "overlay.upstream is missing: set it (--upstream) to the base URL of your FHIR server, or set mode to vault"
@@ -383,6 +396,12 @@ def _check_types(name: str, types: Sequence[str]) -> None:
     unknown = sorted({*types} - {*OVERLAY.types})
     if unknown:
         raise ConfigError(f"{name}.types has {unknown[0]!r}, and can have {', '.join(OVERLAY.types)}")
+
+
+def _check_deletable(types: Sequence[str]) -> None:
+    for name in types:
+        if name not in DELETABLE:
+            raise ConfigError(f"overlay.delete.types has {name!r}, and can have {', '.join(DELETABLE)}")
 
 
 def _check_url(name: str, url: str, schemes: Sequence[str]) -> None:

@@ -17,7 +17,7 @@ NO_SCOPE = Fault(
 NEEDS_PATIENT = Fault(
     400, "invalid", "This search must name one patient: add patient=ID, or for Patient _id or identifier."
 )
-NO_FORMAT = Fault(406, "not-supported", "Only application/fhir+json is supported.")
+NO_FORMAT = Fault(406, "not-supported", "Only application/fhir+json and application/fhir+xml are supported.")
 NO_METHOD = Fault(405, "not-supported", "This is not supported; the CapabilityStatement says what is.")
 TOO_SLOW = Fault(503, "timeout", "The request timed out. Try again, or ask for less.", retry_s=5)
 NO_LEDGER = Fault(503, "transient", "The ledger is unavailable. Try again shortly.", retry_s=10)

@@ -1,7 +1,7 @@
 """Define the FHIR interface of each mode, as one table that drives routing, validation and the CapabilityStatement."""
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal, TypeAlias
 
@@ -10,11 +10,14 @@ from p2pledger.gateway.search.definitions import PARAMETERS
 from p2pledger.gateway.search.matching import can_evaluate
 from p2pledger.moved import names_of
 
-Interaction: TypeAlias = Literal["read", "vread", "history-instance", "search-type", "create", "update", "delete"]
+Interaction: TypeAlias = Literal[
+    "read", "vread", "history-instance", "search-type", "create", "update", "patch", "delete"
+]
 Source: TypeAlias = Literal["chart", "directory", "ledger", "attachment"]
 """Where a type's records come from: a patient's chart, the directory, the ledger, or a document's attachment."""
 BUNDLE_TYPES = ("batch", "transaction")
 ALL_READS: tuple[Interaction, ...] = ("read", "vread", "history-instance", "search-type")
+_WRITES: tuple[Interaction, ...] = ("create", "update", "patch")
 DIRECTORY_READS: tuple[Interaction, ...] = ("read", "vread", "search-type")
 
 
@@ -26,11 +29,17 @@ class ResourceSupport:
     parameters: Mapping[str, str]
     """The search parameters, each with its FHIR type. Filters run before the consents, and reveal no hidden record."""
     source: Source = "chart"
+    has_conditional_writes: bool = False
 
 
 DIRECTORY = ("Location", "Medication", "Organization", "Practitioner", "PractitionerRole")
 _READ_ONLY = ("Group", "Person", "Provenance", "Schedule")
 """Chart types that cannot be written, because they link people or vouch for other records."""
+_ALSO_WRITTEN_UPSTREAM = (
+    "HealthcareService", "Location", "Medication", "Organization", "Practitioner", "PractitionerRole", "Questionnaire",
+    "Schedule", "Slot", "Substance",
+)  # fmt: skip
+"""The part of the directory that applications maintain. Terminology and endpoints configure other systems."""
 _FEDERATED = (
     "Patient", "AllergyIntolerance", "CarePlan", "CareTeam", "Claim", "Condition", "Coverage", "Device",
     "DiagnosticReport", "DocumentReference", "Encounter", "ExplanationOfBenefit", "Goal", "ImagingStudy",
@@ -41,6 +50,7 @@ _FEDERATED = (
 _US_CORE = frozenset({"asserted-date", "description", "discharge-disposition", "role", "death-date"})
 _US_CORE |= {"race", "ethnicity", "gender-identity"}
 """Parameters that US Core adds to R4. They concern the record itself, so they are passed to a server that has them."""
+_PATCH_FORMATS = ("application/json-patch+json", "application/fhir+json", "application/fhir+xml")
 _BULK = "http://hl7.org/fhir/uv/bulkdata"
 _OPERATIONS: Mapping[str, Mapping[str, str]] = {
     "Patient": {
@@ -76,6 +86,10 @@ class Interface:
         subscription = ResourceSupport(("read", "search-type", "create", "delete"), {}, source="ledger")
         return replace(self, types={**self.types, "Subscription": subscription})
 
+    def with_deletes(self, names: Collection[str]) -> "Interface":
+        """Return the interface in which records of these types can be deleted."""
+        return replace(self, types={**self.types, **{name: _with(self.types[name], "delete") for name in names}})
+
     @property
     def chart_types(self) -> tuple[str, ...]:
         """The types that make up a chart."""
@@ -84,9 +98,7 @@ class Interface:
     def without_updates(self) -> "Interface":
         """Return the interface for a chain whose protocol has no record versions. Consents can still be changed."""
         types = {
-            name: replace(
-                one, interactions=tuple(interaction for interaction in one.interactions if interaction != "update")
-            )
+            name: replace(one, interactions=tuple(each for each in one.interactions if each not in ("update", "patch")))
             if one.source == "chart"
             else one
             for name, one in self.types.items()
@@ -135,7 +147,12 @@ class Interface:
                 "software": {"name": "p2pledger gateway", "version": __version__},
                 "implementation": {"description": "Shows what patients' consents allow, and logs it", "url": base},
                 "fhirVersion": "4.0.1",
-                "format": ["application/fhir+json", "json"],
+                "format": ["application/fhir+json", "json", "application/fhir+xml", "xml"],
+                **(
+                    {"patchFormat": _PATCH_FORMATS}
+                    if any("patch" in x.interactions for x in self.types.values())
+                    else {}
+                ),
                 "rest": [
                     {
                         "mode": "server",
@@ -154,6 +171,7 @@ class Interface:
             "profile": f"http://hl7.org/fhir/StructureDefinition/{name}",
             "interaction": [{"code": code} for code in one.interactions],
             "versioning": _versioning(one),
+            **(_conditional_writes(one) if one.has_conditional_writes else {}),
         }
         if one.parameters:
             found["searchParam"] = [{"name": parameter, "type": kind} for parameter, kind in one.parameters.items()]
@@ -166,9 +184,17 @@ def _upstream_type(name: str) -> ResourceSupport:
     parameters = {key: one.kind for key, one in PARAMETERS[name].items()}
     if name in DIRECTORY:
         return ResourceSupport(DIRECTORY_READS, parameters, source="directory")
-    return ResourceSupport(
-        ALL_READS if name in _READ_ONLY else (*ALL_READS, "create", "update"), _with_patient(name, parameters)
-    )
+    return ResourceSupport(ALL_READS if name in _READ_ONLY else (*ALL_READS, *_WRITES), _with_patient(name, parameters))
+
+
+def _with_upstream_writes(name: str, one: ResourceSupport) -> ResourceSupport:
+    """Add the writes that a vault does not have. A Provenance can be added, but never changed."""
+    added = _WRITES if name in _ALSO_WRITTEN_UPSTREAM else ("create",) if name == "Provenance" else ()
+    return replace(_with(one, *added), has_conditional_writes=True)
+
+
+def _with(one: ResourceSupport, *interactions: Interaction) -> ResourceSupport:
+    return replace(one, interactions=(*one.interactions, *interactions))
 
 
 def _local_parameters(name: str) -> Mapping[str, str]:
@@ -195,7 +221,8 @@ _LEDGER_TYPES = {
 _OVERLAY = {name: _upstream_type(name) for name in ("Patient", *PARAMETERS) if name not in _LEDGER_TYPES}
 
 OVERLAY = Interface(
-    {**_OVERLAY, "Binary": ResourceSupport(("read",), {}, source="attachment"), **_LEDGER_TYPES},
+    {name: _with_upstream_writes(name, one) for name, one in _OVERLAY.items()}
+    | {"Binary": ResourceSupport(("read",), {}, source="attachment"), **_LEDGER_TYPES},
     operations={
         **_OPERATIONS,
         "Patient": {**_OPERATIONS["Patient"], "export": f"{_BULK}/OperationDefinition/patient-export"},
@@ -205,6 +232,8 @@ OVERLAY = Interface(
     searches_across_charts=True,
 )
 """The interface in overlay mode: R4's Patient compartment, Device, Task, Binary and the directory."""
+DELETABLE = tuple(name for name in OVERLAY.chart_types if name not in ("Patient", *_READ_ONLY))
+"""The types whose deletion an organisation can allow."""
 VAULT = Interface(
     {
         name: ResourceSupport(
@@ -243,6 +272,11 @@ def _versioning(one: ResourceSupport) -> str:
     return "versioned-update" if "update" in one.interactions else "versioned"
 
 
+def _conditional_writes(one: ResourceSupport) -> dict[str, object]:
+    stated = {"create": True, "update": True, "delete": "single"}
+    return {f"conditional{name.title()}": value for name, value in stated.items() if name in one.interactions}
+
+
 def supports_search(statement: Mapping[str, Any], resource_type: str, parameter: str) -> bool:
     """Return whether a server's CapabilityStatement lists this search parameter, or does not list any."""
     types = [one for rest in statement.get("rest", ()) for one in rest.get("resource", ())]
@@ -257,6 +291,7 @@ def _common(
     offered = {str(interaction.get("code")) for interaction in listed_types.get("interaction", ())} or {
         *one.interactions
     }
+    offered = offered | {"patch"} if "update" in offered else offered - {"patch"}  # A patch is stored as an update.
     interactions = tuple(interaction for interaction in one.interactions if interaction in offered)
     if "searchParam" not in listed_types:
         return replace(one, interactions=interactions)

@@ -280,7 +280,7 @@ async def open_gateway(setup: GatewaySetup) -> AsyncIterator[RunningGateway]:
         exports = Exports(setup.export_folder(), own_records, nursery, setup.now_s)
         sender = _subscription_sender(setup, directory, http)
         chart, remotes = _sources(setup, own_records, parts)
-        interface = OVERLAY if config.mode == "overlay" else VAULT
+        interface = OVERLAY.with_deletes(writes.deletes.types) if isinstance(writes, OverlayWriter) else VAULT
         extra_routes.append(ExportHandler(exports, interface, setup.urls))
         if config.subscriptions:
             interface = interface.with_subscriptions()
@@ -335,7 +335,7 @@ def _overlay(
 ) -> tuple[OverlayReader, OverlayWriter, list[RouteGroup]] | None:
     """Return the reader, the writer and any routes for other members in overlay mode, or None in vault mode."""
     upstream, directory, limits, base = parts.upstream, parts.directory, setup.config.limits, setup.urls.base
-    if setup.config.mode != "overlay" or upstream is None:
+    if setup.config.mode != "overlay" or setup.config.overlay is None or upstream is None:
         return None
     labeller = Labeller(upstream, policy, limits.request_s / 2, limits.listed_records, directory.ledger.time.now_s)
     accesses, leased = SharedAccesses(parts.decisions), LeaseLookups(parts.leases)
@@ -345,7 +345,7 @@ def _overlay(
         requests = MemberRequests(upstream, directory, labeller, setup.staff_keys().offer_key(), parts.details, base)
         guests = Guests(directory, setup.welcome)
         routes.append(MemberRoutes(guests, requests, PatientFinder(upstream, directory), setup.urls))
-    return records, OverlayWriter(upstream, directory, records, base), routes
+    return records, OverlayWriter(upstream, directory, records, base, setup.config.overlay.delete), routes
 
 
 def _vault(setup: GatewaySetup, parts: _Parts) -> tuple[VaultReader, VaultWriter, list[RouteGroup]]:

@@ -60,8 +60,7 @@ REFUSED = (
     ("GET", "Patient?_has:Observation:patient:code=c0", 400),
     ("GET", "Observation?code=c0", 400),
     ("GET", "Patient?identifier=urn:example:chart-number|none", 403),
-    ("GET", "Patient/ann?_format=xml", 406),
-    ("PATCH", "Flag/ann-flag-0", 405),
+    ("GET", "Patient/ann?_format=ttl", 406),
     ("DELETE", "Flag/ann-flag-0", 405),
 )
 

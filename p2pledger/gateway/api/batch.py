@@ -1,4 +1,4 @@
-"""Answer a `batch` Bundle, treating each of its requests as if it had been sent alone."""
+"""Answer the requests in a `batch` Bundle, and the reads in a transaction, as if each had been sent alone."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -10,14 +10,12 @@ from starlette.responses import Response
 from starlette.routing import Match, Route
 from starlette.types import Message
 
-from p2pledger.gateway.api.responses.bundles import batch_reply
-from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.errors import NO_METHOD, NOT_FOUND
 from p2pledger.gateway.writes.sent_bundles import SentEntry
 from p2pledger.http.errors import FHIR_JSON
 
 _ENTRIES_AT_ONCE = 4
-_BUNDLE_HEADERS = (b"content-length", b"content-type", b"transfer-encoding", b"accept")
+_BUNDLE_HEADERS = (b"content-length", b"content-type", b"content-encoding", b"transfer-encoding", b"accept")
 
 
 @dataclass(slots=True)
@@ -30,8 +28,8 @@ class BatchDispatcher:
     """The public base URL of the interface."""
     routes: list[Route] = field(default_factory=list)
 
-    async def answer(self, request: Request, entries: Sequence[SentEntry]) -> HttpReply:
-        """Return the batch-response. A failed entry does not affect the others."""
+    async def answer(self, request: Request, entries: Sequence[SentEntry]) -> list[Response]:
+        """Return the response to each entry. A failed entry does not affect the others."""
         found, limit = dict[int, Response](), trio.Semaphore(_ENTRIES_AT_ONCE)
 
         async def one(place: int, entry: SentEntry) -> None:
@@ -41,7 +39,7 @@ class BatchDispatcher:
         async with trio.open_nursery() as nursery:
             for place, entry in enumerate(entries):
                 nursery.start_soon(one, place, entry)
-        return batch_reply([found[place] for place in range(len(entries))])
+        return [found[place] for place in range(len(entries))]
 
     async def _dispatch(self, request: Request, entry: SentEntry) -> Response:
         scope, data = self._scope(request, entry), bytes(entry.resource)
@@ -54,7 +52,8 @@ class BatchDispatcher:
             match, more = route.matches(scope)
             if match is Match.FULL and route.path.strip("/") != self.path.strip("/"):  # Batches cannot be nested.
                 response: Response = await route.endpoint(Request({**scope, **more}, receive))
-                return response
+                is_head = entry.request.method == "HEAD" and response.status_code < 400
+                return Response(b"", response.status_code, response.headers) if is_head else response
             fault = NO_METHOD if match is Match.PARTIAL else fault
         return Response(fault.body, fault.status, media_type=FHIR_JSON)
 
@@ -73,6 +72,7 @@ class BatchDispatcher:
         }
         headers += [(name, value.encode()) for name, value in conditions.items() if value is not None]
         headers.append((b"accept", FHIR_JSON.encode()))
-        query = url.query.encode()
+        # The Bundle has one format, whichever its entries ask for.
+        query = "&".join(one for one in url.query.split("&") if unquote(one.partition("=")[0]) != "_format").encode()
         about = {"method": entry.request.method, "path": path, "raw_path": path.encode(), "query_string": query}
         return {**request.scope, **about, "headers": headers, "root_path": "", "path_params": {}}

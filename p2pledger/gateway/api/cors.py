@@ -22,6 +22,7 @@ _EXPOSED = (
     "Warning",
     "WWW-Authenticate",
     "X-Progress",
+    "X-Request-Id",
 )
 
 

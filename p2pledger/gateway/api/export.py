@@ -15,7 +15,7 @@ from p2pledger.gateway.api.export_request import (
     require_known,
     types_in,
 )
-from p2pledger.gateway.api.handlers import Authenticate, preference, read_body
+from p2pledger.gateway.api.handlers import Authenticate, preference, read_resource
 from p2pledger.gateway.api.middleware import Handler, Middleware
 from p2pledger.gateway.api.responses.exports import file_reply, manifest_reply
 from p2pledger.gateway.api.responses.reply import HttpReply, empty
@@ -95,7 +95,7 @@ class ExportHandler:
         in_url, is_lenient = request.query_params.multi_items(), preference(request, "handling") == "lenient"
         given = [
             *in_url,
-            *parameters_in(await read_body(request, _BODY_BYTES_MAX) if request.method == "POST" else b""),
+            *parameters_in(await read_resource(request, _BODY_BYTES_MAX) if request.method == "POST" else b""),
         ]
         if query.named_purpose == "BTG":
             raise RequestError(_NO_BREAK_GLASS)

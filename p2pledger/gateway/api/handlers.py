@@ -1,19 +1,23 @@
 """Define what all groups of routes share: how they are registered, and how they read a request."""
 
 import re
+import zlib
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
+import trio
 from starlette.requests import Request
 from starlette.routing import Route
 
 from p2pledger.gateway.api.middleware import Middleware
 from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.formats.media_types import is_xml
 from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.errors import Fault, RequestError
 from p2pledger.http.memory import reserve
 
 _TOO_LONG = Fault(413, "too-costly", "The request is too long.")
+_BAD_ENCODING = Fault(415, "not-supported", "The body must be plain, or compressed as one whole gzip stream.")
 Authenticate = Callable[[Request, str | None, Permission], Awaitable[RecordQuery]]
 """Authenticates a request and checks its scope. Without a type, the scope is checked later, for each record."""
 
@@ -40,3 +44,33 @@ async def read_body(request: Request, bytes_max: int) -> bytes:
         if len(body) > bytes_max:
             raise RequestError(_TOO_LONG)
     return bytes(body)
+
+
+async def read_resource(request: Request, bytes_max: int) -> bytes:
+    """Read a resource in JSON or XML, which may be compressed, and return it as JSON. Raises RequestError."""
+    data, encoding = await read_body(request, bytes_max), request.headers.get("content-encoding", "identity").lower()
+    if encoding != "identity":
+        data = _decompressed(data, encoding, bytes_max)
+    if not is_xml(request.headers.get("content-type", "")) or data.lstrip()[:1] in (b"", b"{"):
+        return data
+    from p2pledger.gateway.formats import fhir_xml  # Most gateways never need to load lxml.
+
+    reserve(len(data))
+    try:
+        return await trio.to_thread.run_sync(fhir_xml.to_json, data)
+    except fhir_xml.NotConvertible as error:
+        raise RequestError(Fault(400, "invalid", f"The body is not a FHIR resource in XML: {error}.")) from error
+
+
+def _decompressed(data: bytes, encoding: str, bytes_max: int) -> bytes:
+    stream = zlib.decompressobj(wbits=31)
+    try:
+        plain = stream.decompress(data, bytes_max + 1)
+    except zlib.error as error:
+        raise RequestError(_BAD_ENCODING) from error
+    if len(plain) > bytes_max:
+        raise RequestError(_TOO_LONG)
+    if encoding != "gzip" or not stream.eof or stream.unused_data:
+        raise RequestError(_BAD_ENCODING)
+    reserve(len(plain))
+    return plain

@@ -3,6 +3,7 @@
 The log line has the route, status and duration, but never a URL, query, id or body.
 """
 
+import re
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from hashlib import blake2b
@@ -16,13 +17,14 @@ from starlette.responses import Response
 
 from p2pledger.gateway.api.admission import Admission
 from p2pledger.gateway.api.forwarding import Endpoint
+from p2pledger.gateway.api.responses.formats import formatted, media_type_for
 from p2pledger.gateway.api.responses.reply import HttpReply, refusal_reply
 from p2pledger.gateway.config import LimitsSection
 from p2pledger.gateway.errors import INTERNAL_ERROR, NO_FORMAT, NO_METHOD, NOT_FOUND, TOO_SLOW, fault_of
-from p2pledger.http.errors import Fault, RequestError
+from p2pledger.http.errors import FHIR_JSON, Fault, RequestError
 from p2pledger.network.tracing import HEADER, record_http_status, request_span
 
-_JSON_FORMATS = ("application/fhir+json", "application/json", "application/*", "*/*", "json")
+_REQUEST_ID = re.compile(r"[!-~]{1,200}")
 _DISCONNECTED = Fault(400, "invalid", "The client disconnected before the request was complete.")
 """This fault only appears in the log and the metrics, since the client is no longer there to receive it."""
 _log = structlog.get_logger()
@@ -46,7 +48,8 @@ class Middleware:
     def wrap(self, handler: Handler, route: str, other_formats: Sequence[str] = (), at_least_s: float = 0) -> Endpoint:
         """Wrap a handler for Starlette.
 
-        `other_formats` lists the formats that clients may ask for besides JSON, and `at_least_s` raises the time limit.
+        `other_formats` lists what clients may ask for besides FHIR's formats, and `at_least_s` raises the time
+        limit.
         """
         limit_s = max(self._limits.request_s, at_least_s)
 
@@ -58,7 +61,7 @@ class Middleware:
             seconds = trio.current_time() - began
             self._seconds.labels(route, str(found.status)).observe(seconds)
             _log.info("request_answered", route=route, status=found.status, ms=round(seconds * 1000))
-            return _response(found)
+            return _response(request, found)
 
         return answer if self._place is None else partial(self._handle_in_worker, self._place(answer, route, limit_s))
 
@@ -66,11 +69,12 @@ class Middleware:
         try:
             return await endpoint(request)
         except Exception as error:
-            return _response(refusal_reply(self._log_fault(error)))
+            return _response(request, await _refusal(request, self._log_fault(error)))
 
     async def no_route(self, request: Request, error: Exception) -> Response:
         """Answer a request that matches no route, with 404 or 405."""
-        return _response(refusal_reply(NO_METHOD if getattr(error, "status_code", 404) == 405 else NOT_FOUND))
+        fault = NO_METHOD if getattr(error, "status_code", 404) == 405 else NOT_FOUND
+        return _response(request, await _refusal(request, fault))
 
     async def _handle(
         self, handler: Handler, request: Request, other_formats: Sequence[str], limit_s: float
@@ -78,14 +82,17 @@ class Middleware:
         caller_key = blake2b(request.headers.get("authorization", "").encode(), digest_size=16).digest()
         try:
             async with self._admission.admit(caller_key):
-                with trio.move_on_after(limit_s):
-                    _require_json(request, other_formats)
-                    return await handler(request)
-            return refusal_reply(TOO_SLOW)
+                if (media_type := media_type_for(request, other_formats)) is None:
+                    raise RequestError(NO_FORMAT)
+                with trio.move_on_after(limit_s) as timeout:
+                    reply = await handler(request)
+                if not timeout.cancelled_caught:  # A write has happened by now, so the time limit no longer applies.
+                    return await formatted(request, reply, media_type)
+            return await _refusal(request, TOO_SLOW)
         except ClientDisconnect:
             return refusal_reply(_DISCONNECTED)
         except Exception as error:
-            return refusal_reply(self._log_fault(error))
+            return await _refusal(request, self._log_fault(error))
 
     @staticmethod
     def _log_fault(error: Exception) -> Fault:
@@ -101,16 +108,12 @@ class Middleware:
         return fault
 
 
-def _require_json(request: Request, other_formats: Sequence[str]) -> None:
-    """Raise NO_FORMAT unless the client accepts JSON or one of the route's other formats. XML is not supported."""
-    accepted = request.query_params.get("_format") or request.headers.get("accept", "*/*")
-    if "*/*" not in other_formats and not any(
-        part.split(";")[0].strip() in (*_JSON_FORMATS, *other_formats)
-        for part in accepted.replace(" json", "+json").split(",")
-    ):
-        raise RequestError(NO_FORMAT)
+async def _refusal(request: Request, fault: Fault) -> HttpReply:
+    return await formatted(request, refusal_reply(fault), media_type_for(request) or FHIR_JSON)
 
 
-def _response(answer: HttpReply) -> Response:
+def _response(request: Request, answer: HttpReply) -> Response:
     headers = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff", **answer.headers}
+    if _REQUEST_ID.fullmatch(request_id := request.headers.get("x-request-id", "")):
+        headers["X-Request-Id"] = request_id
     return Response(answer.body, answer.status, headers, answer.media_type)

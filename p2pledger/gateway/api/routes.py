@@ -12,7 +12,7 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from p2pledger.gateway.api.batch import BatchDispatcher
-from p2pledger.gateway.api.handlers import Authenticate, RouteGroup, preference, read_body
+from p2pledger.gateway.api.handlers import Authenticate, RouteGroup, preference, read_body, read_resource
 from p2pledger.gateway.api.middleware import Handler, Middleware
 from p2pledger.gateway.api.responses.bundles import page_reply
 from p2pledger.gateway.api.responses.metadata import (
@@ -179,7 +179,7 @@ class FhirApi:
     async def docref(self, request: Request) -> HttpReply:
         """Return a patient's documents. A POST carries its arguments in a Parameters resource."""
         pages = await self.reads.pages(await self._authenticate(request, "DocumentReference", "s"))
-        posted = _arguments(await read_body(request, _FORM_BYTES_MAX)) if request.method == "POST" else []
+        posted = _arguments(await read_resource(request, _FORM_BYTES_MAX)) if request.method == "POST" else []
         return page_reply(self.reads.urls, await pages.docref([*request.query_params.multi_items(), *posted]))
 
     async def accounting(self, request: Request) -> HttpReply:

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from starlette.requests import Request
 from starlette.routing import Route
 
-from p2pledger.gateway.api.handlers import Authenticate, read_body
+from p2pledger.gateway.api.handlers import Authenticate, read_resource
 from p2pledger.gateway.api.middleware import Handler, Middleware
 from p2pledger.gateway.api.responses.bundles import page_reply
 from p2pledger.gateway.api.responses.reply import HttpReply, empty
@@ -29,7 +29,7 @@ class SubscriptionHandler:
         async def create(request: Request) -> HttpReply:
             query = await authenticate(request, "Subscription", "c")
             return own_resource_reply(
-                urls, await subscriptions.create(query, await read_body(request, _BYTES_MAX)), 201
+                urls, await subscriptions.create(query, await read_resource(request, _BYTES_MAX)), 201
             )
 
         async def read(request: Request) -> HttpReply:

@@ -1,25 +1,31 @@
-"""Serve the routes that create, update and delete records and consents."""
+"""Serve the routes that create, update, patch and delete records and consents."""
 
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from functools import partial
 
 import trio
 from starlette.requests import Request
+from starlette.responses import Response
 from starlette.routing import Route
 
 from p2pledger.fhir.pcf import BYTES_MAX
 from p2pledger.gateway.api.batch import BatchDispatcher
-from p2pledger.gateway.api.handlers import Authenticate, preference, read_body
+from p2pledger.gateway.api.handlers import Authenticate, preference, read_resource
 from p2pledger.gateway.api.middleware import Handler, Middleware
+from p2pledger.gateway.api.responses.bundles import batch_reply, failed_read_reply, transaction_reply
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.api.responses.resources import document_reply, own_resource_reply
-from p2pledger.gateway.api.responses.writes import WriteReply, transaction_reply, waiting_reply
+from p2pledger.gateway.api.responses.writes import WriteReply, deleted_reply, waiting_reply
 from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.errors import NO_METHOD
 from p2pledger.gateway.operations.consents import ConsentHandler
 from p2pledger.gateway.operations.reads import Reads
 from p2pledger.gateway.requests import require, unsupported, valid_id
-from p2pledger.gateway.writes.sent_bundles import SentBundle, kind_of
-from p2pledger.gateway.writes.stored import RESOURCE_BYTES_MAX, RecordWriter
+from p2pledger.gateway.writes.sent_bundles import SentBundle, SentEntry, kind_of, split_transaction
+from p2pledger.gateway.writes.stored import RESOURCE_BYTES_MAX, Method, RecordWriter, WriteRequest
+from p2pledger.gateway.writes.transaction_entries import INTERACTIONS, PERMISSIONS
 from p2pledger.http.errors import RequestError
 from p2pledger.primitives.errors import P2PLedgerError
 
@@ -28,7 +34,7 @@ _READ_BACK_S = 3.0
 
 @dataclass(frozen=True, slots=True)
 class WriteRoutes:
-    """Handles the requests that create, update or delete records and consents."""
+    """Handles the requests that create, update, patch or delete records and consents."""
 
     authenticate: Authenticate
     reads: Reads
@@ -42,9 +48,11 @@ class WriteRoutes:
             ("GET", "/Consent/{id}/$draft", self.draft),
             ("GET", "/Consent/{id}", self.consent),
             ("POST", "/", self.transact),
-            ("POST", "/{type}", self.create),
-            ("PUT", "/{type}/{id}", self.update),
-            ("DELETE", "/{type}/{id}", self.delete),
+            ("POST", "/{type}", partial(self.write, "POST")),
+        ]
+        changing: tuple[Method, ...] = ("PUT", "PATCH", "DELETE")
+        handlers += [
+            (one, where, partial(self.write, one)) for one in changing for where in ("/{type}/{id}", "/{type}")
         ]
         if path:
             handlers.append(("POST", "", self.transact))
@@ -62,21 +70,25 @@ class WriteRoutes:
         query = await self.authenticate(request, "Consent", "r")
         return document_reply(await self.consents.draft(query, request.path_params["id"]), "application/json")
 
-    async def create(self, request: Request) -> HttpReply:
-        kind = request.path_params["type"]
-        require(self.reads.interface, kind, "create")
-        _refuse_headers(request, "If-None-Match", "If-Unmodified-Since", *(["If-None-Exist"] * (kind == "Consent")))
-        if kind == "Consent":
-            return await self._propose_consent(request, None)
-        query = await self.authenticate(request, kind, "c")
-        data, condition = await read_body(request, RESOURCE_BYTES_MAX), request.headers.get("if-none-exist")
-        if condition is None:
-            stored = await self.records.create(query, kind, data)
-        else:
-            stored = await self.records.create_unless_exists(query, kind, data, condition)
-        return await self._preferred_reply(
-            request, query, data, WriteReply(self.reads.urls, kind, stored, is_create=True)
-        )
+    async def write(self, method: Method, request: Request) -> HttpReply:
+        """Change the record that the URL names by its id or by a search, or create one."""
+        kind, named = request.path_params["type"], request.path_params.get("id")
+        identifier = None if named is None else valid_id(named)
+        require(self.reads.interface, kind, INTERACTIONS[method])
+        _refuse_headers(request, "If-None-Match", "If-Unmodified-Since", *(["If-None-Exist"] * (method != "POST")))
+        if self.reads.interface.types[kind].source == "ledger":
+            return await self._write_consent(method, request, identifier)
+        query = await self.authenticate(request, kind, PERMISSIONS[method])
+        data = b"" if method == "DELETE" else await read_resource(request, RESOURCE_BYTES_MAX)
+        condition = request.headers.get("if-none-exist")
+        if method != "POST" and identifier is None:
+            condition = request.scope["query_string"].decode(errors="replace")
+        match = None if method == "POST" else request.headers.get("if-match")
+        stored = await self.records.write(query, WriteRequest(method, kind, identifier, data, match, condition))
+        if method == "DELETE":
+            return deleted_reply()
+        reply = WriteReply(self.reads.urls, kind, stored, is_create=method == "POST")
+        return await self._preferred_reply(request, query, data, reply)
 
     async def _preferred_reply(self, request: Request, query: RecordQuery, sent: bytes, reply: WriteReply) -> HttpReply:
         """Return the response with the body that `Prefer: return=` asks for.
@@ -87,44 +99,51 @@ class WriteRoutes:
         wanted, kind, stored = preference(request, "return"), reply.resource_type, reply.stored
         if wanted in ("minimal", "operationoutcome") or stored.identifier is None:
             return reply.outcome() if wanted == "operationoutcome" else reply.minimal()
-        if (wanted == "representation" or not stored.is_new) and query.caller.scopes.cover(kind, "r"):
+        can_echo = stored.is_new and stored.is_as_sent and wanted != "representation"
+        if not can_echo and query.caller.scopes.cover(kind, "r"):
             # The record is stored, so a read that fails or is slow must not make the client send it again.
             with suppress(RequestError, P2PLedgerError), trio.move_on_after(_READ_BACK_S):
                 return reply.representation(await self.reads.read(query, kind, stored.identifier))
-        return reply.echo(sent) if stored.is_new and wanted != "representation" else reply.minimal()
+        return reply.echo(sent) if can_echo else reply.minimal()
 
     async def transact(self, request: Request) -> HttpReply:
         """Process a Bundle: a transaction atomically, or a batch one request at a time."""
         query = await self.authenticate(request, None, "c")
-        data = await read_body(request, RESOURCE_BYTES_MAX)
+        data = await read_resource(request, RESOURCE_BYTES_MAX)
         if kind_of(data) == "batch":
-            return await self.batches.answer(request, SentBundle.parse(data).entry)
-        return transaction_reply(await self.records.transact(query, data))
+            return batch_reply(await self.batches.answer(request, SentBundle.parse(data).entry))
+        entries, writes = split_transaction(data)
+        stored = () if writes is None else await self.records.transact(query, writes)
+        read = await self.batches.answer(request, [one for one in entries if one.request.is_read])
+        # Writes cannot be undone, so after them a read that fails does so in its own entry.
+        if writes is None and (failed := [one for one in read if one.status_code >= 400]):
+            return failed_read_reply(failed[0])
+        return transaction_reply(_in_order(entries, stored, read))
 
-    async def update(self, request: Request) -> HttpReply:
-        kind, identifier = request.path_params["type"], valid_id(request.path_params["id"])
-        require(self.reads.interface, kind, "update")
-        _refuse_headers(request, "If-None-Match", "If-Unmodified-Since", "If-None-Exist")
-        if kind == "Consent":
+    async def _write_consent(self, method: Method, request: Request, identifier: str | None) -> HttpReply:
+        _refuse_headers(request, "If-None-Exist")
+        if request.path_params["type"] != "Consent" or (identifier is None and method != "POST"):
+            raise RequestError(NO_METHOD)
+        if method != "DELETE" or identifier is None:
             return await self._propose_consent(request, identifier)
-        query, match = await self.authenticate(request, kind, "u"), request.headers.get("if-match")
-        data = await read_body(request, RESOURCE_BYTES_MAX)
-        stored = await self.records.update(query, kind, identifier, data, match)
-        reply = WriteReply(self.reads.urls, kind, replace(stored, identifier=identifier), is_create=False)
-        return await self._preferred_reply(request, query, data, reply)
-
-    async def delete(self, request: Request) -> HttpReply:
-        require(self.reads.interface, request.path_params["type"], "delete")
-        await self.consents.end(await self.authenticate(request, "Consent", "d"), request.path_params["id"])
+        await self.consents.end(await self.authenticate(request, "Consent", "d"), identifier)
         return waiting_reply()
 
     async def _propose_consent(self, request: Request, replaced: str | None) -> HttpReply:
         """Propose a consent. A changed consent gets a new id, because what was signed must not change."""
         query = await self.authenticate(request, "Consent", "c" if replaced is None else "u")
-        proposal = await self.consents.propose(query, await read_body(request, BYTES_MAX), replaced)
+        proposal = await self.consents.propose(query, await read_resource(request, BYTES_MAX), replaced)
         if proposal is None:
             return waiting_reply()
         return own_resource_reply(self.reads.urls, proposal, 201 if replaced is None else 202)
+
+
+def _in_order(
+    entries: Sequence[SentEntry], stored: Sequence[Mapping[str, str]], read: Sequence[Response]
+) -> list[Mapping[str, str] | Response]:
+    """Put the results of a transaction's writes and reads back into the order of its entries."""
+    writes, reads = iter(stored), iter(read)
+    return [next(reads) if one.request.is_read else next(writes) for one in entries]
 
 
 def _refuse_headers(request: Request, *names: str) -> None:

@@ -10,6 +10,7 @@ import json
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any, TypeAlias
 
 from p2pledger.gateway.formats.exact_json import Number
@@ -17,6 +18,7 @@ from p2pledger.gateway.formats.structures import RESOURCE, Element, elements_of,
 
 LENGTH_MAX = 1_000
 _NESTING_MAX = 8
+_NODES_MAX = 10_000
 _TOKEN = re.compile(r"\s*('(?:[^'\\]|\\.)*'|`\w+`|\$this|[A-Za-z]\w*|-?\d+(?:\.\d+)?|!=|[.()\[\]=])", re.ASCII)
 _UNSUPPORTED = (
     "the path is not valid, or uses more of FHIRPath than names, indexes, where(), extension(), ofType(), first() and "
@@ -227,7 +229,10 @@ def _children(nodes: list[Node], name: str) -> list[Node]:
     """Return an element's values in all nodes. A misspelt name is refused, or a `delete` would silently do nothing."""
     if nodes and len({one.type for one in nodes}) == 1:
         nodes[0].elements(name)
-    return [child for one in nodes for child in one.children(name)]
+    found = [*islice((child for one in nodes for child in one.children(name)), _NODES_MAX + 1)]
+    if len(found) > _NODES_MAX:
+        raise BadPath(f"a step of the path matches more than {_NODES_MAX:,} elements")
+    return found
 
 
 def _of_type(name: str) -> _Step:

@@ -1,6 +1,7 @@
 """Parse a JSON Patch (RFC 6902) or a FHIRPath Patch, and apply it. What the result may be is the writer's business."""
 
 from base64 import b64decode
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -45,11 +46,15 @@ class Patch:
             raise RequestError(_MALFORMED)
         return Patch(operations, is_json_patch=kind != "Parameters")
 
-    def applied_to(self, data: bytes) -> bytes:
-        """Return a resource after all operations. Raises RequestError, which never quotes the resource."""
+    def applied_to(self, data: bytes, checkpoint: Callable[[], None] = lambda: None) -> bytes:
+        """Return a resource after all operations. Raises RequestError, which never quotes the resource.
+
+        `checkpoint` is called before each operation, and may raise to stop the work.
+        """
         resource, copied = exact_json.load(data), 0
         kind = resource["resourceType"]
         for number, operation in enumerate(self.operations, start=1):
+            checkpoint()
             try:
                 if self.is_json_patch:
                     copied += _copied_size(resource, operation)

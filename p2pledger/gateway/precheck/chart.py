@@ -184,6 +184,11 @@ class Chart:
         query = ReachQuery(self.forecast.rule, requester.reader, requester.purpose, self.setting)
         return self.policies is None and query.sensitive().extent == "all"
 
+    def opens_everything(self, requester: Requester) -> bool:
+        """Return whether the reader is certain to be allowed every record. This depends on no record."""
+        query = ReachQuery(self.forecast.rule, requester.reader, requester.purpose, self.setting)
+        return self.opens_all_sensitive(requester) and query.normal().extent == "all"
+
     def plan(self, requester: Requester, index: ChartIndex) -> list[Request]:
         """Return signed requests for all allowed records.
 

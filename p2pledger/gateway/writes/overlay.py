@@ -9,75 +9,110 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import Any
-from urllib.parse import parse_qsl, urlencode
-from weakref import WeakValueDictionary
+from typing import Any, Literal
 
 import msgspec
-import trio
 
-from p2pledger.fhir.inheritance import identifiers_of, sources
+from p2pledger.fhir.inheritance import identifiers_of, links, sources
 from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import ExtractedResource
-from p2pledger.gateway.disclosure import gate
-from p2pledger.gateway.disclosure.gate import Page
-from p2pledger.gateway.disclosure.grants import versioned
+from p2pledger.gateway.config import DeleteSection
+from p2pledger.gateway.disclosure.grants import Basis, GrantedRecord, versioned
 from p2pledger.gateway.disclosure.query import RecordQuery
-from p2pledger.gateway.disclosure.trail import Change, LogEntry, result_of
-from p2pledger.gateway.errors import DENIED, NO_METHOD, NO_SCOPE, NO_UPSTREAM, NOT_FOUND
+from p2pledger.gateway.disclosure.trail import Change, result_of
+from p2pledger.gateway.errors import DENIED, NO_METHOD, NO_SCOPE, NOT_FOUND
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.r4 import OVERLAY, Interface
-from p2pledger.gateway.requests import NOBODY, parse, require, unsupported, valid_id
-from p2pledger.gateway.search.definitions import PARAMETERS
+from p2pledger.gateway.requests import NOBODY
+from p2pledger.gateway.search.definitions import PARAMETERS, values_at
 from p2pledger.gateway.search.paging import WHOLE
-from p2pledger.gateway.search.references import addresses_in, binaries_in, name_of
+from p2pledger.gateway.search.references import addresses_in, any_of, binaries_in, name_of, target_of
 from p2pledger.gateway.sources.overlay import OverlayReader
-from p2pledger.gateway.upstream.charts import ChartRecord
 from p2pledger.gateway.upstream.client import Upstream
-from p2pledger.gateway.upstream.notices import failures_among
+from p2pledger.gateway.writes.conditions import ConditionLocks, Conditions, for_each
+from p2pledger.gateway.writes.overlay_deletes import DeleteRules, sees_whole_chart
+from p2pledger.gateway.writes.overlay_directory import SHARED_THINGS, DirectoryRules
 from p2pledger.gateway.writes.overlay_patients import PatientWriter
-from p2pledger.gateway.writes.sent_bundles import MALFORMED_BUNDLE, EntryRequest, SentBundle, SentEntry
+from p2pledger.gateway.writes.patching import patched
+from p2pledger.gateway.writes.sent_bundles import EntryRequest, SentBundle
 from p2pledger.gateway.writes.stored import (
     BAD_REFERENCE,
     ETAG,
     MALFORMED,
     VERSION_CONFLICT,
     Stored,
+    WriteRequest,
+    is_outdated,
     meta_version,
     parse_resource,
-    version_read,
 )
-from p2pledger.gateway.writes.upstream_replies import require_all_stored, send_record, send_transaction
+from p2pledger.gateway.writes.transaction_entries import PERMISSIONS, write_request
+from p2pledger.gateway.writes.upstream_replies import EntryResult, require_all_stored, send_record, send_transaction
 from p2pledger.http.auth.scopes import Permission
 from p2pledger.http.errors import Fault, RequestError
 
-_REFERENCES_MAX = 16
-_REFERENCES_OF_BUNDLE_MAX = 64
+_REFERENCES_MAX = 128
+"""The most records of charts that one request may newly refer to, because each is read to check that it is visible."""
 _IDENTIFIERS_MAX = 4
 """The most references by identifier in one record, because each costs a search."""
 _TEMPORARY = "urn"
 """Stands for the type of a `urn:` reference. Unless it names an entry of the same transaction, it is refused."""
 _REFERENCE = re.compile(r"(?:^|/)([A-Z][A-Za-z]+)/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
+_CHECKING_ORDER = {"Patient": 0, "Provenance": 2}
 _ONE_PATIENT = Fault(422, "invalid", "A record must be about exactly one patient, and an update cannot change who.")
-_AMBIGUOUS = Fault(412, "conflict", "Several records match If-None-Exist. Use a more specific query.")
-_UNREADABLE = Fault(
-    403,
-    "forbidden",
-    "If-None-Exist needs a search scope and a consent that let you read this record. Nothing was stored.",
+_TOO_MANY_REFERENCES = Fault(
+    422, "too-costly", f"One request can refer to at most {_REFERENCES_MAX} records that are stored already."
 )
+_TWICE = Fault(400, "invalid", "Several entries of this transaction change the same record.")
+
+
+@dataclass(frozen=True, slots=True)
+class _Write:
+    """A change that is allowed, provided that the writer may see the records that it refers to."""
+
+    request: EntryRequest
+    """The request to the upstream server."""
+    item: ExtractedResource | None
+    """None for a deletion."""
+    patient: str | None
+    """None for a record of the directory. A new patient may have only a temporary id, or none."""
+    referred: Collection[tuple[str, str]] = ()
+
+    @property
+    def is_create(self) -> bool:
+        return self.request.if_match is None
+
+    @property
+    def creates_patient(self) -> bool:
+        return self.is_create and self.request.url.partition("/")[0] == "Patient"
+
+    @property
+    def data(self) -> bytes:
+        """The body for the upstream server."""
+        return b"" if self.item is None else _as_sent_upstream(self.request, self.item.data)
+
+
+@dataclass(frozen=True, slots=True)
+class _Plan:
+    """What a write or a transaction comes to."""
+
+    requests: Sequence[WriteRequest]
+    """The client's requests, with their conditions resolved."""
+    writes: Mapping[int, _Write]
+    """By the place of their request. A conditional create that has found its record has none."""
 
 
 @dataclass(frozen=True, slots=True)
 class OverlayWriter:
-    """Creates and updates records on the upstream server. All methods raise RequestError."""
+    """Changes records on the upstream server. All methods raise RequestError."""
 
     upstream: Upstream
     directory: MemberDirectory
     records: OverlayReader
     base: str
     """The gateway's public base URL."""
-    _creating: WeakValueDictionary[str, trio.Lock] = field(default_factory=WeakValueDictionary)
-    """A lock for each patient, so that a retry that overlaps the first attempt does not create a second record."""
+    deletes: DeleteSection = field(default_factory=DeleteSection)
+    _locks: ConditionLocks = field(default_factory=ConditionLocks)
 
     @property
     def _patients(self) -> PatientWriter:
@@ -93,279 +128,277 @@ class OverlayWriter:
         """Return whether the upstream server supports transactions. Raises NO_UPSTREAM."""
         return "transaction" in OVERLAY.in_front_of(await self.upstream.capabilities()).bundles
 
-    async def create(self, query: RecordQuery, resource_type: str, data: bytes) -> Stored:
-        item = self._parsed(data, resource_type)
-        await self._require_visible(query, await self._check_and_list_references(query, "c", item), _REFERENCES_MAX)
-        if resource_type == "Patient":
-            return await self._create_patient(query, item)
-        return await self._write(query, item, None)
-
-    async def create_unless_exists(self, query: RecordQuery, resource_type: str, data: bytes, condition: str) -> Stored:
-        """Create a record unless the writer can see one that matches an `If-None-Exist` query.
-
-        The upstream server would also match hidden records and so reveal them, which is why the gateway searches.
-        """
-        item = self._parsed(data, resource_type)
-        referred = await self._check_and_list_references(query, "c", item)
-        given = parse_qsl(condition.removeprefix(self.base).lstrip("/").removeprefix(f"{resource_type}?").lstrip("?"))
-        if resource_type == "Patient":
-            await self._require_visible(query, referred, _REFERENCES_MAX)
-            return await self._create_patient_unless_exists(query, item, given)
-        (patient,) = self.upstream.owners(item)
-        search = parse(await self.offered(OVERLAY), resource_type, given, is_strict=True, patient=patient)
-        if not search.parameters or search.identifier is not None or search.patient != patient:
-            raise unsupported("If-None-Exist")
-        # References come first: whether the record is readable depends on its targets, and would reveal hidden ones.
-        await self._require_visible(query, referred, _REFERENCES_MAX)
-        await self._require_readable(query, patient, item)
-        async with self._creating.setdefault(patient, trio.Lock()):
-            found = await self.records.search(query, (resource_type,), patient, search.parameters, WHOLE)
-            return await _existing(query, found, condition) or await self._write(query, item, None)
-
-    async def _create_patient_unless_exists(
-        self, query: RecordQuery, item: ExtractedResource, given: Sequence[tuple[str, str]]
-    ) -> Stored:
-        """Create a Patient unless the writer can see one with the identifier in an `If-None-Exist` query."""
-        if [name for name, _ in given] != ["identifier"]:
-            raise unsupported("If-None-Exist")
-        if not query.caller.scopes.cover("Patient", "s") or not await self._patients.can_read_new(query):
-            raise RequestError(_UNREADABLE)
-        async with self._creating.setdefault(NOBODY, trio.Lock()):
-            found = await self.records.across_charts(query, "Patient", given, WHOLE)
-            return await _existing(query, found, urlencode(given)) or await self._create_patient(query, item)
-
-    async def _create_patient(self, query: RecordQuery, item: ExtractedResource, chosen: str | None = None) -> Stored:
-        """Create and enrol a patient, under an id of the client's choice or else of the server's."""
-        if chosen is None:
-            stored = await self._send(EntryRequest("POST", "Patient"), item)
-        else:
-            stored = await self._send(EntryRequest("PUT", f"Patient/{chosen}"), item)
-        if stored.identifier is not None:
-            name = _with_version(f"Patient/{stored.identifier}", stored.tag)
-            await self._patients.enrol(query, stored.identifier, [Change(None, "create", name)])
-        return replace(stored, is_created_by_put=chosen is not None)
-
-    async def _require_readable(self, query: RecordQuery, patient: str, item: ExtractedResource) -> None:
-        """Refuse a record that its writer could not read back, since every retry would then create another one."""
-        caller = query.caller
-        if not caller.scopes.cover(item.resource_type, "s") or not gate.within_limits(
-            query, [ChartRecord(item, patient)]
-        ):
-            raise RequestError(_UNREADABLE)
-        if not caller.is_patient:
-            # The server assigns the id. With the writer's id, the record would get that stored record's labels.
-            new = replace(item, resource={name: value for name, value in item.resource.items() if name != "id"})
-            predicted = await self.records.by_consents(
-                query, await self.records.authoriser.requester(query), patient, [new]
-            )
-            if not predicted.items:
-                raise RequestError(_UNREADABLE)
-
-    async def update(
-        self, query: RecordQuery, resource_type: str, identifier: str, data: bytes, match: str | None
-    ) -> Stored:
-        """Replace a record, provided that the caller has read its latest version."""
-        item = self._parsed(data, resource_type)
-        if item.resource.get("id") != identifier:
-            raise RequestError(MALFORMED)
-        if resource_type == "Patient" and match is None and await self._patients.is_free(query, identifier):
-            await self._require_visible(query, await self._check_and_list_references(query, "c", item), _REFERENCES_MAX)
-            return await self._create_patient(query, item, identifier)
-        earlier = (await self.records.read(query, resource_type, identifier)).items[0]
-        await self._require_visible(
-            query, await self._check_and_list_references(query, "u", item, earlier), _REFERENCES_MAX
-        )
-        tag = self._etag_to_replace(earlier, item, match)
-        stored = await self._write(query, item, tag)
-        if resource_type == "Patient":
-            await self._patients.enrol(query, identifier, [])  # Its identifiers or links may have changed.
-        return stored
+    async def write(self, query: RecordQuery, request: WriteRequest) -> Stored:
+        """Create, update, patch or delete one record, and record that in its patient's log."""
+        request = replace(request, data=self._with_upstream_urls(request.data))
+        async with self._locks.holding([request], self.base):
+            plan = await self._plan(query, [request])
+            if not plan.writes:
+                return Stored(plan.requests[0].identifier, plan.requests[0].match, is_new=False)
+            write = plan.writes[0]
+            change = await self._change(write)
+            async with query.trail.writing([change]):
+                stored = await self._send(write)
+                name = change.name if stored.identifier is None else f"{request.resource_type}/{stored.identifier}"
+                change.name = _with_version(name, stored.tag)
+            await self._enrol(query, [write], [change])
+        is_created_by_put = write.is_create and request.method == "PUT"
+        is_as_sent = plan.requests[0].is_as_sent and request.method != "PATCH"
+        return replace(stored, is_created_by_put=is_created_by_put, is_as_sent=is_as_sent)
 
     async def transact(self, query: RecordQuery, data: bytes) -> Sequence[Mapping[str, str]]:
         """Pass a transaction upstream, and return each entry's status, location and version if all are stored."""
         if not await self.can_transact():
             raise RequestError(NO_METHOD)
-        entries, named, changes = list[dict[str, object]](), set[tuple[str, str]](), list[Change]()
-        sent, requests = SentBundle.parse(self._with_upstream_urls(data)).entry, list[EntryRequest]()
-        new = {_temporary_id(one) for one in sent if _creates_patient(one.request)} - {""}
-        for entry in sent:
-            request, referred = await self._check_entry(query, entry, new)
-            named |= referred
-            item = parse_resource(bytes(entry.resource), request.url.partition("/")[0])
-            changes.append(await self._change(item, is_update=request.method == "PUT"))
-            requests.append(request)
-            entries.append(_upstream_entry(entry, request))
-        named -= {(_TEMPORARY, entry.full_url) for entry in sent}
-        await self._require_visible(query, named, _REFERENCES_OF_BUNDLE_MAX)
-        bundle = msgspec.json.encode({"resourceType": "Bundle", "type": "transaction", "entry": entries})
-        async with query.trail.writing(changes):
-            results = await send_transaction(self.upstream, requests, bundle)
-            for change, result in zip(changes, results, strict=True):
-                change.name = _with_version(result.location or change.name, result.tag)
-                change.result = "done" if result.fault is None else result_of(result.fault)
-        await self._enrol_created(query, sent, changes)
+        interface, sent = OVERLAY.with_deletes(self.deletes.types), SentBundle.parse(self._with_upstream_urls(data))
+        requests = [write_request(one, interface, self.upstream.base) for one in sent.entry]
+        async with self._locks.holding(requests, self.upstream.base):
+            plan = await self._plan(query, requests)
+            stored = dict(zip(plan.writes, await self._send_all(query, plan), strict=True))
+        results = [
+            stored.get(place) or EntryResult(None, f"{one.resource_type}/{one.identifier}", one.match)
+            for place, one in enumerate(plan.requests)
+        ]
         require_all_stored(results)
         return [one.response for one in results]
 
-    async def _enrol_created(self, query: RecordQuery, sent: Sequence[SentEntry], changes: Sequence[Change]) -> None:
-        """Enrol the patients that a transaction has created, and log what became of their new records."""
-        records = defaultdict[str, list[Change]](list)
-        for entry, change in zip(sent, changes, strict=True):
-            if change.pid is None and not _creates_patient(entry.request):
-                (patient,) = self.upstream.owners(parse_resource(bytes(entry.resource), change.name.partition("/")[0]))
-                records[patient].append(change)
-        for entry, change in zip(sent, changes, strict=True):
-            if _creates_patient(entry.request) and "/" in change.name:
-                await self._patients.enrol(query, change.name.split("/")[1], [change, *records[_temporary_id(entry)]])
+    # Sending
 
-    async def _check_entry(
-        self, query: RecordQuery, entry: SentEntry, new_patients: Collection[str]
-    ) -> tuple[EntryRequest, set[tuple[str, str]]]:
-        """Check one entry, and return its upstream request and the records that it refers to."""
-        asked = entry.request
-        kind, _, identifier = asked.url.removeprefix(f"{self.upstream.base}/").strip("/").partition("/")
-        if asked.method not in ("POST", "PUT") or kind not in OVERLAY.chart_types:
-            raise RequestError(MALFORMED_BUNDLE)
-        if asked.if_none_match or asked.if_modified_since:
-            raise unsupported("ifNoneMatch" if asked.if_none_match else "ifModifiedSince")
-        require(OVERLAY, kind, "create" if asked.method == "POST" else "update")
-        item = parse_resource(bytes(entry.resource), kind)
-        if asked.method == "POST":
-            if identifier:
-                raise RequestError(MALFORMED_BUNDLE)
-            return EntryRequest("POST", kind), await self._check_and_list_references(
-                query, "c", item, None, new_patients
-            )
-        if item.resource.get("id") != valid_id(identifier):
-            raise RequestError(MALFORMED)
-        earlier = (await self.records.read(query, kind, identifier)).items[0]
-        referred = await self._check_and_list_references(query, "u", item, earlier)
-        return EntryRequest(
-            "PUT", f"{kind}/{identifier}", self._etag_to_replace(earlier, item, asked.if_match)
-        ), referred
+    async def _send(self, write: _Write) -> Stored:
+        return await send_record(self.upstream, write.request, write.data)
 
-    def _etag_to_replace(self, earlier: ExtractedResource, item: ExtractedResource, match: str | None) -> str:
-        """Return the ETag of the version to replace. Raises RequestError if it is stale or the patient would change."""
+    async def _send_all(self, query: RecordQuery, plan: _Plan) -> list[EntryResult]:
+        """Send the writes of a plan as one transaction, and record them in their patients' logs."""
+        writes = [*plan.writes.values()]
+        if not writes:
+            return []
+        entries = [_upstream_entry(one, plan.requests[place].full_url) for place, one in plan.writes.items()]
+        bundle = msgspec.json.encode({"resourceType": "Bundle", "type": "transaction", "entry": entries})
+        changes = [await self._change(one) for one in writes]
+        async with query.trail.writing(changes):
+            results = await send_transaction(self.upstream, [one.request for one in writes], bundle)
+            for change, result in zip(changes, results, strict=True):
+                change.name = _with_version(result.location or change.name, result.tag)
+                change.result = "done" if result.fault is None else result_of(result.fault)
+        await self._enrol(query, writes, changes)
+        return results
+
+    async def _change(self, write: _Write) -> Change:
+        """Describe a write for the patient's log. Released programs know no deletion there, so it is an update."""
+        pid = await self.directory.pid(write.patient) if write.patient and not write.creates_patient else None
+        return Change(pid, "create" if write.is_create else "update", write.request.url)
+
+    async def _enrol(self, query: RecordQuery, writes: Sequence[_Write], changes: Sequence[Change]) -> None:
+        """Enrol the patients that were written, and log the records that were created with a new one.
+
+        After an update, a patient's identifiers or links may have changed.
+        """
+        unlogged = defaultdict[str | None, list[Change]](list)
+        for write, change in zip(writes, changes, strict=True):
+            if change.pid is None and not write.creates_patient:
+                unlogged[write.patient].append(change)
+        for write, change in zip(writes, changes, strict=True):
+            if change.name.startswith("Patient/") and change.result != "refused":
+                created = [change, *unlogged[write.patient]] if write.creates_patient else []
+                await self._patients.enrol(query, change.name.split("/")[1], created)
+
+    # Checking
+
+    async def _plan(self, query: RecordQuery, sent: Sequence[WriteRequest]) -> _Plan:
+        """Resolve the conditions of a request's writes, and check each write. Nothing is stored yet."""
+        if not all(query.caller.scopes.cover(one.resource_type, PERMISSIONS[one.method]) for one in sent):
+            raise RequestError(NO_SCOPE)
+        conditions = Conditions(self.records, await self.offered(OVERLAY), query, self.base)
+        requests = await conditions.resolve(sent)
+        waiting = [(place, one) for place, one in enumerate(requests) if one.method != "POST" or not one.identifier]
+        writes, new, siblings = dict[int, _Write](), set[str](), dict[str, str | None]()
+        # A record's patient may be new, and a Provenance belongs to the patient of the records that it describes.
+        for place, request in sorted(waiting, key=lambda pair: _CHECKING_ORDER.get(pair[1].resource_type, 1)):
+            writes[place] = write = await self._check(conditions, request, new, siblings)
+            new |= {write.patient} if write.creates_patient and write.patient else set()
+            siblings |= dict.fromkeys(filter(None, (request.full_url, write.request.url)), write.patient)
+        changed = [one.request.url for one in writes.values() if one.request.method != "POST"]
+        if len({*changed}) < len(changed):
+            raise RequestError(_TWICE)
+        named = {name for one in writes.values() for name in one.referred}
+        named -= {(_TEMPORARY, one.full_url) for one in requests}
+        named = {name for name in named if "/".join(name) not in changed}  # These are checked, or new patients.
+        await self._require_visible(query, named)
+        # References come first: whether a record is readable depends on its targets, and would reveal hidden ones.
+        for place, write in writes.items():
+            if requests[place].condition is not None and write.is_create and write.item is not None:
+                await conditions.require_readable(write.item, write.patient, is_new_patient=write.patient in new)
+        return _Plan(requests, dict(sorted(writes.items())))
+
+    async def _check(
+        self, conditions: Conditions, request: WriteRequest, new: Collection[str], siblings: Mapping[str, str | None]
+    ) -> _Write:
+        """Check one write. `new` has the request's new patients, and `siblings` the patients of its other records."""
+        query, kind, identifier = conditions.query, request.resource_type, request.identifier
+        if identifier is None:
+            return await self._check_create(conditions, request, new, siblings)
+        if request.method == "DELETE":
+            (earlier,) = (await self.records.read(query, kind, identifier)).items
+            patient = await DeleteRules(self.records, self.deletes).check(query, earlier)
+            return _Write(_replacing("DELETE", earlier, request.match, None), None, patient)
+        if request.method == "PATCH":
+            record, request = await patched(self.records, query, request)
+            (request,) = await conditions.with_references([request])
+            item = parse_resource(request.data, kind)
+        else:
+            item = parse_resource(request.data, kind)
+            if item.resource.get("id") != identifier:
+                raise RequestError(MALFORMED)
+            if kind == "Patient" and request.match is None and await self._patients.is_free(query, identifier):
+                return await self._check_create(conditions, request, new, siblings)
+            (record,) = (await self.records.read(query, kind, identifier)).records
+        return await self._check_update(conditions, record, item, request.match)
+
+    async def _check_create(
+        self, conditions: Conditions, request: WriteRequest, new: Collection[str], siblings: Mapping[str, str | None]
+    ) -> _Write:
+        kind = request.resource_type
+        item = parse_resource(request.data, kind)
+        if kind == "Patient":  # Only a Patient can be created with an id of the client's choice.
+            referred = await self._check_and_list_references(conditions, "c", item, NOBODY)
+            if request.identifier is not None:
+                return _Write(EntryRequest("PUT", f"{kind}/{request.identifier}"), item, request.identifier, referred)
+            return _Write(EntryRequest("POST", kind), item, _temporary_id(request), referred)
+        patient = await self._patient_of(conditions.query, item, siblings)
+        referred = await self._check_and_list_references(conditions, "c", item, patient, None, new)
+        return _Write(EntryRequest("POST", kind), item, patient, referred)
+
+    async def _check_update(
+        self, conditions: Conditions, record: GrantedRecord, item: ExtractedResource, match: str | None
+    ) -> _Write:
+        earlier, patient = record.item, await self._patient_of(conditions.query, item, {})
+        is_public = record.grant.basis is Basis.PUBLIC
+        if patient is None and not is_public:
+            raise RequestError(_ONE_PATIENT if self.upstream.owners(earlier) else DirectoryRules.LABELLED)
+        referred = await self._check_and_list_references(conditions, "u", item, patient, earlier)
         if self.upstream.owners(earlier) != self.upstream.owners(item):
             raise RequestError(_ONE_PATIENT)
-        version = version_read(match, item)
-        if version is None or version != meta_version(earlier):
-            raise RequestError(VERSION_CONFLICT)
-        return f'W/"{version}"'
+        return _Write(_replacing("PUT", earlier, match, item), item, patient, referred)
 
-    def _parsed(self, data: bytes, resource_type: str) -> ExtractedResource:
-        """Parse a resource, with the gateway's URLs replaced by the upstream server's."""
-        return parse_resource(self._with_upstream_urls(data), resource_type)
+    async def _patient_of(
+        self, query: RecordQuery, item: ExtractedResource, siblings: Mapping[str, str | None]
+    ) -> str | None:
+        """Return the one patient whom a record is about, or None if it belongs to the directory."""
+        kind, owners = item.resource_type, {*self.upstream.owners(item)}
+        for address in values_at(item.resource, ["target", "reference"]) if kind == "Provenance" else ():
+            if isinstance(address, str) and address in siblings:
+                owners |= {siblings[address] or ""} - {""}
+            elif (target := target_of(address, self.upstream.base)) is not None and target[0] != "Patient":
+                owners.update(*map(self.upstream.owners, await self._require_visible(query, {target})))
+        is_directory = OVERLAY.types[kind].source == "directory"
+        if not owners and (is_directory or kind in SHARED_THINGS):
+            return None
+        if len(owners) != 1 or is_directory:
+            raise RequestError(DirectoryRules.ABOUT_A_PATIENT if is_directory else _ONE_PATIENT)
+        return owners.pop()
 
     def _with_upstream_urls(self, data: bytes) -> bytes:
         return data.replace(f'"{self.base}/'.encode(), f'"{self.upstream.base}/'.encode())
 
     async def _check_and_list_references(
         self,
-        query: RecordQuery,
+        conditions: Conditions,
         permission: Permission,
         item: ExtractedResource,
+        patient: str | None,
         earlier: ExtractedResource | None = None,
         new_patients: Collection[str] = (),
     ) -> set[tuple[str, str]]:
-        """Check the record's scope and patient, and return the records that it refers to.
+        """Check the record's scope and patient, and return the records that it refers to and `earlier` does not.
 
-        `new_patients` has the temporary ids of the patients that the same transaction creates.
+        `new_patients` has the ids, mostly temporary ones, of the patients that the same transaction creates.
         """
+        query = conditions.query
         if not query.caller.scopes.permit(permission, item.resource):
             raise RequestError(NO_SCOPE)
         is_staff = not query.caller.is_patient
         if is_staff:
             await self.directory.member(query.caller)
+        # The caller has read the references that stay, and may edit the record although a target is hidden.
+        kept = set[str]() if earlier is None else {*addresses_in(earlier.resource, "reference")}
+        if patient is None:
+            named = {*_references(item.resource, kept)}
+            stored = {one for one in named if one[0] != _TEMPORARY}
+            await DirectoryRules(self.records).check(query, item, earlier, await self._require_visible(query, stored))
+            return named - stored
         is_new_patient = item.resource_type == "Patient" and earlier is None
-        owners = frozenset({NOBODY}) if is_new_patient else self.upstream.owners(item)
-        if len(owners) != 1:
-            raise RequestError(_ONE_PATIENT)
-        (patient,) = owners
+        is_unknown = is_new_patient or (is_staff and await self.directory.pid(patient) is None)
         if item.resource_type == "Patient":
             await self._patients.check(query, item, earlier)
-        elif not query.is_about(patient) or (
-            is_staff and patient not in new_patients and await self.directory.pid(patient) is None
-        ):
+        elif not query.is_about(patient) or (is_unknown and patient not in new_patients):
             raise RequestError(DENIED)
         new = sources(item) - (frozenset() if earlier is None else sources(earlier))
-        await self._require_identified(query, patient, [one for one in new if "|" in one[1]])
+        if not is_unknown or is_new_patient:  # The chart of a patient whom this transaction creates is empty.
+            await self._require_identified(conditions, patient, item, [one for one in new if "|" in one[1]])
         # An attachment opens its Binary to the document's readers, so the writer must be able to read that already.
         binaries = binaries_in(item.resource, self.upstream.base)
         binaries -= set() if earlier is None else binaries_in(earlier.resource, self.upstream.base)
-        named = {*_references(item.resource), *(("Binary", one) for one in binaries)} - {("Patient", patient)}
-        if earlier is None:
-            return named
-        named -= {(_TEMPORARY, one) for one in addresses_in(earlier.resource, "reference")}
-        # A patient's address must stay editable although a linked record is hidden. The caller has read these links.
-        return named - {*_references(earlier.resource.get("link"))} if item.resource_type == "Patient" else named
+        return {*_references(item.resource, kept), *(("Binary", one) for one in binaries)} - {("Patient", patient)}
 
     async def _require_identified(
-        self, query: RecordQuery, patient: str, named: Sequence[tuple[str | None, str]]
+        self, conditions: Conditions, patient: str, item: ExtractedResource, named: Sequence[tuple[str | None, str]]
     ) -> None:
         """Raise BAD_REFERENCE unless each identifier belongs to a record that the caller may see.
 
         A record is as sensitive as what it refers to, so a writer who could not read it back would learn of a hidden
-        one.
+        one. Two kinds of writer learn nothing: one from whom nothing is hidden, and a program that cannot read, such as
+        a laboratory's, which copies the numbers of orders and specimens.
         """
+        query, scopes = conditions.query, conditions.query.caller.scopes
+        if all(one.who == "system" and not one.reads for one in scopes.granted):
+            copied = {one.name for one in links(item) if one.element in ("basedOn", "specimen")}
+            named = [one for one in named if one[1] not in copied]
+        if not named or await sees_whole_chart(self.records, query, patient):
+            return
         if len(named) > _IDENTIFIERS_MAX:
             raise RequestError(BAD_REFERENCE)
         for kind, name in named:
             types = [one for one in OVERLAY.chart_types if kind in (None, one) and "identifier" in PARAMETERS[one]]
-            parameters, found = (("identifier", name),), list[ExtractedResource]()
+            parameters, found = (("identifier", any_of([name])),), list[ExtractedResource]()
             with suppress(RequestError):
                 found += (await self.records.search(query, types, patient, parameters, WHOLE)).items if types else ()
+            if not found and (kind is None or kind in SHARED_THINGS or not types):  # A monitor, or a slot.
+                with suppress(RequestError):
+                    found += (await conditions.search(kind or "Device", parameters, None)).items
             if not any(name in identifiers_of(one.resource) for one in found):
                 raise RequestError(BAD_REFERENCE)
 
-    async def _require_visible(self, query: RecordQuery, named: set[tuple[str, str]], count_max: int) -> None:
-        """Raise BAD_REFERENCE if one of these records is hidden from the caller or does not exist."""
-        if len(named) > count_max or any(kind == _TEMPORARY for kind, _ in named):
+    async def _require_visible(self, query: RecordQuery, named: set[tuple[str, str]]) -> list[ExtractedResource]:
+        """Return these records. Raise BAD_REFERENCE if one of them is hidden from the caller or does not exist."""
+        if any(kind == _TEMPORARY or kind not in OVERLAY.types for kind, _ in named):
             raise RequestError(BAD_REFERENCE)
-        hidden = list[RequestError]()
+        if len(named) > _REFERENCES_MAX:
+            raise RequestError(_TOO_MANY_REFERENCES)
 
-        async def look(resource_type: str, identifier: str) -> None:
+        async def look(name: tuple[str, str]) -> ExtractedResource:
             try:
-                await self.records.read(query, resource_type, identifier)
+                return (await self.records.read(query, *name)).items[0]
             except RequestError as failure:
-                hidden.append(failure)
+                raise (RequestError(BAD_REFERENCE) if failure.fault in (NOT_FOUND, DENIED) else failure) from failure
 
-        async with trio.open_nursery() as nursery:
-            for one in sorted(named):
-                nursery.start_soon(look, *one)
-        if hidden:
-            raise RequestError(
-                BAD_REFERENCE if all(one.fault in (NOT_FOUND, DENIED) for one in hidden) else hidden[0].fault
-            )
-
-    async def _write(self, query: RecordQuery, item: ExtractedResource, replaced: str | None) -> Stored:
-        """Create a record, or replace the version with this ETag, and record that in the patient's log."""
-        change = await self._change(item, is_update=replaced is not None)
-        async with query.trail.writing([change]):
-            if replaced is None:
-                stored = await self._send(EntryRequest("POST", item.resource_type), item)
-                change.name += "" if stored.identifier is None else f"/{stored.identifier}"
-            else:
-                stored = await self._send(EntryRequest("PUT", change.name, replaced), item)
-            change.name = _with_version(change.name, stored.tag)
-        return stored
-
-    async def _change(self, item: ExtractedResource, *, is_update: bool) -> Change:
-        if item.resource_type == "Patient" and not is_update:
-            return Change(None, "create", "Patient")
-        (patient,) = self.upstream.owners(item)
-        pid = await self.directory.pid(patient)
-        return Change(pid, "update", name_of(item)) if is_update else Change(pid, "create", item.resource_type)
-
-    async def _send(self, request: EntryRequest, item: ExtractedResource) -> Stored:
-        return await send_record(self.upstream, request, _as_sent_upstream(request, item.data))
+        return await for_each(sorted(named), look)
 
 
-def _upstream_entry(entry: SentEntry, request: EntryRequest) -> dict[str, object]:
+def _replacing(
+    method: Literal["PUT", "DELETE"], earlier: ExtractedResource, match: str | None, item: ExtractedResource | None
+) -> EntryRequest:
+    """Return the request that changes exactly the version that was checked. Raises VERSION_CONFLICT."""
+    version = meta_version(earlier)
+    if version is None or is_outdated(version, match, item):
+        raise RequestError(VERSION_CONFLICT)
+    return EntryRequest(method, name_of(earlier), f'W/"{version}"')
+
+
+def _upstream_entry(write: _Write, full_url: str) -> dict[str, object]:
     """Return an entry of a transaction for the server. Any `fullUrl` but a temporary one would give a create an id."""
-    has_url = entry.full_url.startswith("urn:") or (entry.full_url and request.method != "POST")
-    resource = msgspec.Raw(_as_sent_upstream(request, bytes(entry.resource)))
-    return {**({"fullUrl": entry.full_url} if has_url else {}), "resource": resource, "request": request}
+    has_url = full_url.startswith("urn:") or (full_url and write.request.method == "PUT")
+    resource = {} if write.item is None else {"resource": msgspec.Raw(write.data)}
+    return {**({"fullUrl": full_url} if has_url else {}), **resource, "request": write.request}
 
 
 def _as_sent_upstream(request: EntryRequest, data: bytes) -> bytes:
@@ -385,46 +418,33 @@ def _with_version(name: str, tag: str | None) -> str:
     return versioned(name, found[1]) if found and "/" in name else name
 
 
-async def _existing(query: RecordQuery, found: Page, condition: str) -> Stored | None:
-    """Return the record that a conditional create has found, or None if it may create one. Raises RequestError."""
-    if len(found.items) > 1:
-        raise RequestError(_AMBIGUOUS)
-    if found.items:
-        await gate.release(query, LogEntry("search-type", f"If-None-Exist: {condition}"), found)
-        version = meta_version(found.items[0])
-        return Stored(str(found.items[0].resource.get("id")), version and f'W/"{version}"', is_new=False)
-    if failures_among(found.warnings):
-        raise RequestError(NO_UPSTREAM)
-    return None
-
-
-def _temporary_id(entry: SentEntry) -> str:
+def _temporary_id(request: WriteRequest) -> str:
     """Return the id by which other entries of a transaction refer to a new resource, or an empty string."""
-    return local_id(entry.full_url) if entry.full_url.startswith("urn:uuid:") else ""
+    return local_id(request.full_url) if request.full_url.startswith("urn:uuid:") else ""
 
 
-def _creates_patient(request: EntryRequest) -> bool:
-    return request.method == "POST" and request.url.strip("/").rpartition("/")[2] == "Patient"
-
-
-def _references(value: Any) -> Iterator[tuple[str, str]]:
+def _references(value: Any, kept: Collection[str]) -> Iterator[tuple[str, str]]:
     """Yield the patient records that a value refers to. Raises BAD_REFERENCE for a type that the gateway cannot check.
 
     Only the end of a URL counts, because the upstream server may treat any base URL as its own. A conditional
-    reference is refused, because the server would search hidden records for it.
+    reference that was not resolved is refused, because the server would search hidden records for it.
     """
     if isinstance(value, list):
         for one in value:
-            yield from _references(one)
+            yield from _references(one, kept)
     elif isinstance(value, dict):
         name = value.get("reference")
-        if isinstance(name, str) and name.startswith("urn:"):
-            yield _TEMPORARY, name
-        elif isinstance(name, str) and not name.startswith("#"):
-            found = _REFERENCE.search(name)
-            if found is None or "?" in name or found[1] not in OVERLAY.types:
-                raise RequestError(BAD_REFERENCE)
-            if OVERLAY.types[found[1]].source in ("chart", "attachment"):
-                yield found[1], found[2]
+        if isinstance(name, str) and name not in kept and not name.startswith("#"):
+            yield from _target(name)
         for one in value.values():
-            yield from _references(one)
+            yield from _references(one, kept)
+
+
+def _target(name: str) -> Iterator[tuple[str, str]]:
+    found = _REFERENCE.search(name)
+    if name.startswith("urn:"):
+        yield _TEMPORARY, name
+    elif found is None or "?" in name or found[1] not in OVERLAY.types:
+        raise RequestError(BAD_REFERENCE)
+    elif OVERLAY.types[found[1]].source in ("chart", "attachment"):
+        yield found[1], found[2]

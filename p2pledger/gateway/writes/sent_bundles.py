@@ -9,23 +9,26 @@ from p2pledger.primitives.codec import prepared
 
 ENTRIES_MAX = 1_000
 MALFORMED_BUNDLE = Fault(400, "invalid", f"The body is not a Bundle of 1 to {ENTRIES_MAX} supported requests.")
-NO_CONDITIONS = Fault(
-    400, "not-supported", "A conditional create is not supported in a transaction, or for records in vaults."
-)
 
 
 class EntryRequest(msgspec.Struct, omit_defaults=True):
     """The `request` element of an entry."""
 
-    method: Literal["GET", "POST", "PUT", "DELETE"]
+    method: Literal["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"]
     url: str
     if_match: str | None = msgspec.field(default=None, name="ifMatch")
     if_none_exist: str | None = msgspec.field(default=None, name="ifNoneExist")
     if_none_match: str | None = msgspec.field(default=None, name="ifNoneMatch")
     if_modified_since: str | None = msgspec.field(default=None, name="ifModifiedSince")
 
+    @property
+    def is_read(self) -> bool:
+        """Whether this is a read or a search, which may be sent by POST."""
+        is_search = self.method == "POST" and self.url.partition("?")[0].endswith("/_search")
+        return is_search or self.method in ("GET", "HEAD")
 
-class SentEntry(msgspec.Struct):
+
+class SentEntry(msgspec.Struct, omit_defaults=True):
     """One entry of a Bundle."""
 
     request: EntryRequest
@@ -42,16 +45,32 @@ class SentBundle(msgspec.Struct, tag_field="resourceType", tag="Bundle"):
 
     @staticmethod
     def parse(data: bytes) -> "SentBundle":
-        """Parse a Bundle. Raises RequestError, also for a conditional create in a transaction."""
-        try:
-            found = msgspec.json.decode(data, type=prepared(SentBundle))
-        except (msgspec.DecodeError, RecursionError) as error:
-            raise RequestError(MALFORMED_BUNDLE) from error
+        """Parse a Bundle. Raises RequestError."""
+        found = _decoded(data)
         if not 0 < len(found.entry) <= ENTRIES_MAX:
             raise RequestError(MALFORMED_BUNDLE)
-        if found.type == "transaction" and any(one.request.if_none_exist for one in found.entry):
-            raise RequestError(NO_CONDITIONS)
         return found
+
+
+def split_transaction(data: bytes) -> tuple[list[SentEntry], bytes | None]:
+    """Return a transaction's entries, and the transaction of those that write, if any. Raises RequestError.
+
+    The number of writes is for the writer to limit, because a vault takes whole charts.
+    """
+    entries = _decoded(data).entry
+    writes = [one for one in entries if not one.request.is_read]
+    if not entries or len(entries) - len(writes) > ENTRIES_MAX:
+        raise RequestError(MALFORMED_BUNDLE)
+    if len(writes) == len(entries):
+        return entries, data
+    return entries, msgspec.json.encode(SentBundle("transaction", writes)) if writes else None
+
+
+def _decoded(data: bytes) -> SentBundle:
+    try:
+        return msgspec.json.decode(data, type=prepared(SentBundle))
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise RequestError(MALFORMED_BUNDLE) from error
 
 
 def kind_of(data: bytes) -> str:

@@ -1,9 +1,9 @@
-"""Define what the writers of both modes share: their interface, their result, and the parsing of request bodies."""
+"""Define what the writers of both modes share: their interface, requests and results, and the parsing of bodies."""
 
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Literal, Protocol, TypeAlias
 
 from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.disclosure.query import RecordQuery
@@ -13,6 +13,7 @@ from p2pledger.http.errors import Fault, RequestError
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.text import text_of
 
+Method: TypeAlias = Literal["POST", "PUT", "PATCH", "DELETE"]
 RESOURCE_BYTES_MAX = 16 * 1024 * 1024
 ETAG = re.compile(r'(?:W/)?"([A-Za-z0-9.-]{1,64})"')
 MALFORMED = Fault(400, "invalid", "The body is not a resource with the type and id that the URL names.")
@@ -20,6 +21,25 @@ BAD_REFERENCE = Fault(422, "not-found", "The record refers to something that doe
 VERSION_CONFLICT = Fault(
     412, "conflict", "The record may have changed. Read it again, and send its version in If-Match."
 )
+
+
+@dataclass(frozen=True, slots=True)
+class WriteRequest:
+    """One change that a client asks for, alone or as an entry of a transaction."""
+
+    method: Method
+    resource_type: str
+    identifier: str | None = None
+    data: bytes = b""
+    """The resource or the patch, in JSON."""
+    match: str | None = None
+    """The value of `If-Match`."""
+    condition: str | None = None
+    """The query of a conditional request: the one in its URL, or for a create `If-None-Exist`."""
+    full_url: str = ""
+    """The name by which the other entries of a transaction refer to the record."""
+    is_as_sent: bool = True
+    """False once the gateway has resolved a reference in `data`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,24 +52,18 @@ class Stored:
     is_new: bool = True
     """False if a conditional create found that the record exists."""
     is_created_by_put: bool = False
+    is_as_sent: bool = True
+    """False if the record is not the request's body, as after a patch or with conditional references."""
 
 
 class RecordWriter(Protocol):
-    """Creates and updates records. All methods raise RequestError."""
+    """Changes records. All methods raise RequestError."""
 
     async def offered(self, interface: Interface) -> Interface:
         """Return the part of the interface that works at the moment."""
 
-    async def create(self, query: RecordQuery, resource_type: str, data: bytes) -> Stored:
-        """Create a record."""
-
-    async def create_unless_exists(self, query: RecordQuery, resource_type: str, data: bytes, condition: str) -> Stored:
-        """Create a record unless the writer can see one that matches an `If-None-Exist` query."""
-
-    async def update(
-        self, query: RecordQuery, resource_type: str, identifier: str, data: bytes, match: str | None
-    ) -> Stored:
-        """Replace a record, provided that the caller has read its latest version."""
+    async def write(self, query: RecordQuery, request: WriteRequest) -> Stored:
+        """Create, update, patch or delete one record."""
 
     async def transact(self, query: RecordQuery, data: bytes) -> Sequence[Mapping[str, str]]:
         """Carry out a transaction, and return each entry's status, location and version."""
@@ -62,15 +76,7 @@ class ReadOnly:
         """Return the interface unchanged."""
         return interface
 
-    async def create(self, query: RecordQuery, resource_type: str, data: bytes) -> Stored:
-        raise RequestError(NO_METHOD)
-
-    async def create_unless_exists(self, query: RecordQuery, resource_type: str, data: bytes, condition: str) -> Stored:
-        raise RequestError(NO_METHOD)
-
-    async def update(
-        self, query: RecordQuery, resource_type: str, identifier: str, data: bytes, match: str | None
-    ) -> Stored:
+    async def write(self, query: RecordQuery, request: WriteRequest) -> Stored:
         raise RequestError(NO_METHOD)
 
     async def transact(self, query: RecordQuery, data: bytes) -> Sequence[Mapping[str, str]]:
@@ -88,12 +94,15 @@ def parse_resource(data: bytes, resource_type: str) -> ExtractedResource:
     return found[0]
 
 
-def version_read(match: str | None, item: ExtractedResource) -> str | None:
-    """Return the version that the caller has read, from `If-Match` or else from the resource's `meta`."""
+def is_outdated(version: str, match: str | None, item: ExtractedResource | None) -> bool:
+    """Return whether the caller has read another version, by `If-Match` or else by the `meta` of what it sends.
+
+    A caller that names no version means whichever is the latest.
+    """
     if match is None:
-        return meta_version(item)
+        return item is not None and meta_version(item) not in (None, version)
     found = ETAG.fullmatch(match.strip())
-    return None if found is None else found[1]
+    return match.strip() != "*" and (found is None or found[1] != version)
 
 
 def meta_version(item: ExtractedResource) -> str | None:

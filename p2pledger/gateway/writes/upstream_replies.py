@@ -33,6 +33,9 @@ _UNCONFIRMED = Fault(
     "exception",
     "The upstream server has not confirmed this write. Look for the record before you send it again.",
 )
+_REFERRED_TO = Fault(
+    409, "conflict", "The upstream server has refused to delete this, because it has changed or records refer to it."
+)
 _FAULTS = {403: _FORBIDDEN, 405: NO_METHOD, 409: VERSION_CONFLICT, 412: VERSION_CONFLICT, 501: NO_METHOD}
 _PARTLY_STORED = Fault(
     422,
@@ -74,11 +77,10 @@ class _FailedTransaction(Fault):
 
 
 async def send_record(upstream: Upstream, request: EntryRequest, data: bytes) -> Stored:
-    """Create or update one record. Raises RequestError unless the server confirms that it is stored."""
+    """Create, update or delete one record. Raises RequestError unless the server confirms that it has."""
     condition = {} if request.if_match is None else {"If-Match": request.if_match}
     status, headers, body = await _send(upstream, request.method, f"{upstream.base}/{request.url}", data, condition)
-    if status >= 300:
-        raise RequestError(_fault_of(status, headers))
+    _require_success(status, headers, [request])
     location, resource = headers.get("location") or headers.get("content-location", ""), _parsed(body)
     tag = headers.get("etag", "")
     if body.strip() and resource is None and not _LOCATION.search(location):
@@ -92,8 +94,7 @@ async def send_record(upstream: Upstream, request: EntryRequest, data: bytes) ->
 async def send_transaction(upstream: Upstream, requests: Sequence[EntryRequest], data: bytes) -> list[EntryResult]:
     """Send a transaction, and return what became of each entry. Raises RequestError if it has failed as a whole."""
     status, headers, body = await _send(upstream, "POST", upstream.base, data, {})
-    if status >= 300:
-        raise RequestError(_fault_of(status, headers))
+    _require_success(status, headers, requests)
     entries = (_parsed(body) or {}).get("entry")
     if status != 200 or not isinstance(entries, list) or len(entries) != len(requests):
         raise RequestError(_UNCONFIRMED)
@@ -111,6 +112,13 @@ def require_all_stored(results: Sequence[EntryResult]) -> None:
         return
     whole = _PARTLY_STORED if len(faults) < len(results) else max(faults, key=lambda one: one.status)
     raise RequestError(_FailedTransaction(whole.status, whole.issue, whole.text, whole.retry_s, results=(*results,)))
+
+
+def _require_success(status: int, headers: Mapping[str, str], requests: Sequence[EntryRequest]) -> None:
+    if status == 409 and any(one.method == "DELETE" for one in requests):
+        raise RequestError(_REFERRED_TO)
+    if status >= 300:
+        raise RequestError(_fault_of(status, headers))
 
 
 def _issue(place: int, result: EntryResult) -> Mapping[str, object]:

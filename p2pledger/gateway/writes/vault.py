@@ -7,7 +7,7 @@ and no request can choose the id of an existing record.
 import re
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TypeVar
 
 import msgspec
@@ -21,20 +21,22 @@ from p2pledger.fhir.subjects import subjects_inside, subjects_of
 from p2pledger.gateway.disclosure.grants import versioned
 from p2pledger.gateway.disclosure.query import RecordQuery
 from p2pledger.gateway.disclosure.trail import Change
-from p2pledger.gateway.errors import DENIED, NO_LEDGER, NO_SCOPE, NOT_FOUND
+from p2pledger.gateway.errors import DENIED, NO_LEDGER, NO_METHOD, NO_SCOPE, NOT_FOUND
 from p2pledger.gateway.people.member_directory import MemberDirectory
 from p2pledger.gateway.r4 import VAULT, Interface
 from p2pledger.gateway.search.references import name_of, with_references_moved
 from p2pledger.gateway.sources.locator import Location
 from p2pledger.gateway.sources.vault import VaultReader, version_id
-from p2pledger.gateway.writes.sent_bundles import NO_CONDITIONS
+from p2pledger.gateway.writes.patching import patched
 from p2pledger.gateway.writes.stored import (
     BAD_REFERENCE,
     MALFORMED,
     VERSION_CONFLICT,
     Stored,
+    WriteRequest,
+    is_outdated,
+    meta_version,
     parse_resource,
-    version_read,
 )
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.http.auth.scopes import Permission
@@ -49,6 +51,11 @@ _MALFORMED = Fault(
     400, "invalid", "The body must be a resource of the type in the URL, or a transaction of new records."
 )
 _REFUSED = Fault(422, "invalid", "The vault refused these records. Each must be about a patient of this organisation.")
+_NO_CONDITIONS = Fault(
+    400,
+    "not-supported",
+    "Conditional writes are not supported for records in vaults. Search first; a repeated create stores nothing twice.",
+)
 _NO_VERSIONS = Fault(
     405, "not-supported", "Records cannot be updated until the consortium upgrades to protocol version 2."
 )
@@ -118,12 +125,26 @@ class VaultWriter:
         except RequestError:
             return interface.without_updates()
 
+    async def write(self, query: RecordQuery, request: WriteRequest) -> Stored:
+        """Create, update or patch one record. Only an erasure removes one from a vault."""
+        kind, identifier = request.resource_type, request.identifier
+        if request.method == "DELETE":
+            raise RequestError(NO_METHOD)
+        if request.condition is not None:
+            raise RequestError(_NO_CONDITIONS)
+        if identifier is None:
+            return await self.create(query, kind, request.data)
+        if not await self.versions.is_supported():
+            raise RequestError(_NO_VERSIONS)
+        if request.method == "PUT":
+            return await self.update(query, kind, identifier, request.data, request.match)
+        _, update = await patched(self.records, query, request)
+        return replace(await self.update(query, kind, identifier, update.data, update.match), is_as_sent=False)
+
     async def update(
         self, query: RecordQuery, resource_type: str, identifier: str, data: bytes, match: str | None
     ) -> Stored:
         """Store a new version of a record, provided that the caller has read its latest version."""
-        if not await self.versions.is_supported():
-            raise RequestError(_NO_VERSIONS)
         item, name = parse_resource(self._relative(data), resource_type), (resource_type, identifier)
         if item.resource.get("id") != identifier:
             raise RequestError(MALFORMED)
@@ -136,10 +157,10 @@ class VaultWriter:
         ]
         if not own:
             raise RequestError(_OTHER_CUSTODIAN)
-        wanted = version_read(match, item)
-        earlier, before = next((pair for pair in own if version_id(pair[0].record.ref) == wanted), (None, item))
-        if earlier is None:
+        meant = [pair for pair in own if not is_outdated(version_id(pair[0].record.ref), match, item)]
+        if len(meant) != 1 or (match or meta_version(item)) in (None, "*"):
             raise RequestError(VERSION_CONFLICT)
+        ((earlier, before),) = meant
         await self._require_visible(query, patient, sources(item) - sources(before))
         pid = earlier.ticket.pid
         change = Change(pid, "update", "/".join(name))
@@ -157,17 +178,13 @@ class VaultWriter:
         (((_, identifier), tag),) = (await self._ingest(query, [entry], data)).items()
         return Stored(identifier, tag)
 
-    async def create_unless_exists(self, query: RecordQuery, resource_type: str, data: bytes, condition: str) -> Stored:
-        """Refuse, because a repeated request stores nothing twice anyway."""
-        raise RequestError(NO_CONDITIONS)
-
     async def transact(self, query: RecordQuery, data: bytes) -> Sequence[Mapping[str, str]]:
         """Store a transaction of new records, and return each entry's status and location."""
         sent = _read(_Transaction, data)
         if sent.type != "transaction" or not sent.entry or any(one.request.method != "POST" for one in sent.entry):
             raise RequestError(_MALFORMED)
         if any(one.request.if_none_exist for one in sent.entry):
-            raise RequestError(NO_CONDITIONS)
+            raise RequestError(_NO_CONDITIONS)
         stored = await self._ingest(query, sent.entry, data)
         return [{"status": "201 Created", "location": "/".join(name)} for name in stored]
 

@@ -263,18 +263,23 @@ class Place:
         return [log.decode_line(line) for line in log.lines(pid, state)]
 
 
-def _settings(base: str, issuer: str, upstream: str, told_at: int, leases: Mapping[str, float]) -> GatewayConfig:
+def _settings(
+    base: str, issuer: str, upstream: str, told_at: int, leases: Mapping[str, float], delete: Mapping[str, object]
+) -> GatewayConfig:
     return validate_config(
         {
             "base": base,
             "tokens": {"issuer": issuer, "audience": AUDIENCE},
-            "overlay": {"upstream": upstream},
+            "overlay": {"upstream": upstream, "delete": dict(delete)},
             "ledger": {"nodes": ["127.0.0.1:1=here"], "office": "127.0.0.1:1=here"},
             "limits": {"request_s": 120, "decision_s": 60, "upstream_s": 100},
             "leases": dict(leases),
             "relay": True,
             "cors_origins": ["https://app.example"],
-            "services": {"payer": {"types": ["Claim"], "months": 24, "purposes": ["HPAYMT"]}},
+            "services": {
+                "payer": {"types": ["Claim"], "months": 24, "purposes": ["HPAYMT"]},
+                "lab": {"purposes": ["TREAT"]},
+            },
             "subscriptions": [f"http://127.0.0.1:{told_at}"],
         },
         "test",
@@ -288,6 +293,7 @@ async def place_in(
     provider: str | None = None,
     leases: Mapping[str, float] = ASK_EVERY_TIME,
     node_rules: int = 3,
+    delete: Mapping[str, object] | None = None,
     **genesis: Any,
 ) -> AsyncIterator[Place]:
     """The hospital, while the block lasts; everybody's clock is the chain's.
@@ -323,7 +329,7 @@ async def place_in(
             nursery, home, chain, nodes, own, account, now_s, service_port, node.asked, home.layout.office_tables
         )
         told_at = await free_port()
-        settings = _settings(base, issuer.url, upstream, told_at, leases)
+        settings = _settings(base, issuer.url, upstream, told_at, leases, delete or {})
         welcome = frozenset({homes[1].card.organisation})
         setup = GatewaySetup(own, settings, home.founding, home.card, nodes, custodian, welcome=welcome, now_s=now_s)
         (own / "staff.csv").write_text("subject,role,until\ngateway,clerk,\n")

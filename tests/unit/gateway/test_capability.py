@@ -24,6 +24,7 @@ INTERACTIONS = {
     "search-type": ("GET", "", 200),
     "create": ("POST", "", 201),
     "update": ("PUT", "/x", 200),
+    "patch": ("PATCH", "/x", 200),
     "delete": ("DELETE", "/x", 204),
 }
 OPERATIONS = {
@@ -88,7 +89,7 @@ async def test_each_interaction_that_is_listed_works_and_no_other(place: Place) 
                 method,
                 f"{place.url}/{path}",
                 headers={**who, "If-Match": 'W/"1"', "Accept": "application/fhir+json"},
-                content=json.dumps(about),
+                content=json.dumps([{"op": "add", "path": "/language", "value": "en"}] if code == "patch" else about),
             )
             if code not in listed:
                 assert found.status_code == 405, (kind, code, found.text)
@@ -166,7 +167,11 @@ async def test_vaults_list_no_updates_where_the_ledger_knows_no_versions(tmp_pat
     """And refuse what they do not list."""
     async with vault_place(tmp_path, rules=1) as place:
         types = stated(await place.ask("GET", "metadata"))
-        assert {one["code"] for one in types["Observation"]["interaction"]} == {*INTERACTIONS} - {"update", "delete"}
+        assert {one["code"] for one in types["Observation"]["interaction"]} == {*INTERACTIONS} - {
+            "update",
+            "patch",
+            "delete",
+        }
         for kind in types:
             for code, (method, where, _) in INTERACTIONS.items():
                 if code not in {one["code"] for one in types[kind]["interaction"]}:

@@ -155,9 +155,9 @@ async def test_what_the_interface_lists_can_be_written_and_nothing_else(place: P
     }
     listed = {name: found for name, found in interactions.items() if found}
     assert {"Consent", "Observation", "Patient"} <= listed.keys()
-    assert listed.keys().isdisjoint({"AuditEvent", "Organization"})
+    assert listed.keys().isdisjoint({"AuditEvent", "Group"})
     for name, found in listed.items():
         sent = [await asked(place, *one, {}) for one in (("POST", name), ("PUT", f"{name}/x"))]
         assert [one.status_code for one in sent] == [400, 400 if "update" in found else 405], name
-    for method, path in [("POST", "Organization"), ("PUT", "AuditEvent/x"), ("DELETE", "Observation/x")]:
+    for method, path in [("POST", "Group"), ("PUT", "AuditEvent/x"), ("DELETE", "Observation/x")]:
         assert (await asked(place, method, path, {})).status_code == 405

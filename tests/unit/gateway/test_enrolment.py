@@ -196,7 +196,7 @@ async def test_patients_are_created_in_all_the_ways_that_clients_use(hospital: H
     twice = [await hospital.send("POST", "Patient", person("ann"), **condition) for _ in range(2)]
     assert [one.status_code for one in twice] == [201, 200]
     assert twice[0].headers["location"] == twice[1].headers["location"]
-    assert [(await hospital.send("PUT", "Patient/ben", person("ben"))).status_code for _ in range(2)] == [201, 412]
+    assert [(await hospital.send("PUT", "Patient/ben", person("ben"))).status_code for _ in range(2)] == [201, 200]
     entries = [
         {"fullUrl": "urn:uuid:1", "resource": person("eve"), "request": {"method": "POST", "url": "Patient"}},
         {

@@ -26,12 +26,11 @@ async def test_what_is_not_served_is_said_in_fhir(place: Place, path: str, statu
     assert (answer.status_code, answer.json()["resourceType"]) == (status, "OperationOutcome")
 
 
-async def test_only_json_is_spoken(place: Place) -> None:
-    """Clients that would take it as well get it."""
+async def test_json_is_preferred_and_only_fhirs_formats_are_spoken(place: Place) -> None:
     both = "application/fhir+xml;q=1.0, application/fhir+json;q=1.0"
-    assert (await place.get("metadata", accept="application/fhir+xml")).status_code == 406
-    assert (await place.get("metadata", accept=both)).status_code == 200
-    assert (await place.get("metadata?_format=xml")).status_code == 406
+    assert (await place.get("metadata", accept=both)).json()["format"][-1] == "xml"
+    assert (await place.get("metadata", accept="text/turtle")).status_code == 406
+    assert (await place.get("metadata?_format=ttl")).status_code == 406
 
 
 async def test_who_is_no_auditor_any_more_reads_no_logs(place: Place) -> None:

@@ -111,6 +111,7 @@ def steps_of_type(kind: str, interactions: set[str]) -> list[Step]:
         "search-type": [Step("GET", f"{kind}?patient=ann"), Step("GET", f"{kind}?patient=ann&_id=hidden")],
         "create": [Step("POST", kind, record(kind, "new", basedOn=[{"reference": there}]))],
         "update": [Step("PUT", there, record(kind, "hidden", **VERSION))],
+        "patch": [Step("PATCH", there, [{"op": "remove", "path": "/code"}])] * (kind == "Observation"),
     }
     return [step for name in sorted(interactions) for step in every[name]]
 

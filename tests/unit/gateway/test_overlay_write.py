@@ -95,9 +95,9 @@ async def test_a_transaction_tells_nothing_of_a_hidden_record_and_leaves_nothing
     wrong = [
         (("PUT", "Observation/virus", virus), 404),
         (("POST", "Observation", {**observation("x"), **ANN, "hasMember": [{"reference": "Observation/virus"}]}), 422),
-        (("PUT", "Observation/pulse", {**observation("pulse"), **ANN}), 412),
+        (("PUT", "Observation/pulse", {**observation("pulse", meta={"versionId": "7"}), **ANN}), 412),
         (("POST", "Observation", {**observation("x"), "subject": {"reference": "Patient/stranger"}}), 403),
-        (("DELETE", "Observation/pulse", {}), 400),
+        (("DELETE", "Observation/pulse", {}), 405),
         (("POST", "Consent", {"resourceType": "Consent"}), 400),
     ]
 

@@ -85,6 +85,7 @@ async def test_a_gateway_of_vaults_serves_what_it_lists_and_nothing_else(place: 
         "history-instance": ("GET", "{}/none/_history", 404),
         "create": ("POST", "{}", 400),
         "update": ("PUT", "{}/none", 400),
+        "patch": ("PATCH", "{}/none", 400),
         "delete": ("DELETE", "{}/none", 404),
     }
     stated = {one["type"]: one for one in (await place.ask("GET", "metadata")).json()["rest"][0]["resource"]}

@@ -104,7 +104,15 @@ def test_a_gateway_of_vaults_says_that_it_takes_transactions() -> None:
         one["type"]: {interaction["code"] for interaction in one["interaction"]} for one in rest["resource"]
     }
     assert rest["interaction"] == [{"code": "batch"}, {"code": "transaction"}]
-    assert interactions["Observation"] == {"read", "vread", "history-instance", "search-type", "create", "update"}
+    assert interactions["Observation"] == {
+        "read",
+        "vread",
+        "history-instance",
+        "search-type",
+        "create",
+        "update",
+        "patch",
+    }
 
 
 @pytest.mark.slow

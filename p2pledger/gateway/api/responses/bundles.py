@@ -2,7 +2,7 @@
 
 import json
 from base64 import b64encode
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from starlette.responses import Response
 
@@ -57,6 +57,21 @@ def batch_reply(replies: Sequence[Response]) -> HttpReply:
     """Return the batch-response that holds the responses to a batch's requests."""
     entries = b",".join(map(_batch_entry, replies))
     return HttpReply(b'{"resourceType":"Bundle","type":"batch-response","entry":[' + entries + b"]}")
+
+
+def transaction_reply(results: Sequence[Mapping[str, str] | Response]) -> HttpReply:
+    """Return a transaction-response, given the status, location and version of each write, and each read's response."""
+    entries = b",".join(
+        _batch_entry(one) if isinstance(one, Response) else json.dumps({"response": one}).encode() for one in results
+    )
+    return HttpReply(b'{"resourceType":"Bundle","type":"transaction-response","entry":[' + entries + b"]}")
+
+
+def failed_read_reply(response: Response) -> HttpReply:
+    """Return the error of one read as that of its whole transaction."""
+    assert response.status_code >= 400, "an error has no records"
+    headers = {name: response.headers[name] for name in ("retry-after", "www-authenticate") if name in response.headers}
+    return HttpReply(bytes(response.body), headers, status=response.status_code)
 
 
 def _entry(urls: BaseUrls, item: ExtractedResource, extra: bytes) -> bytes:

@@ -12,6 +12,7 @@ from starlette.requests import Request
 from p2pledger.gateway.api.responses.reply import HttpReply, headers_of
 from p2pledger.gateway.disclosure.gate import Released
 from p2pledger.gateway.errors import NO_FORMAT, NO_UPSTREAM
+from p2pledger.gateway.formats.media_types import negotiate
 from p2pledger.gateway.search.definitions import values_at
 from p2pledger.gateway.search.paging import Parameters
 from p2pledger.gateway.search.references import name_of
@@ -72,10 +73,10 @@ def binary_reply(request: Request, urls: BaseUrls, released: Released) -> HttpRe
     """Return a Binary as a resource if the request names a FHIR format, and otherwise as its own content."""
     binary = released.matches[0].item
     accepted, named = request.headers.get("accept", ""), request.query_params.get("_format")
-    if "json" in (named or "") or (named is None and "fhir+json" in accepted):
-        return resource_reply(request, urls, released)
-    if named is not None or "fhir+xml" in accepted:
+    if named is not None and negotiate(named) is None:
         raise RequestError(NO_FORMAT)
+    if named is not None or "fhir" in accepted:
+        return resource_reply(request, urls, released)
     try:
         content = b64decode(binary.resource["data"])
     except (KeyError, TypeError, ValueError) as error:

@@ -1,7 +1,6 @@
 """Write the responses to writes. They hold a released record, the client's own body, or no record at all."""
 
 import json
-from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -10,11 +9,12 @@ import msgspec
 from p2pledger.gateway.api.responses.reply import HttpReply
 from p2pledger.gateway.disclosure.gate import Released
 from p2pledger.gateway.urls import BaseUrls
-from p2pledger.gateway.writes.stored import Stored
+from p2pledger.gateway.writes.stored import ETAG, Stored
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.primitives.json_text import read_members
 
 _STORED = "The record is stored."
+_DELETED = "The record is deleted."
 _WAITS = "This takes effect once the patient signs it. Only an unsigned proposal is deleted at once."
 
 
@@ -48,13 +48,14 @@ class WriteReply:
         headers = {} if stored.tag is None else {"ETag": stored.tag}
         if has_location and stored.identifier is not None:
             headers["Location"] = self.urls.url((self.resource_type, stored.identifier))
+        if stored.identifier is not None and (version := ETAG.fullmatch(stored.tag or "")):
+            headers["Content-Location"] = self.urls.url((self.resource_type, stored.identifier, "_history", version[1]))
         return HttpReply(body, headers, status=201 if has_location and stored.is_new else 200)
 
 
-def transaction_reply(responses: Sequence[Mapping[str, str]]) -> HttpReply:
-    """Return a transaction-response with each entry's status, location and version."""
-    entries = [{"response": one} for one in responses]
-    return HttpReply(json.dumps({"resourceType": "Bundle", "type": "transaction-response", "entry": entries}).encode())
+def deleted_reply() -> HttpReply:
+    """Return the response to a deletion."""
+    return HttpReply(_information(_DELETED))
 
 
 def waiting_reply() -> HttpReply:

@@ -1,0 +1,343 @@
+"""Resolve conditional writes and conditional references to plain ones, by searching as the writer.
+
+The upstream server would also match hidden records and so reveal them, which is why it never gets a condition. Here a
+condition matches exactly what the same search would show the writer, and that search is logged like any other.
+"""
+
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass, field, replace
+from typing import TypeAlias, TypeVar
+from urllib.parse import parse_qsl, urlencode
+from uuid import uuid4
+from weakref import WeakValueDictionary
+
+import msgspec
+import trio
+
+from p2pledger.fhir.resources import local_id
+from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.gateway.disclosure import gate
+from p2pledger.gateway.disclosure.gate import Page
+from p2pledger.gateway.disclosure.query import RecordQuery
+from p2pledger.gateway.disclosure.trail import LogEntry
+from p2pledger.gateway.editing import editable, objects_in
+from p2pledger.gateway.errors import DENIED, NO_SCOPE, NO_UPSTREAM, NOT_FOUND
+from p2pledger.gateway.r4 import Interface
+from p2pledger.gateway.requests import NOBODY, parse, unsupported
+from p2pledger.gateway.search.paging import Parameters, Slice
+from p2pledger.gateway.search.references import addresses_in, name_of
+from p2pledger.gateway.sources.overlay import OverlayReader
+from p2pledger.gateway.upstream.charts import ChartRecord
+from p2pledger.gateway.upstream.notices import failures_among
+from p2pledger.gateway.writes.overlay_directory import SHARED_THINGS
+from p2pledger.gateway.writes.overlay_patients import PatientWriter
+from p2pledger.gateway.writes.stored import (
+    BAD_REFERENCE,
+    MALFORMED,
+    VERSION_CONFLICT,
+    WriteRequest,
+    meta_version,
+    parse_resource,
+)
+from p2pledger.http.errors import Fault, RequestError
+
+A = TypeVar("A")
+T = TypeVar("T")
+_Condition: TypeAlias = tuple[str, tuple[tuple[str, str], ...]]
+"""A resource type, and search parameters in a fixed order."""
+CONDITIONS_MAX = 256
+"""The most searches for one request."""
+_AT_ONCE = 16
+_CONDITIONAL_REFERENCE = re.compile(r"([A-Z][A-Za-z]+)\?(.*)", re.DOTALL)
+_COMMON_FILTERS = ("_id", "_lastUpdated", "_profile", "_security", "_source", "_tag")
+_EMPTY = Fault(400, "invalid", "A condition needs at least one search parameter, and a value for each.")
+_TOO_MANY = Fault(
+    400, "too-costly", f"One request can have at most {CONDITIONS_MAX} different conditions and conditional references."
+)
+_TANGLED = Fault(400, "invalid", "Two entries of this transaction have the same condition, or depend on each other's.")
+_AMBIGUOUS = Fault(412, "conflict", "Several records match a condition. Use a more specific query.")
+_NO_SEARCH = Fault(403, "forbidden", "A condition needs a search scope for its type. Nothing was stored.")
+_UNREADABLE = Fault(
+    403,
+    "forbidden",
+    "A conditional write cannot create a record that you may not read, because each retry would create another. "
+    "Nothing was stored.",
+)
+
+
+async def for_each(arguments: Sequence[A], call: Callable[[A], Awaitable[T]]) -> list[T]:
+    """Make some calls at a time. Raise the RequestError of the first argument that has one, whichever fails sooner."""
+    results, failures, limit = dict[int, T](), dict[int, RequestError](), trio.Semaphore(_AT_ONCE)
+
+    async def run(place: int) -> None:
+        async with limit:
+            try:
+                results[place] = await call(arguments[place])
+            except RequestError as failure:
+                failures[place] = failure
+
+    async with trio.open_nursery() as nursery:
+        for place in range(len(arguments)):
+            nursery.start_soon(run, place)
+    if failures:
+        raise failures[min(failures)]
+    return [results[place] for place in range(len(arguments))]
+
+
+class ConditionLocks:
+    """Has a lock for each condition, so that a retry that overlaps the first attempt creates no second record."""
+
+    def __init__(self) -> None:
+        self._locks: WeakValueDictionary[_Condition, trio.Lock] = WeakValueDictionary()
+
+    @asynccontextmanager
+    async def holding(self, requests: Sequence[WriteRequest], base: str) -> AsyncIterator[None]:
+        """Hold the locks of these requests. They are taken in one order, so that no two requests block each other."""
+        async with AsyncExitStack() as stack:
+            for condition in sorted({_condition_of(one, base) for one in requests if one.condition is not None}):
+                await stack.enter_async_context(self._locks.setdefault(condition, trio.Lock()))
+            yield
+
+
+@dataclass(slots=True)
+class Conditions:
+    """Resolves the conditions of one request. All methods raise RequestError."""
+
+    records: OverlayReader
+    interface: Interface
+    query: RecordQuery
+    base: str
+    """The gateway's public base URL."""
+    _targets: dict[str, str] = field(default_factory=dict)
+    """The `Type/id` that stands for the temporary id of each entry whose condition has matched."""
+    _entries: dict[_Condition, str] = field(default_factory=dict)
+    """The temporary id of the entry that has each condition."""
+    _new_patients: set[str] = field(default_factory=set)
+    """The temporary ids of patients, whose charts are empty."""
+    _searches: int = 0
+
+    async def resolve(self, sent: Sequence[WriteRequest]) -> list[WriteRequest]:
+        """Give each conditional request the id of its match, and make all references literal or temporary.
+
+        Without a match, a conditional update becomes a create. With one, a create has its id and ETag, and must not be
+        carried out.
+        """
+        requests = self._named_for_each_other(sent)
+        requests = await self._with_references(requests, lambda kind: kind == "Patient")
+        waiting = [place for place, one in enumerate(requests) if one.condition is not None]
+        while waiting:
+            ready = self._ready(requests, waiting)
+            for place, one in zip(ready, await for_each([requests[at] for at in ready], self._match), strict=True):
+                requests[place] = one
+                if one.identifier is not None and one.full_url.startswith("urn:"):
+                    self._targets[one.full_url] = f"{one.resource_type}/{one.identifier}"
+            requests = [_with_targets(one, self._targets) for one in requests]
+            waiting = [place for place in waiting if place not in ready]
+        return await self.with_references(requests)
+
+    async def with_references(self, requests: Sequence[WriteRequest]) -> list[WriteRequest]:
+        """Return the requests with the one visible match of each conditional reference in its place."""
+        return [_with_targets(one, self._targets) for one in await self._with_references(requests, lambda _: True)]
+
+    async def search(self, kind: str, parameters: Parameters, patient: str | None) -> Page:
+        """Return the first two matches, from one chart if the parameters or `patient` name one, and log the search."""
+        query = self._searching(kind)
+        search = parse(self.interface, kind, parameters, is_strict=True, patient=patient or query.caller.patient)
+        named, filters, part = search.patient, search.parameters, Slice(0, 2)
+        if kind == "Patient":  # A search that names its patient refuses an unknown one, and takes several for none.
+            named, filters = query.caller.patient, tuple(parameters)
+        elif search.identifier is not None:
+            found = await self.records.resolve_identifier(query, search.identifier)
+            named = found if found is not None and named in (None, found) else NOBODY
+        if self.interface.types[kind].source == "directory":
+            page = await self.records.search_directory(query, kind, filters, part)
+        elif named is not None:
+            page = await self.records.search(query, (kind,), named, filters, part)
+        else:
+            page = await self.records.across_charts(query, kind, filters, part)
+        await gate.release(query, LogEntry("search-type", f"{kind}?{urlencode(parameters)}", named is None), page)
+        return page
+
+    async def require_readable(self, item: ExtractedResource, patient: str | None, *, is_new_patient: bool) -> None:
+        """Refuse to create a record that its condition would not find, since every retry would create another one.
+
+        The records of a new patient are not checked. Their retry is, once it finds the patient.
+        """
+        query, authoriser = replace(self._searching(item.resource_type), may_lease=False), self.records.authoriser
+        if item.resource_type == "Patient":
+            is_readable = await PatientWriter(self.records.upstream, authoriser.directory).can_read_new(query)
+        elif patient is None:
+            is_readable = await authoriser.labeller.are_marked([item]) == [False]
+        elif is_new_patient or query.caller.is_patient:
+            is_readable = True
+        else:
+            # The server assigns the id. With the writer's id, the record would get that stored record's labels.
+            new = replace(item, resource={name: value for name, value in item.resource.items() if name != "id"})
+            predicted = await self.records.by_consents(query, await authoriser.requester(query), patient, [new])
+            is_readable = bool(predicted.items)
+        if not is_readable or not gate.within_limits(query, [ChartRecord(item, patient or "")]):
+            raise RequestError(_UNREADABLE)
+
+    def _searching(self, kind: str) -> RecordQuery:
+        """Return the query that a search of this type by the same caller would have."""
+        caller = self.query.caller
+        if kind not in self.interface.types or self.interface.types[kind].source not in ("chart", "directory"):
+            raise RequestError(BAD_REFERENCE)
+        if not caller.scopes.cover(kind, "s"):
+            raise RequestError(_NO_SEARCH)
+        if caller.scopes.has_conditions:
+            caller = replace(caller, scopes=replace(caller.scopes, asked=(kind, "s"), is_listing=True))
+        return replace(self.query, caller=caller, trail=self.query.trail.fork(), may_lease=True)
+
+    # The conditions of requests
+
+    def _named_for_each_other(self, sent: Sequence[WriteRequest]) -> list[WriteRequest]:
+        """Give each conditional entry a temporary id, for the references that have the same condition."""
+        requests = [*sent]
+        for place, one in enumerate(requests):
+            if one.condition is not None and len(requests) > 1:
+                condition = self._condition(one)
+                if condition in self._entries:
+                    raise RequestError(_TANGLED)
+                self._entries[condition] = one.full_url if one.full_url.startswith("urn:") else f"urn:uuid:{uuid4()}"
+                requests[place] = replace(one, full_url=self._entries[condition])
+        self._new_patients = {local_id(one.full_url) for one in requests if _may_be_new_patient(one)}
+        return requests
+
+    def _ready(self, requests: Sequence[WriteRequest], waiting: Sequence[int]) -> list[int]:
+        """Return the requests whose conditions depend on no other's. Each may depend on that of its patient."""
+        unresolved = {requests[place].full_url for place in waiting}
+        patients = [place for place in waiting if requests[place].resource_type == "Patient"]
+        ready = [at for at in patients or waiting if unresolved.isdisjoint(self._temporary_ids(requests[at]))]
+        if not ready:
+            raise RequestError(_TANGLED)
+        return ready
+
+    async def _match(self, request: WriteRequest) -> WriteRequest:
+        kind, parameters = self._condition(request)
+        has_body, is_create = request.method in ("POST", "PUT"), request.method == "POST"
+        item = parse_resource(request.data, kind) if has_body else None
+        targets = {name: self._targets.get(name) for name in self._temporary_ids(request)}
+        if None in targets.values():  # Nothing refers to a record that is yet to be created.
+            found = None
+        else:
+            parameters = tuple((name, targets.get(value) or value) for name, value in parameters)
+            found = await self._only_match((kind, parameters), self._patient_of(item, kind))
+        if found is None:
+            if not has_body:
+                raise RequestError(NOT_FOUND)
+            if not is_create and not self.query.caller.scopes.cover(kind, "c"):
+                raise RequestError(NO_SCOPE)
+            if request.match is not None:
+                raise RequestError(VERSION_CONFLICT)
+            return replace(request, method="POST")
+        identifier, version = str(found.resource.get("id")), meta_version(found)
+        if is_create:
+            return replace(request, identifier=identifier, match=version and f'W/"{version}"')
+        if item is not None and item.resource.get("id", identifier) != identifier:
+            raise RequestError(MALFORMED)
+        data = request.data if item is None else msgspec.json.encode({**editable(item), "id": identifier})
+        return replace(request, identifier=identifier, data=data)
+
+    async def _only_match(self, condition: _Condition, patient: str | None) -> ExtractedResource | None:
+        self._searches += 1
+        if self._searches > CONDITIONS_MAX:
+            raise RequestError(_TOO_MANY)
+        if patient in self._new_patients:
+            return None
+        page = await self.search(*condition, patient)
+        if len(page.records) > 1:
+            raise RequestError(_AMBIGUOUS)
+        if failures_among(page.warnings):  # The match, or a second one, may be among the missing records.
+            raise RequestError(NO_UPSTREAM)
+        return next(iter(page.items), None)
+
+    def _condition(self, request: WriteRequest) -> _Condition:
+        text = (request.condition or "").replace(f"{self.records.upstream.base}/", "")
+        return _condition_of(replace(request, condition=text), self.base)
+
+    def _temporary_ids(self, request: WriteRequest) -> list[str]:
+        """Return the entries that a request's condition refers to."""
+        (kind, parameters), types = self._condition(request), self.interface.types
+        known = types[kind].parameters if kind in types else {}
+        return [value for name, value in parameters if known.get(name) == "reference" and value.startswith("urn:uuid:")]
+
+    def _patient_of(self, item: ExtractedResource | None, kind: str) -> str | None:
+        """Return the patient in whose chart to look for a record of this type, on behalf of `item`."""
+        owners = frozenset[str]() if item is None else self.records.upstream.owners(item)
+        if item is None or len(owners) != 1 or kind not in self.interface.chart_types:
+            return None
+        may_be_shared = kind in SHARED_THINGS and item.resource_type != kind
+        return None if may_be_shared or "Patient" in (kind, item.resource_type) else next(iter(owners))
+
+    # Conditional references
+
+    async def _with_references(
+        self, requests: Sequence[WriteRequest], is_wanted: Callable[[str], bool]
+    ) -> list[WriteRequest]:
+        searches = [
+            {address: search for address, search in self._references_in(one) if is_wanted(search[0][0])}
+            for one in requests
+        ]
+        distinct = [*dict.fromkeys(search for one in searches for search in one.values())]
+        found = dict(zip(distinct, await for_each(distinct, self._target), strict=True))
+        return [
+            _with_targets(request, {address: found[search] for address, search in own.items()})
+            for request, own in zip(requests, searches, strict=True)
+        ]
+
+    def _references_in(self, request: WriteRequest) -> Iterator[tuple[str, tuple[_Condition, str | None]]]:
+        """Yield each conditional reference in a record that is to be stored, with its search and its patient."""
+        is_stored = request.method == "PUT" or (request.method == "POST" and request.identifier is None)
+        if is_stored and b"?" in request.data:
+            item = parse_resource(request.data, request.resource_type)
+            for address in addresses_in(item.resource, "reference"):
+                if found := _CONDITIONAL_REFERENCE.fullmatch(address.removeprefix(f"{self.records.upstream.base}/")):
+                    condition = self._condition(WriteRequest("PUT", found[1], condition=found[2]))
+                    yield address, (condition, self._patient_of(item, found[1]))
+
+    async def _target(self, search: tuple[_Condition, str | None]) -> str:
+        if search[0] in self._entries:
+            return self._entries[search[0]]
+        try:
+            found = await self._only_match(*search)
+        except RequestError as failure:
+            if failure.fault.status == 400:
+                raise RequestError(replace(failure.fault, status=422)) from failure
+            raise (RequestError(BAD_REFERENCE) if failure.fault is DENIED else failure) from failure
+        if found is None:
+            raise RequestError(BAD_REFERENCE)
+        return name_of(found)
+
+
+def _may_be_new_patient(request: WriteRequest) -> bool:
+    return request.resource_type == "Patient" and request.full_url.startswith("urn:uuid:") and not request.identifier
+
+
+def _condition_of(request: WriteRequest, base: str) -> _Condition:
+    """Parse a condition. It has only filters, and none without a value, which a search would ignore."""
+    kind = request.resource_type
+    text = (request.condition or "").removeprefix(base).lstrip("/").removeprefix(f"{kind}?").lstrip("?")
+    pairs = [pair for pair in parse_qsl(text, keep_blank_values=True) if pair[0] not in ("_format", "_pretty")]
+    if not pairs or not all(value for _, value in pairs):
+        raise RequestError(_EMPTY)
+    for name, _ in pairs:
+        if name.startswith("_") and name.partition(":")[0] not in _COMMON_FILTERS:
+            raise unsupported(name)
+    return kind, tuple(sorted((name, value.removeprefix(f"{base}/")) for name, value in pairs))
+
+
+def _with_targets(request: WriteRequest, targets: Mapping[str, str]) -> WriteRequest:
+    """Return a request in whose record the references with these addresses have the new ones."""
+    if not targets or request.method not in ("POST", "PUT"):
+        return request
+    item = parse_resource(request.data, request.resource_type)
+    if targets.keys().isdisjoint(addresses_in(item.resource, "reference")):
+        return request
+    resource = editable(item)
+    for one in objects_in(resource):
+        if isinstance(address := one.get("reference"), str):
+            one["reference"] = targets.get(address, address)
+    return replace(request, data=msgspec.json.encode(resource), is_as_sent=False)

@@ -1,0 +1,249 @@
+"""Patches, conditions, deletions and XML work through the gateway, and tell nothing of hidden records."""
+
+import gzip
+import json
+from base64 import b64encode
+
+import pytest
+import trio
+
+from p2pledger.gateway.formats.fhir_xml import to_json
+from p2pledger.wallet.consents import Scope
+from tests.unit.gateway.place import observation, place_in
+from tests.unit.gateway.test_overlay import HIV
+from tests.unit.gateway.test_overlay_write import ANN, FIRST, bundle, send
+from tests.unit.gateway.test_patches import fhirpath_patch, operation
+from tests.unit.gateway.vaults import vault_place
+
+pytestmark = pytest.mark.slow
+
+AMEND = [{"op": "replace", "path": "/status", "value": "amended"}]
+HIDDEN = {"meta": FIRST["meta"] | HIV["meta"]}
+XML = "application/fhir+xml"
+
+
+def numbered(kind, number, **more):
+    return {"resourceType": kind, "status": "final", "identifier": [{"value": number}], **more}
+
+
+def to(name):
+    return {"reference": name}
+
+
+def stored(place, name):
+    return place.behind.records[tuple(name.split("/"))].resource
+
+
+def reads(*urls):
+    return [{"request": {"method": "GET", "url": url}} for url in urls]
+
+
+def responses(answer):
+    assert answer.status_code == 200, answer.text
+    return [(one["response"]["status"][:3], one["response"].get("location")) for one in answer.json()["entry"]]
+
+
+async def test_a_patch_is_checked_and_stored_like_an_update(place):
+    place.patient("ann", observation("pulse", **FIRST, encounter=to("Encounter/gone")), observation("virus", **HIDDEN))
+    place.patient("ben")
+    place.consent("ann")
+    refused = [
+        ([{"op": "replace", "path": "/subject/reference", "value": "Patient/ben"}], 422),
+        ([{"op": "add", "path": "/hasMember", "value": [to("Observation/virus")]}], 422),
+        ([{"op": "replace", "path": "/id", "value": "virus"}], 400),
+    ]
+    for patch, status in refused:
+        assert (await send(place, "PATCH", "Observation/pulse", patch)).status_code == status
+    hidden, missing = [await send(place, "PATCH", f"Observation/{name}", AMEND) for name in ("virus", "none")]
+    assert (hidden.status_code, hidden.text) == (404, missing.text)
+    assert (await send(place, "PATCH", "Observation/pulse", AMEND, **{"If-Match": 'W/"7"'})).status_code == 412
+    answer = await send(place, "PATCH", "Observation?patient=ann&code=8867-4", AMEND)
+    assert (answer.json()["status"], answer.headers["etag"]) == ("amended", 'W/"2"')
+    assert [one["if-match"] for one in place.behind.headers if "if-match" in one] == ['W/"1"']
+    binary = {"resourceType": "Binary", "contentType": "application/json-patch+json"}
+    binary["data"] = b64encode(json.dumps(AMEND).encode()).decode()
+    for patch in (binary, fhirpath_patch(operation("replace", "status", {"valueCode": "cancelled"}))):
+        assert responses(await send(place, "POST", "", bundle(("PATCH", "Observation/pulse", patch))))[0][0] == "200"
+    assert stored(place, "Observation/pulse")["status"] == "cancelled"
+
+
+async def test_a_conditional_update_matches_only_what_its_writer_sees(place):
+    virus = numbered("Observation", "7", id="virus", **HIDDEN)
+    place.patient("ann", virus)
+    place.consent("ann")
+    result, path, statuses = numbered("Observation", "7", **ANN), "Observation?identifier=7", []
+
+    async def put():
+        statuses.append((await send(place, "PUT", path, result)).status_code)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(put)
+        nursery.start_soon(put)
+    assert (sorted(statuses), stored(place, "Observation/virus")) == ([200, 201], virus | ANN)
+    assert (await send(place, "PUT", path, result | {"id": "other"})).status_code == 400
+    assert (await send(place, "PUT", "Observation?identifier=8", result | HIV)).status_code == 403
+    for query in ("", "identifier=", "identifier=7&_count=1", "identifier=7&encounter.status=finished", "colour=red"):
+        assert (await send(place, "PUT", f"Observation?{query}", result)).status_code == 400, query
+    place.behind.put(result | {"id": "twin"})
+    assert (await send(place, "PUT", path, result)).status_code == 412
+    assert sum(kind == "Observation" for kind, _ in place.behind.records) == 3
+
+
+async def test_a_conditional_reference_leads_to_one_visible_record(place):
+    place.patient("ann", numbered("Encounter", "open", id="open"), numbered("Encounter", "secret", id="s", **HIDDEN))
+    place.behind.put(numbered("Patient", "M1", id="ann"))
+    place.behind.put(numbered("Practitioner", "D1", id="doc"))
+    place.consent("ann")
+
+    async def create(visit):
+        about = {"subject": to("Patient?identifier=M1"), "performer": [to("Practitioner?identifier=D1")]}
+        body = observation("x", encounter=to(f"Encounter?identifier={visit}"), **about)
+        return await send(place, "POST", "Observation", body)
+
+    made, hidden, missing = [await create(visit) for visit in ("open", "secret", "none")]
+    targets = [made.json()[name] for name in ("subject", "encounter", "performer")]
+    assert targets == [to("Patient/ann"), to("Encounter/open"), [to("Practitioner/doc")]]
+    assert (hidden.status_code, hidden.text) == (422, missing.text)
+
+
+async def test_a_repeated_transaction_with_conditions_stores_nothing_twice(tmp_path):
+    async with place_in(tmp_path, rules=3, parameters={"default_policy": "basic-normal"}) as place:
+        visit = numbered("Encounter", "V1", subject=to("Patient?identifier=M1"))
+        result = numbered("Observation", "R1", subject=to("urn:uuid:0"), encounter=to("urn:uuid:1"))
+        sent = bundle(
+            ("PUT", "Patient?identifier=M1", numbered("Patient", "M1")),
+            ("POST", "Encounter", visit),
+            ("PUT", "Observation?identifier=R1&encounter=urn:uuid:1", result),
+            ("POST", "Provenance", {"resourceType": "Provenance", "target": [to("urn:uuid:2")]}),
+        )
+        sent["entry"][1]["request"]["ifNoneExist"] = "identifier=V1"
+        first, second = [responses(await send(place, "POST", "", sent)) for _ in "12"]
+        assert [status for status, _ in first + second] == ["201"] * 4 + ["200"] * 3 + ["201"]
+        patient, encounter, made, _ = names = [name for _, name in first]
+        assert [name for _, name in second[:3]] == names[:3]
+        assert [stored(place, made)[name] for name in ("subject", "encounter")] == [to(patient), to(encounter)]
+        assert (await place.get(second[3][1])).json()["target"] == [to(made)]
+        sent["entry"].append(sent["entry"][1])
+        assert (await send(place, "POST", "", sent)).status_code == 400
+
+
+async def test_a_transaction_can_read_and_a_failed_read_fails_it_unless_it_has_written(place):
+    place.patient("ann", observation("pulse", **FIRST), observation("virus", **HIDDEN))
+    place.consent("ann")
+    sent = bundle()
+    answer = await send(
+        place, "POST", "", sent | {"entry": reads("Patient/ann", "Observation?patient=ann&_format=xml")}
+    )
+    patient, found = (one["resource"] for one in answer.json()["entry"])
+    assert (answer.json()["type"], patient["id"], found["total"]) == ("transaction-response", "ann", 1)
+    assert (
+        await send(place, "POST", "", sent | {"entry": reads("Patient/ann", "Observation/virus")})
+    ).status_code == 404
+    update = bundle(("PUT", "Observation/pulse", observation("pulse", status="amended", **ANN)))["entry"]
+    mixed = await send(place, "POST", "", sent | {"entry": reads("Observation/pulse", "Observation/virus") + update})
+    assert [status for status, _ in responses(mixed)] == ["200", "404", "200"]
+    assert mixed.json()["entry"][0]["resource"]["status"] == "amended"
+
+
+@pytest.mark.parametrize("checks_references", [True, False])
+async def test_a_record_is_deleted_only_if_nothing_is_exposed_by_that(tmp_path, checks_references):
+    settings = {"types": ["Observation", "Encounter", "Media"], "server_checks_references": checks_references}
+    async with place_in(tmp_path, delete=settings) as place:
+        diagnosis = {"resourceType": "Condition", "id": "c", "encounter": to("Encounter/visit"), **HIDDEN}
+        photo = {"resourceType": "Media", "id": "photo", "content": {"url": "Binary/b"}, **FIRST}
+        pulses = [observation(name, **FIRST) for name in ("a", "b", "c", "listed")]
+        listing = {"resourceType": "List", "id": "l", "entry": [{"item": to("Observation/listed")}]}
+        visit, virus = numbered("Encounter", "1", id="visit", **FIRST), observation("virus", **HIDDEN)
+        place.patient("ann", *pulses, virus, diagnosis, visit, photo, listing)
+        place.consent("ann")
+
+        async def statuses(*paths):
+            return [(await send(place, "DELETE", path, {})).status_code for path in paths]
+
+        partly = await statuses("Observation/a", "Observation/virus", "Observation/none", "Condition/c")
+        assert partly == [403 if checks_references else 200, 404, 404, 405]
+        place.consent("ann", scope=Scope(labels=None))
+        assert await statuses("Observation/virus", "Encounter/visit", "Media/photo", "Observation/listed") == [409] * 4
+        assert await statuses("Observation?patient=ann&_id=b", "Observation/b") == [200, 404]
+        assert responses(await send(place, "POST", "", bundle(("DELETE", "Observation/c", {}))))[0][0] == "200"
+        left = {name for kind, name in place.behind.records if kind == "Observation"}
+        assert left == {"virus", "listed", *"a" * checks_references}
+
+
+async def test_an_unknown_order_number_is_accepted_from_whoever_learns_nothing_by_it(place):
+    place.patient("ann")
+    place.consent("ann")
+    place.staff("dr-weber,physician,", "lab,clerk,")
+    result = observation("x", basedOn=[{"identifier": {"system": "urn:orders", "value": "1"}}], **ANN)
+    assert (await send(place, "POST", "Observation", result)).status_code == 422
+    for scope, status in (("system/Observation.c", 201), ("system/*.cr", 422)):
+        assert (await send(place, "POST", "Observation", result, **place.token("lab", scope))).status_code == status
+    place.consent("ann", scope=Scope(labels=None))
+    assert (await send(place, "POST", "Observation", result)).status_code == 201
+
+
+async def test_the_directory_can_be_changed_unless_that_would_lift_a_label(place):
+    place.patient("ann", observation("pulse"))
+    place.consent("ann")
+    ritonavir = {
+        "coding": [{"system": "http://www.nlm.nih.gov/research/umls/rxnorm", "code": "152970", "display": "ritonavir"}]
+    }
+    role = {"resourceType": "PractitionerRole", "id": "role", "practitioner": to("Practitioner/a"), **FIRST}
+    for one in (numbered("Medication", "1", id="drug", code=ritonavir, **FIRST), role):
+        place.behind.put(one)
+    place.behind.put({"resourceType": "Location", "id": "ward", **HIDDEN})
+    for kind in ("Practitioner",):
+        made = [await send(place, "PUT", f"{kind}?identifier=1", numbered(kind, "1")) for _ in "12"]
+        assert [one.status_code for one in made] == [201, 200], kind
+    changes = [
+        ("Medication/drug", "code"),
+        ("Medication/drug", "identifier"),
+        ("PractitionerRole/role", "practitioner"),
+    ]
+    for path, element in changes:
+        assert (await send(place, "PATCH", path, [{"op": "remove", "path": f"/{element}"}])).status_code == 409
+    assert (await send(place, "PATCH", "Medication/drug", AMEND)).status_code == 200
+    assert (await send(place, "PUT", "Location/ward", {"resourceType": "Location", "id": "ward"})).status_code == 404
+    about = numbered("Location", "2", extension=[{"url": "urn:bed", "valueReference": to("Observation/pulse")}])
+    assert (await send(place, "POST", "Location", about)).status_code == 422
+    own = place.token("ann", "patient/*.cruds", fhirUser="Patient/ann")
+    assert (await send(place, "POST", "Location", numbered("Location", "2"), **own)).status_code == 403
+
+
+async def test_xml_and_the_older_media_types_go_in_and_out(place):
+    place.patient("ann", observation("odd", colour="red"))
+    place.consent("ann")
+    body = (
+        '<Observation xmlns="http://hl7.org/fhir"><status value="amended"/><subject><reference value="Patient/ann"/>'
+        '</subject><valueQuantity><value value="1.50"/></valueQuantity></Observation>'
+    )
+    headers = place.token(scope="user/*.cruds") | {"Content-Type": XML, "X-Request-Id": "r-1"}
+
+    async def create(content, **more):
+        return await place.http.post(f"{place.url}/Observation", content=content, headers=headers | more)
+
+    for made in (await create(body), await create(gzip.compress(body.encode()), **{"Content-Encoding": "gzip"})):
+        assert (made.status_code, made.headers["content-type"], made.headers["x-request-id"]) == (201, XML, "r-1")
+        assert '<value value="1.50"/>' in made.text and made.headers["content-location"].endswith("/_history/1")
+    refused = await create('<!DOCTYPE a [<!ENTITY b "c">]>' + body)
+    assert (refused.status_code, json.loads(to_json(refused.content))["resourceType"]) == (400, "OperationOutcome")
+    assert (await create(gzip.compress(bytes(2**24 + 1)), **{"Content-Encoding": "gzip"})).status_code == 413
+    page = json.loads(to_json((await place.get("Observation?patient=ann&status=amended&_count=1&_format=xml")).content))
+    following = await place.get(page["link"][1]["url"].removeprefix(f"{place.url}/"))
+    assert following.headers["content-type"] == XML
+    for media_type in ("application/json+fhir", "application/xml+fhir"):
+        assert (await place.get("Patient/ann", accept=media_type)).headers["content-type"] == media_type
+    for path, status in (("metadata", 200), ("Observation/odd", 406), ("Observation/none", 404)):
+        answer = await place.get(path, accept=XML)
+        assert (answer.status_code, answer.headers["content-type"]) == (status, XML)
+
+
+async def test_a_vault_takes_patches_and_reads_but_no_conditions(tmp_path):
+    async with vault_place(tmp_path, sample=False) as place:
+        await place.take(observation("pulse", **ANN))
+        place.hospital.ward.chain.tick()
+        found = await place.ask("POST", "", bundle() | {"entry": reads("Observation?patient=ann")})
+        assert found.json()["entry"][0]["resource"]["total"] == 1
+        assert (await place.ask("PATCH", "Observation/pulse", AMEND)).json()["status"] == "amended"
+        assert (await place.ask("PUT", "Observation?code=1", observation("pulse", **ANN))).status_code == 400
+        assert (await place.ask("DELETE", "Observation/pulse")).status_code == 405
