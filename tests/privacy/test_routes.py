@@ -29,6 +29,7 @@ _INTERACTIONS = {
     "search-type": "GET /{type}",
     "create": "POST /{type}",
     "update": "PUT /{type}/{id}",
+    "patch": "PATCH /{type}/{id}",
     "delete": "DELETE /{type}/{id}",
     "batch": "POST (base)",
     "transaction": "POST /",
@@ -41,6 +42,8 @@ def _form(ask):
     form = [getattr(query, name, None) for name in ("method", "level", "what", "deletes", "in_transaction")]
     if isinstance(query, queries.Read):
         form += [query.name.startswith("Binary"), bool(query.version)]
+    if isinstance(query, queries.Update) and not query.in_transaction:
+        form += [query.how, query.is_conditional]
     if isinstance(query, queries.Plain):
         form.append(query.path if "rec" not in query.path and "?" not in query.path else "")
     return type(query), ask.via == "batch" and isinstance(query, queries.Search), *form

@@ -6,6 +6,7 @@ from dataclasses import replace
 from tests.privacy.generators import readers
 from tests.privacy.generators.requests import QueryMaker
 from tests.privacy.generators.script import Script
+from tests.privacy.generators.variants import varied
 from tests.privacy.oracle import queries
 from tests.privacy.oracle.access import NO
 from tests.privacy.oracle.expectations import Oracle
@@ -73,7 +74,7 @@ def _new_asks(script: Script, about: Record | None) -> Iterator[Ask]:
     is_elsewhere = record.site == THEIRS or state.settings.in_vault(OURS)
     if isinstance(query, queries.Read | queries.History) and is_elsewhere and random.random() < 0.85:
         yield from _locating(script, maker, caller, record)
-    yield Ask(caller, query, _way(script, caller, query))
+    yield varied(Ask(caller, query, _way(script, caller, query)), state)
 
 
 def _locating(script: Script, maker: QueryMaker, caller: Caller, record: Record) -> Iterator[Ask]:

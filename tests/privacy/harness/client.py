@@ -1,4 +1,4 @@
-"""Send one caller's requests to our gateway, directly, in a batch or through the portal, and note the responses."""
+"""Send one caller's requests to our gateway, directly, in a Bundle or through the portal, and note the responses."""
 
 import base64
 import json
@@ -27,7 +27,7 @@ _MASKS = {
 """What differs by chance between two answers that say the same. Each pattern could hide a leak, so keep them narrow."""
 _TIMES = ("date", "expires", "content-length")
 """Headers that are not compared. The length follows from the body, before it is masked."""
-_CONDITIONS = {"if-match": "ifMatch", "if-none-match": "ifNoneMatch", "if-none-exist": "ifNoneExist"}
+CONDITIONS = {"if-match": "ifMatch", "if-none-match": "ifNoneMatch", "if-none-exist": "ifNoneExist"}
 
 
 class Client:
@@ -46,7 +46,7 @@ class Client:
         """Send a request for a path below the gateway's base URL, or for a URL that the gateway has returned."""
         data = b"" if body is None else body if isinstance(body, bytes) else json.dumps(body).encode()
         request = web.Request(method, target.partition(f"{self.path}/")[2] or target, data, headers or {})
-        response = await {"http": self._directly, "batch": self._in_batch, "portal": self._by_portal}[self._ask.via](
+        response = await {"http": self._directly, "portal": self._by_portal}.get(self._ask.via, self._in_bundle)(
             request
         )
         self._sent.append((request, response))
@@ -97,13 +97,13 @@ class Client:
         )
         return await web.send(addresses.GATEWAY_PORTS[OURS], sent)
 
-    async def _in_batch(self, request: web.Request) -> web.Response:
-        conditions = {_CONDITIONS[name]: value for name, value in request.headers.items() if name in _CONDITIONS}
+    async def _in_bundle(self, request: web.Request) -> web.Response:
+        conditions = {CONDITIONS[name]: value for name, value in request.headers.items() if name in CONDITIONS}
         entry = {"request": {"method": request.method, "url": request.target, **conditions}}
         entry |= {"resource": json.loads(request.body)} if request.body else {}
-        bundle = {"resourceType": "Bundle", "type": "batch", "entry": [entry]}
+        bundle = {"resourceType": "Bundle", "type": self._ask.via, "entry": [entry]}
         base = "/" if self._installation.settings.mode == "wallet" else ""
-        others = {name: value for name, value in request.headers.items() if name not in _CONDITIONS}
+        others = {name: value for name, value in request.headers.items() if name not in CONDITIONS}
         response = await self._directly(web.Request("POST", base, json.dumps(bundle).encode(), others))
         if response.status != 200:
             return response

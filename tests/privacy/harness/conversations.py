@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 import trio
 
 from tests.privacy.harness import addresses, resources
-from tests.privacy.harness.client import Client
+from tests.privacy.harness.client import CONDITIONS, Client
 from tests.privacy.harness.installation import Installation
 from tests.privacy.harness.web import Response
 from tests.privacy.oracle import queries
@@ -179,25 +179,46 @@ class Conversation:
     # Writing
 
     async def _write(self, query: queries.Create | queries.Update) -> None:
-        installation, record = self._installation, query.record
-        headers = {"prefer": f"return={query.prefer}"} if query.prefer else {}
+        record, headers = query.record, {"prefer": f"return={query.prefer}"} if query.prefer else {}
         if isinstance(query, queries.Update):
-            old = installation.state.current.get(record.name, record)
-            record, method, target = replace(old, version=old.version + 1), "PUT", self._served_as(old.name)
-            headers["if-match"] = f'W/"{installation.version_id(old.id, old.version, old.site)}"'
-            body = installation.resource(record)
+            old = self._installation.state.current.get(record.name, record)
+            record = replace(old, version=old.version + 1)
+            method, target, body = self._changing(query, record)
+            if query.how != "put without version" or query.is_conditional:  # Then no match creates nothing.
+                headers["if-match"] = f'W/"{self._installation.version_id(old.id, old.version, old.site)}"'
         else:
-            method, target = "POST", record.type
-            body = {name: value for name, value in installation.resource(record).items() if name != "id"}
-            if query.unless:
-                headers["if-none-exist"] = f"identifier={resources.NUMBERS}|{query.unless}"
+            method, target, body = self._creating(query)
+            headers |= {"if-none-exist": _by_number(query.unless)} if query.unless else {}
         if query.in_transaction:
-            request = {"method": method, "url": target} | (
-                {"ifMatch": headers.pop("if-match")} if method == "PUT" else {}
-            )
-            body = {"resourceType": "Bundle", "type": "transaction", "entry": [{"resource": body, "request": request}]}
-            method, target = "POST", "/"
+            conditions = {CONDITIONS[name]: headers.pop(name) for name in CONDITIONS if name in headers}
+            entry = {"request": {"method": method, "url": target, **conditions}} | ({"resource": body} if body else {})
+            method, target, body = "POST", "/", {"resourceType": "Bundle", "type": "transaction", "entry": [entry]}
         self._note_written(record, await self._send(method, target, body, headers))
+
+    def _creating(self, query: queries.Create) -> tuple[str, str, resources.Resource]:
+        record = query.record
+        body = {name: value for name, value in self._installation.resource(record).items() if name != "id"}
+        if query.refers_by_search:
+            kind, name = record.links[0].target.split("/")
+            body["focus"] = [{"reference": f"{kind}?{_by_number(Record(kind, name, None).number)}"}]
+        if query.is_by_put:
+            return "PUT", f"{record.type}?{_by_number(record.number)}", body
+        return "POST", record.type, body
+
+    def _changing(self, query: queries.Update, record: Record) -> tuple[str, str, resources.Resource | list | None]:
+        target = f"{record.type}?{_by_number(record.number)}" if query.is_conditional else self._served_as(record.name)
+        body = self._installation.resource(record)
+        if query.how == "delete":
+            return "DELETE", target, None
+        if query.how == "json patch":
+            return "PATCH", target, [{"op": "replace", "path": "/text", "value": body["text"]}]
+        if query.how == "fhirpath patch":
+            parts = {"type": "replace", "path": f"{record.type}.text.`div`", "value": body["text"]["div"]}
+            operation = {"name": "operation", "part": [{"name": x, "valueString": y} for x, y in parts.items()]}
+            return "PATCH", target, {"resourceType": "Parameters", "parameter": [operation]}
+        if query.how == "put without version":
+            body["meta"] = {name: value for name, value in body["meta"].items() if name != "versionId"}
+        return "PUT", target, body
 
     def _note_written(self, record: Record, response: Response) -> None:
         installation = self._installation
@@ -231,6 +252,10 @@ class Conversation:
         body = {"resourceType": "Subscription", "criteria": f"{query.what}?patient={query.patient}", "channel": channel}
         response = await self._send("POST", "Subscription", body)
         self._bookmarks.subscription = response.headers.get("location", self._bookmarks.subscription)
+
+
+def _by_number(number: str) -> str:
+    return f"identifier={resources.NUMBERS}|{number}"
 
 
 def _next_link(response: Response) -> str | None:

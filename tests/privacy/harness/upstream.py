@@ -62,6 +62,12 @@ class UpstreamServer:
             await self.held.wait()
         if self.outage == "upstream" or (self.outage == "lookups" and parts and parts[0] in _LOOKED_UP):
             return self._error(500)
+        if request.method == "DELETE":
+            return (
+                self._error(409)
+                if self._is_referred_to("/".join(parts))
+                else Response.of(self._outcome("informational"))
+            )
         if request.method != "GET":
             return self._write(json.loads(request.body))
         if len(parts) == 1:
@@ -86,8 +92,16 @@ class UpstreamServer:
             done = self._stored(sent)
             body = json.dumps(self._outcome("informational")).encode()
             return Response(int(done["status"]), body, {"location": done["location"], "etag": done["etag"]})
-        entries = [{"response": self._stored(one["resource"])} for one in sent["entry"]]
+        if any("resource" not in one and self._is_referred_to(one["request"]["url"]) for one in sent["entry"]):
+            return self._error(409)
+        entries = [
+            {"response": self._stored(x["resource"]) if "resource" in x else {"status": "204"}} for x in sent["entry"]
+        ]
         return Response.of({"resourceType": "Bundle", "type": "transaction-response", "entry": entries})
+
+    def _is_referred_to(self, name: str) -> bool:
+        """Like HAPI, refuse to delete such a record. Any other is kept too, as if it had been restored at once."""
+        return any(f'{name}"' in json.dumps(versions[-1]) for versions in self.versions.values())
 
     def _stored(self, sent: Resource) -> dict[str, str]:
         """Store the next version. A new record gets the id that goes with its number, which the oracle expects."""

@@ -117,15 +117,22 @@ class Create:
     """The record whose number `If-None-Exist` names."""
     prefer: str | None = None
     in_transaction: bool = False
+    is_by_put: bool = False
+    """Whether it is a conditional update, by the record's own new number."""
+    refers_by_search: bool = False
+    """Whether it names its target in a conditional reference."""
 
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """Store the next version of a record, with the same labels and references."""
+    """Store the next version of a record, with the same labels and references, or delete the record."""
 
     record: Record
     prefer: str | None = None
     in_transaction: bool = False
+    how: Literal["put", "put without version", "json patch", "fhirpath patch", "delete"] = "put"
+    is_conditional: bool = False
+    """Whether it names the record by its number, and not by its id."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ from tests.privacy.oracle.state import Outage, State
 class Ask:
     caller: Caller
     query: Query
-    via: Literal["http", "batch", "portal"] = "http"
+    via: Literal["http", "batch", "transaction", "portal"] = "http"
 
 
 @dataclass(frozen=True, slots=True)

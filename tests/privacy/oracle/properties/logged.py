@@ -21,21 +21,34 @@ def check(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     if exchange.state.settings.mode == "wallet":
         return  # Nothing is disclosed to anybody.
     for record in exchange.shown:
-        if record != exchange.written or exchange.query.prefer == "representation":  # Otherwise it is an echo.
+        if record != exchange.written or _is_read_back(exchange.query):  # Otherwise it is an echo.
             yield from _shown(judge, exchange, record)
     for chart in exchange.emergency_summaries:
         is_anchored_later = exchange.state.outage in ("quorum", "node")
         if not _details(judge, exchange, chart.id) or not (is_anchored_later or _allowed(judge, exchange, chart.id)):
             yield _finding("emergency summary not logged", exchange)
-    written = exchange.written
-    if written and not any(
-        one.action in ("create", "update") and _names(one, written, exchange)
-        for one in _details(judge, exchange, written.chart)
+    written, query = exchange.written, exchange.query
+    if isinstance(query, queries.Update) and query.how == "delete" and exchange.status < 400:
+        logged = (one for one in _details(judge, exchange, query.record.chart) if one.action == "update")
+        if not any(name.startswith(query.record.name) for one in logged for name in one.records):
+            yield _finding("write not logged", exchange, query.record)
+    if (
+        written
+        and written.chart
+        and not any(
+            one.action in ("create", "update") and _names(one, written, exchange)
+            for one in _details(judge, exchange, written.chart)
+        )
     ):
         yield _finding("write not logged", exchange, written)
     yield from _counted(judge, exchange)
     yield from _refused(judge, exchange)
     yield from _wrong_patient(judge, exchange)
+
+
+def _is_read_back(query: queries.Create | queries.Update) -> bool:
+    is_patch = isinstance(query, queries.Update) and query.how.endswith("patch")
+    return query.prefer == "representation" or is_patch or getattr(query, "refers_by_search", False)
 
 
 def _shown(judge: Judge, exchange: Exchange, record: Record) -> Iterator[Finding]:

@@ -91,7 +91,9 @@ def _statuses(judge: Judge, exchange: Exchange) -> Iterator[Finding]:
     for name in () if caller.is_patient and exchange.state.settings.in_vault(OURS) else touched:
         if _is_hidden(judge, exchange, name):
             yield _finding("write touches record", exchange, exchange.state.current.get(name))
-    action, record = "c" if isinstance(query, queries.Create) else "u", query.record
+    action, record = "c" if isinstance(query, queries.Create) else "d" if query.how == "delete" else "u", query.record
+    if action == "d" and judge.views(exchange)[-1].labels(exchange.state.current[record.name]).sure:
+        yield _finding("sensitive record deleted", exchange, record)
     if not any(
         one.is_let_in(caller) and one.is_in_scope(caller, record, action) and caller.patient in (None, record.chart)
         for one in judge.views(exchange)
