@@ -241,6 +241,7 @@ class VaultProcess:
             staff,
             own,
             layout.root / "emergency",
+            settings.shared_systems,
         )
         self._records = RecordService(vault, replicas, self._dispatcher.restricted(node.judge), self._note)
         gateways, tables = (
@@ -290,6 +291,7 @@ class VaultProcess:
                 if self._briefers:
                     nursery.start_soon(self._update_failover_replicas)
                 nursery.start_soon(self._dispatcher.patients.send_always)
+                nursery.start_soon(self._dispatcher.identities.prepare)
                 if self.home.config.vault.gateways:
                     nursery.start_soon(self._dispatcher.staff.check_always)
                     nursery.start_soon(self._dispatcher.staff.suspend_deactivated_always)

@@ -25,9 +25,16 @@ from p2pledger.demo.narrator import Narrator
 from p2pledger.demo.participants import AGENCY, DAY_MS, MEMBERS, A, B, DemoStage, all_clients, client_of, enter, now_ms
 from p2pledger.demo.portal import PARAMETERS, live_story
 from p2pledger.demo.recent_chart import clinic_bundle, ward_bundle
-from p2pledger.demo.records import add_bundle
+from p2pledger.demo.records import NATIONAL_NUMBERS, add_bundle
 from p2pledger.demo.service import vault_service
-from p2pledger.demo.staff import PATIENT_NUMBER, allow_treatment, key_setting, open_consoles, tables_of
+from p2pledger.demo.staff import (
+    PATIENT_NUMBER,
+    allow_treatment,
+    key_setting,
+    open_consoles,
+    share_identifiers,
+    tables_of,
+)
 from p2pledger.execution.governance import Propose
 from p2pledger.execution.proposals import ParametersChange
 from p2pledger.portal.app import portal_app
@@ -56,6 +63,8 @@ async def show_pages(console: Console, folder: Path | None, describe_proposals: 
         )
         stage = DemoStage(Narrator(console), cluster, root, {name: cluster.wallet(name) for name, _ in MEMBERS})
         stage.narrator.step(1, "Four organisations found a consortium")
+        for hospital in PATIENT_NUMBERS:
+            share_identifiers(cluster, hospital, NATIONAL_NUMBERS)
         _add_fallback_nodes(cluster)
         await cluster.start()
         wallet = await live_story(stage, PATIENT_NUMBERS[A])
@@ -88,7 +97,7 @@ async def _add_second_hospital(stage: DemoStage, wallet: Wallet) -> None:
     stage.patient[B] = patient = wallet.at(stage.organisations[B].organisation)
     await enter(stage, patient, "patient", B)
     async with all_clients(stage):
-        for hospital, bundle in ((A, clinic_bundle()), (B, ward_bundle())):
+        for hospital, bundle in ((A, clinic_bundle()), (B, ward_bundle(PATIENT_NUMBERS[B]))):
             await add_bundle(stage, hospital, bundle)
             await allow_treatment(stage, hospital)
             PeopleTable(tables_of(stage, hospital)).enter(

@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 from uuid import uuid4
 
-from p2pledger.demo.records import bundle_of
+from p2pledger.demo.records import bundle_of, numbered
 
 Resource = dict[str, Any]
 _TERMS = "http://terminology.hl7.org/CodeSystem"
@@ -69,13 +69,13 @@ def clinic_bundle() -> bytes:
     )
 
 
-def ward_bundle() -> bytes:
-    """Return the whole chart at the second hospital."""
+def ward_bundle(number: str = "2001") -> bytes:
+    """Return the whole chart at the second hospital, where the patient has this number."""
     return _bundle(
         {
             key: value
-            for key, value in _patient().items()
-            if key in ("resourceType", "id", "name", "gender", "birthDate")
+            for key, value in numbered(_patient(), number).items()
+            if key in ("resourceType", "id", "identifier", "name", "gender", "birthDate")
         },
         _condition("233604007", "Pneumonia", "resolved", 205),
         _penicillin_allergy(205),

@@ -1,7 +1,9 @@
 """Demo step 4: a hospital encrypts sample records and commits to them on the chain."""
 
 import json
+from collections.abc import Mapping
 from importlib.resources import files
+from typing import Any
 
 import trio
 
@@ -11,6 +13,7 @@ from p2pledger.records.manifest import Manifest
 from p2pledger.wallet.keyring import Patient, Wallet
 
 BULK = ("Patient", "AllergyIntolerance", "Immunization", "Condition", "Device")
+NATIONAL_NUMBERS = "http://hl7.org/fhir/sid/us-ssn"
 RESOURCES = {"Fidel_Bins": 182, "Trenton_Turner": 173}
 
 
@@ -51,8 +54,14 @@ async def ingest(stage: DemoStage, number: str | None = None) -> Manifest:
 
 def _with_number(sample: bytes, number: str) -> bytes:
     bundle = json.loads(sample)
-    bundle["entry"][0]["resource"]["identifier"] = [{"value": number}]
+    bundle["entry"][0]["resource"] = numbered(bundle["entry"][0]["resource"], number)
     return json.dumps(bundle).encode()
+
+
+def numbered(patient: Mapping[str, Any], number: str) -> dict[str, Any]:
+    """Return a sample Patient with a hospital's number, and with only its national number besides."""
+    national = [one for one in patient["identifier"] if one["system"] == NATIONAL_NUMBERS]
+    return {**patient, "identifier": [{"value": number}, *national]}
 
 
 def _sealed_bundle(stage: DemoStage, name: str, bundle: bytes, patient: Patient) -> PreparedBatch:

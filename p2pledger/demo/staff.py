@@ -14,7 +14,7 @@ import trio
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
-from p2pledger.demo.cluster import ProcessFailed
+from p2pledger.demo.cluster import Cluster, ProcessFailed
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.participants import DAY_MS, A, DemoStage, client_of, now_ms
 from p2pledger.demo.sign_in import PasswordlessProvider
@@ -102,6 +102,12 @@ async def allow_allergies(stage: DemoStage, member: str) -> ConsentCard:
 def tables_of(stage: DemoStage, member: str) -> Tables:
     """Open the database of an organisation's custodian service."""
     return Tables(stage.cluster.member(member).layout.office_tables, stage.organisations[member].custodian)
+
+
+def share_identifiers(cluster: Cluster, member: str, system: str) -> None:
+    """Let a hospital find its patients at others, and be asked for them, by their identifiers in this system."""
+    with cluster.member(member).layout.config.open("a") as settings:
+        print("", "[vault]", f'identifiers = "{system}"', sep="\n", file=settings)
 
 
 def key_setting(stage: DemoStage, member: str) -> str:

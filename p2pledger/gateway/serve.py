@@ -137,7 +137,7 @@ def public_app(setup: GatewaySetup, running: RunningGateway, workers: Workers | 
     if config.relay:
         share = RelayLimits(RelayLimits().connections // config.workers)
         app.router.routes.append(BrowserRelay(setup.nodes, share).route())
-    with_portal = PortalAccess(app, config, running.directory, setup.now_s)
+    with_portal = PortalAccess(app, config, running.directory, setup.now_s, setup.merged_members)
     return MemoryLimit(
         CrossOrigin(with_portal, config.path, config.cors_origins), MemoryBudget(config.limits.memory_mib * 1024 * 1024)
     )

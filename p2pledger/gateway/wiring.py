@@ -166,6 +166,14 @@ class GatewaySetup:
             return self.config.vault.people
         return overlay.people or overlay.upstream.rstrip("/")
 
+    @property
+    def merged_members(self) -> list[bytes]:
+        """The members whose gateways or vaults are merged into our charts. We are one of them if our vault is."""
+        vault, is_overlay = self.config.vault, self.config.mode == "overlay"
+        vaults = [(self.card.organisation, vault.people), *((one.organisation, one.people) for one in self.custodians)]
+        merged = [member for member, people in vaults if people and (vault.merge or not is_overlay)]
+        return [*merged, *(one.organisation for one in self.remotes if one.is_merged)]
+
     def patients(self, upstream: Upstream | None, custodian: CustodianClient) -> UpstreamPatients | None:
         """Return the enroller of the upstream server's patients, or None if enrolment is switched off."""
         overlay, limits = self.config.overlay, self.config.limits

@@ -18,6 +18,11 @@ PEOPLE_TARGET = "$people"
 """The target whose reply is the identifier system of the gateway's patient ids."""
 READER_TARGET = "$reader"
 """The target whose reply is an employee's key at the gateway, or 204 if the gateway limits what they see."""
+SOURCES_TARGET = "$sources"
+"""The target whose reply is the ids of the members whose records the gateway adds to those of its upstream server.
+
+Ours is among them if it serves our vault. Gateways of release 0.3.0 answer with status 400.
+"""
 VERIFIED_CALLER = "p2pledger.caller"
 """The key under which the ASGI scope holds a caller who authenticated with a signature instead of a token."""
 VERIFIED_COSIGNER = "p2pledger.cosigner"
@@ -26,7 +31,7 @@ Target = Annotated[
     str,
     Meta(
         max_length=32_768,
-        pattern=r"^(\$people|\$reader|[A-Z][A-Za-z]+(/[A-Za-z0-9._-]+(/\$everything)?)?(\?[!-~]*)?)\Z",
+        pattern=r"^(\$people|\$reader|\$sources|[A-Z][A-Za-z]+(/[A-Za-z0-9._-]+(/\$everything)?)?(\?[!-~]*)?)\Z",
     ),
 ]
 """A read or a search, relative to the gateway's base URL."""

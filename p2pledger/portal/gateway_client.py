@@ -19,6 +19,7 @@ from p2pledger.http.portal_wire import (
     portal_body,
 )
 from p2pledger.portal.notices.rate_limit import WindowRateLimiter
+from p2pledger.portal.staff.errors import Outage
 from p2pledger.portal.staff.sign_in import is_secure_url
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
@@ -33,6 +34,10 @@ _HEADERS = {"cache-control": "no-store", "access-control-allow-origin": "*"}
 """Other members' portals may read the responses, which are encrypted to the patient who signed the request."""
 
 
+class UnknownRequest(Outage):
+    """The gateway cannot decode a request, because it runs an earlier release."""
+
+
 @dataclass(frozen=True, slots=True)
 class PortalGateway:
     """A client that sends signed reads to one organisation's FHIR gateway."""
@@ -42,22 +47,25 @@ class PortalGateway:
 
     def __post_init__(self) -> None:
         if not is_secure_url(self.base):
-            raise ConfigError(f"--gateway {self.base!r} must be an https URL; http is allowed only for localhost")
+            raise ConfigError(f"the gateway {self.base!r} must be an https URL; http is allowed only for localhost")
 
     async def send(self, signed: SignedPortalRead) -> bytes:
         """Return the gateway's encoded answer. Raises Unavailable if it is down or refuses the signature."""
+        status, body = await self.post(PORTAL_PATH, {}, encode(signed))
+        if status == 400 and isinstance(signed.read, CosignedPortalRead):
+            raise UnknownRequest(f"the FHIR gateway {CANNOT_COSIGN}")
+        if status != 200:
+            failure = UnknownRequest if status == 400 else Outage
+            raise failure(f"the FHIR gateway answered with status {status}: {body[:200].decode(errors='replace')}")
+        return body
+
+    async def post(self, path: str, headers: dict[str, str], data: bytes) -> tuple[int, bytes]:
+        """Send a request to a path below the gateway's base, and return the status and body. Raises Unavailable."""
         try:
             async with http.client(_TIMEOUT_S, outgoing=self.outgoing) as client:
-                status, body = await http.post(
-                    client, self.base.rstrip("/") + PORTAL_PATH, {}, encode(signed), _NO_GATEWAY
-                )
+                return await http.post(client, self.base.rstrip("/") + path, headers, data, _NO_GATEWAY)
         except RequestError as error:
-            raise Unavailable("the FHIR gateway does not answer; tell your operator") from error
-        if status == 400 and isinstance(signed.read, CosignedPortalRead):
-            raise Unavailable(f"the FHIR gateway {CANNOT_COSIGN}")
-        if status != 200:
-            raise Unavailable(f"the FHIR gateway answered with status {status}: {body[:200].decode(errors='replace')}")
-        return body
+            raise Outage("the FHIR gateway does not answer; tell your operator") from error
 
 
 def patients_route(gateways: Mapping[bytes, PortalGateway], visitor: Callable[[HTTPConnection], str]) -> Route:

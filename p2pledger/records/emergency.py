@@ -183,6 +183,10 @@ class EmergencyStore:
         sync_folder(path.parent)
         return capsule
 
+    def made_ms(self, pid: bytes) -> int | None:
+        """Return when a patient wrote her emergency summary, or None if she has left none."""
+        return self._capsule(pid).made_ms if (self._folder / "capsules" / pid.hex()).exists() else None
+
     def kept(self) -> list[EmergencyCapsule]:
         """Return all stored emergency summaries, still encrypted, ordered by patient id."""
         folder = self._folder / "capsules"

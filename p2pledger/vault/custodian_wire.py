@@ -2,8 +2,8 @@
 
 They cover everything except fetching records: who may read what, consents, patient identifiers, staff and ingestion.
 Only the account keys in `vault.gateways` may send all of them. Those in `vault.partners` belong to other organisations.
-They may only ask what their readers are allowed to see (`ListAllowed`) and submit reasons for breaking the glass
-(`KeepSlip`).
+They may only ask what their readers are allowed to see (`ListAllowed`, `discovery_wire.py`) and submit reasons for
+breaking the glass (`KeepSlip`).
 
 A *slip* is a reader's access statement: the written reason for an emergency access, with the salt of its commitment.
 """
@@ -21,6 +21,7 @@ from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis, Signature
 from p2pledger.primitives.limits import CLIENT_FRAME_BYTES_MAX
 from p2pledger.vault.details_wire import DetailsReply, KeepDetails, ListDetails
+from p2pledger.vault.discovery_wire import DiscoveryReply, DiscoveryRequest
 from p2pledger.vault.effects_wire import EffectsAnswer, EffectsRequest
 from p2pledger.vault.enrolment_wire import EnrolmentReply, EnrolmentRequest
 from p2pledger.vault.portal_wire import PortalReply, PortalRequest
@@ -359,6 +360,7 @@ class FindStaff(Record, frozen=True, tag=63):
 CustodianRequest: TypeAlias = (
     ListAllowed
     | ListPage
+    | DiscoveryRequest
     | IdentifyPatient
     | KeepCard
     | ListCards
@@ -630,6 +632,7 @@ CustodianReply: TypeAlias = (
     AllowedReply
     | PageReply
     | CosignersReply
+    | DiscoveryReply
     | PatientKeyReply
     | CardsReply
     | PersonReply

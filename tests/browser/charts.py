@@ -11,6 +11,7 @@ from tests.cda import cda
 
 Resource = dict[str, Any]
 TERMS = "http://terminology.hl7.org/CodeSystem/"
+NATIONAL_NUMBERS = "https://nation.example/people"
 NEWEST = datetime(2026, 5, 6, 8, 15, tzinfo=UTC)
 HTML_LETTER = """<html><head><title/><link rel="stylesheet" href="/from-letter.css"></head>
 <body onload="window.letterRan = true"><h1>Cardiology clinic</h1><script>window.letterRan = true</script>
@@ -24,10 +25,11 @@ def coded(system: str, code: str, text: str = "") -> Resource:
 
 
 def person(identifier: str, number: str, family: str = "Müller") -> Resource:
+    national = [{"system": NATIONAL_NUMBERS, "value": "756.1234"}] if family == "Müller" else []
     return {
         "resourceType": "Patient",
         "id": identifier,
-        "identifier": [{"system": "https://hospital.example/numbers", "value": number}],
+        "identifier": [{"system": "https://hospital.example/numbers", "value": number}, *national],
         "name": [{"family": family, "given": ["Erika"]}],
         "gender": "female",
         "birthDate": "1956-03-04",

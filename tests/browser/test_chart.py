@@ -153,10 +153,11 @@ def test_an_emergency_opens_the_newest_results_and_then_older_ones(hospitals: Ho
     doctor.press("More records")
     if hospital == B:
         section(doctor, "Vaccinations").get_by_role("button", name="Load").click()
-    expect(section(doctor, "Vaccinations")).to_contain_text("None recorded.")
+    expect(section(doctor, "Vaccinations")).to_contain_text("Others may exist")
+    doctor.sees(f"Not asked: {B if hospital == A else A}.")
 
 
-def test_none_recorded_is_not_confused_with_not_shown(hospitals: Hospitals) -> None:
+def test_an_empty_section_is_not_confused_with_not_shown(hospitals: Hospitals) -> None:
     records = [charts.person("erika", "2002", "Sparse"), charts.allergy("Nickel"), *charts.results(3)]
     patient, doctor = hospitals.admit("2002", charts.bundle(records)), hospitals.doctor(A)
     finds(doctor, "Sparse")
@@ -173,7 +174,7 @@ def test_none_recorded_is_not_confused_with_not_shown(hospitals: Hospitals) -> N
         expect(section(doctor, name)).to_have_text(f"{name} Not shown: the permission does not cover this.")
     is_usable(doctor, "Erika Sparse", "partial")
     breaks_the_glass(doctor, "2002")
-    expect(section(doctor, "Medicines")).to_contain_text("None recorded.")
+    expect(section(doctor, "Medicines")).to_contain_text("None among the records")  # One hospital was not asked.
 
 
 def test_a_chart_from_synthea_reads_well(hospitals: Hospitals) -> None:

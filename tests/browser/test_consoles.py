@@ -189,7 +189,7 @@ def test_a_doctor_reads_breaks_the_glass_is_reviewed_and_loses_the_device(houses
     doctor.press("More records")
     doctor.press("Load")
     doctor.sees("You are not signed in.")
-    doctor.page.get_by_role("link", name="Sign in", exact=True).click()
+    doctor.page.get_by_role("link", name="Sign in", exact=True).first.click()
     doctor.can_use("This device was revoked")
 
 

@@ -85,16 +85,20 @@ def test_an_emergency_is_named_reported_reviewed_answered_and_exported(demo: Dem
     doctor.sees("Patient's number")
     doctor.go("In an emergency")
     doctor.type("Written reason", WRITTEN)
-    doctor.type("Patient's number", PATIENT_NUMBERS[A])
+    doctor.type("Patient's number", PATIENT_NUMBERS[B])
     doctor.press("Break the glass")
-    doctor.sees("Anaphylaxis")
-    doctor.sees("Potassium")
+    doctor.sees(f"Records from {A} and {B}.")
+    for fact in ("Lisinopril", "5.9 mmol/L"):
+        expect(doctor.page.get_by_role("row").filter(has_text=fact).first).to_contain_text(A)
     doctor.misses("Loading…")
 
     patient = demo.patient()
     patient.renews_until(f"{name}, {B}")
     expect(item(patient, "lab results and letters").filter(has_text=DOCTOR)).to_contain_text("Opened up to 9 records")
-    entry = patient.page.get_by_role("listitem").filter(has_text=name).filter(has_text="allergies").first
+    patient.renews()  # The accesses at the two hospitals may be in different blocks.
+    entries = patient.page.get_by_role("listitem").filter(has_text=name).filter(has_text="allergies")
+    expect(entries).to_have_count(2)
+    entry = entries.filter(has_text=f"Records at {A}")
     expect(entry).to_contain_text("Physician")
     entry.get_by_text("Why?").click()
     patient.sees(WRITTEN)

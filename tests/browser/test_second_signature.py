@@ -1,22 +1,15 @@
 """A policy demands two physicians for sensitive records, and a colleague confirms in the staff console."""
 
 from collections.abc import Iterator
-from contextlib import suppress
 
 import pytest
 from playwright.sync_api import Browser
 
-from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.demo.participants import DAY_MS, MEMBERS, A, B, all_clients, now_ms
-from p2pledger.demo.staff import CLERK, PRACTITIONER, STAFF_LIST, tables_of
-from p2pledger.execution.governance import CastVote, ProposalMade
-from p2pledger.health.deployed.proposals import ContractPropose
-from p2pledger.primitives.errors import Refused
-from p2pledger.wallet.consents import Scope, events_of, grant_consent
+from p2pledger.demo.participants import A, B
+from p2pledger.demo.staff import CLERK, PRACTITIONER
 from tests.browser import charts
 from tests.browser.hospitals import Hospitals, two_hospitals
-from tests.browser.world import run
-from tests.unit.health.policy_world import TWO_PHYSICIANS, deployment
+from tests.unit.health.policy_world import TWO_PHYSICIANS
 
 pytestmark = [pytest.mark.pages, pytest.mark.timeout(900)]
 RESTRICTED = {"security": [{"system": f"{charts.TERMS}v3-Confidentiality", "code": "R"}]}
@@ -29,28 +22,9 @@ def hospitals(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Ite
         made.ingest(stage.patient[A], charts.bundle([secret]))
         made.upstream.put(secret)
         for name in (A, B):
-            staff = stage.cluster.member(name).layout.root / "staff.csv"
-            staff.write_text(STAFF_LIST.replace(f"{CLERK},clerk", f"{CLERK},physician"))
-            own, period = stage.patient[name], (now_ms() - 60_000, now_ms() + DAY_MS)
-            grant, card = grant_consent(
-                own, own.organisation, (), ("TREAT",), *period, kind="organisation", scope=Scope()
-            )
-
-            async def permit(ledger, grant=grant, card=card, name=name) -> None:
-                await ledger.submit(grant)
-                await Cards(tables_of(stage, name), lambda: ledger).keep(card.dump())
-
-            made.world.acts(own, permit)
-
-        async def adopt() -> None:
-            async with all_clients(stage):
-                receipt = await stage.submit(stage.clients[A], ContractPropose("two", deployment(TWO_PHYSICIANS)))
-                proposal = next(one for one in events_of(receipt.executed) if isinstance(one, ProposalMade))
-                for name, _ in MEMBERS[1:]:
-                    with suppress(Refused):  # The votes before this one were enough.
-                        await stage.clients[name].submit(CastVote(proposal.number, True))
-
-        run(adopt)
+            made.make_clerk_a_physician(name)
+            made.permit(name, reader=name, is_sensitive=True)
+        made.adopt(TWO_PHYSICIANS)
         yield made
         assert made.problems == []
 

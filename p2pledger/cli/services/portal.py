@@ -12,7 +12,7 @@ from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.node.doctor import CERTIFICATES
 from p2pledger.cli.services.notices import notices
-from p2pledger.cli.services.staff import OUTGOING, staff
+from p2pledger.cli.services.staff import OUTGOING, member_urls, staff
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
@@ -154,20 +154,12 @@ def _reach(
 
     return PortalServers(
         [connection.locator().vault(text) for text in vaults],
-        {member: origin_of(url) for member, url in _urls(connection, "--server", servers).items()},
-        {member: PortalGateway(url, outgoing) for member, url in _urls(connection, "--gateway", gateways).items()},
+        {member: origin_of(url) for member, url in member_urls(connection, "--server", servers).items()},
+        {
+            member: PortalGateway(url, outgoing)
+            for member, url in member_urls(connection, "--gateway", gateways).items()
+        },
     )
-
-
-def _urls(connection: Connection, option: str, texts: tuple[str, ...]) -> dict[bytes, str]:
-    """Parse the NAME=URL values of an option into URLs by organisation."""
-    found = {}
-    for text in texts:
-        name, _, address = text.rpartition("=")
-        if not name:
-            raise InvalidInput(f"{option} {text[:100]!r} does not have the form NAME=URL")
-        found[connection.organisation_id(name)] = address
-    return found
 
 
 @portal.command("admit")

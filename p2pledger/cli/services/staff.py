@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from p2pledger.http.outgoing import Outgoing
     from p2pledger.portal.names import StaffName
     from p2pledger.portal.staff.organisation import Employer
+    from p2pledger.portal.staff.routes import ChartNetwork
     from p2pledger.vault.connection import VaultAddress
 
 _PROVIDER_S = 10.0
@@ -91,6 +92,13 @@ def staff() -> None:
     help="The base URL of your FHIR gateway, to show the charts on its upstream server. It needs portal = true.",
 )
 @click.option(
+    "--member-gateway",
+    "member_gateways",
+    multiple=True,
+    metavar="NAME=URL",
+    help="Another member's FHIR gateway, to add the records on its upstream server to charts. Can be repeated.",
+)
+@click.option(
     "--font",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     help="A TrueType font for PDFs with letters outside Western European scripts.",
@@ -116,6 +124,7 @@ def serve(
     portal: str | None = None,
     font: Path | None = None,
     outgoing_file: Path | None = None,
+    member_gateways: tuple[str, ...] = (),
 ) -> None:
     """Serve the staff consoles until you press Ctrl-C.
 
@@ -139,23 +148,22 @@ def serve(
     from p2pledger.portal.staff.directory import NamePublisher
     from p2pledger.portal.staff.officer.calls import OfficerCalls
     from p2pledger.portal.staff.routes import staff_routes
-    from p2pledger.portal.staff.sign_in import CodeFlow, RelyingParty, is_secure_url
+    from p2pledger.portal.staff.sign_in import CodeFlow, RelyingParty
 
-    if portal is not None and not is_secure_url(portal):
-        raise InvalidInput(f"--portal {portal!r} must be an https URL; http is allowed only for localhost")
+    _check_portal(portal)
     secret, names, outgoing = _secret(secret_file), _names(files), read_outgoing(outgoing_file)
     party = RelyingParty((base or f"http://{listen}").rstrip("/"), issuer, client_id, secret, subject_claim)
     home, nodes, node = connection.home(), connection.nodes(), _own_node(connection)
-    custodians = _vaults(connection, vaults)
+    custodians, watched = _vaults(connection, vaults), [*certificates, *_watchable(outgoing, party.base, issuer)]
     employer, vault = _employer(connection, node, people), vault_of(connection, connection.organisation())
-    watched = [*certificates, *_watchable(outgoing, party.base, issuer)]
     upstream = None if gateway is None else PortalGateway(gateway, outgoing)
+    network = _network(connection, employer, member_gateways, outgoing)
     configure_logs("info", "json")
 
     async def main() -> None:
         async with node.reached(), client(_PROVIDER_S, outgoing=outgoing) as http, trio.open_nursery() as nursery:
             flow, doctor = CodeFlow(party, http), partial(operator_report, connection, [*custodians.values()], watched)
-            routes = staff_routes(employer, flow, operators, custodians, vault, doctor, portal, upstream, font=font)
+            routes = staff_routes(employer, flow, operators, custodians, vault, doctor, portal, upstream, font, network)
             officers = OfficerCalls(employer, routes.devices, vault, home)
             visitor, further = forwarded_visitor_of if proxied else None, routes.all(officers.all())
             app = portal_app(connection.founding(), nodes, names, None, visitor, further=further, sender=home.card.name)
@@ -197,6 +205,13 @@ def names(connection: Connection, target: Path) -> None:
     people = [(one.did, one.name) for one in devices if one.state != "waiting"]
     write_new(target, sign_names(keys.account, keys.organisation, chain, people), 0o600)
     say(f"written to {target}; serve it with 'portal serve --names'")
+
+
+def _check_portal(url: str | None) -> None:
+    from p2pledger.portal.staff.sign_in import is_secure_url
+
+    if url is not None and not is_secure_url(url):
+        raise InvalidInput(f"--portal {url!r} must be an https URL; http is allowed only for localhost")
 
 
 def _secret(file: Path | None) -> str:
@@ -243,6 +258,35 @@ def _employer(connection: Connection, node: "OwnNode", people: str) -> "Employer
 
     tables = Tables(home.layout.office_tables, first.custodian)
     return Employer(ledger, wallet, tables, home.layout.root / home.config.vault.staff, people)
+
+
+def _network(
+    connection: Connection, employer: "Employer", texts: Sequence[str], outgoing: "Outgoing"
+) -> "ChartNetwork":
+    from p2pledger.portal.gateway_client import PortalGateway
+    from p2pledger.portal.staff.own_notes import OwnNotes
+    from p2pledger.portal.staff.routes import ChartNetwork
+    from p2pledger.records.emergency import EmergencyStore
+
+    home, wallet = connection.home(), employer.wallet()
+    urls = member_urls(connection, "--member-gateway", texts)
+    if wallet.organisation in urls:
+        raise InvalidInput("--member-gateway names your own organisation; pass your own gateway with --gateway")
+    folder = home.layout.root / "emergency"
+    store = EmergencyStore(folder, connection.founding().chain, wallet.organisation, wallet.custodian.box)
+    gateways = {member: PortalGateway(url, outgoing) for member, url in urls.items()}
+    return ChartNetwork(gateways, home.config.vault.shared_systems, OwnNotes(store))
+
+
+def member_urls(connection: Connection, option: str, texts: Sequence[str]) -> dict[bytes, str]:
+    """Parse the NAME=URL values of an option into URLs by organisation."""
+    found = {}
+    for text in texts:
+        name, _, address = text.rpartition("=")
+        if not name:
+            raise InvalidInput(f"{option} {text[:100]!r} does not have the form NAME=URL")
+        found[connection.organisation_id(name)] = address
+    return found
 
 
 def _vaults(connection: Connection, texts: Sequence[str]) -> "dict[bytes, VaultAddress]":

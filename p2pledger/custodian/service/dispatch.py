@@ -9,6 +9,7 @@ import trio
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.ingest.seal import Handles
 from p2pledger.custodian.service.access_details import AccessDetails
+from p2pledger.custodian.service.chart_discovery import ChartDiscovery
 from p2pledger.custodian.service.chart_lists import ChartLists
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.consent_explanations import ConsentExplainer
@@ -25,6 +26,7 @@ from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.custodian.service.pending_consents import Proposals
 from p2pledger.custodian.service.privacy import PrivacyRequests
 from p2pledger.custodian.service.reader_notes import ReaderNotes
+from p2pledger.custodian.service.shared_identities import SharedIdentities
 from p2pledger.custodian.service.spare_keys import SpareKeys
 from p2pledger.custodian.service.staff import Staff
 from p2pledger.health import state_keys
@@ -86,6 +88,7 @@ from p2pledger.vault.custodian_wire import (
     TakeIn,
 )
 from p2pledger.vault.details_wire import KeepDetails, ListDetails
+from p2pledger.vault.discovery_wire import DiscoveryRequest, FindChart, KeepEmergencyNote, ReadEmergencyNote
 from p2pledger.vault.effects_wire import DescribeEffects, EffectsRequest, NameEssentials, NameVisits, PreviewEffects
 from p2pledger.vault.enrolment_wire import (
     ConsentsDescription,
@@ -152,11 +155,13 @@ class CustodianDispatcher:
         staff_list: Path,
         own: Collection[AccountKey],
         emergency: Path,
+        shared_systems: Collection[str] = (),
     ) -> None:
         """Create the handlers for one organisation.
 
         `wallet` returns the organisation's current keys, and `own` has the keys of its own gateways. `labels` is the
-        directory of its code tables, and `emergency` that of its patients' emergency summaries.
+        directory of its code tables, and `emergency` that of its patients' emergency summaries. Partners may find
+        patients by identifiers in the `shared_systems`.
         """
         self._ledger, self._wallet, self._own = ledger, wallet(), own
         tables, custodian = Tables(tables_file, self._wallet.custodian), self._wallet.custodian
@@ -172,6 +177,10 @@ class CustodianDispatcher:
         self._explainer = ConsentExplainer(ledger, self._cards, self._notes, vault, custodian)
         self._privacy = PrivacyRequests(tables, ledger, custodian)
         self.summaries = Summaries(emergency, ledger, self._wallet, self.staff, self._readers)
+        self.identities = SharedIdentities(tables, vault, self._wallet.organisation, shared_systems)
+        self._discovery = ChartDiscovery(
+            ledger, custodian, vault, self._cards, self._lists, self.summaries, self.identities
+        )
 
     def restricted(self, judge: Judge) -> Judge:
         """Return a judge for the vault that also applies the restrictions which only the custodian knows of."""
@@ -179,6 +188,8 @@ class CustodianDispatcher:
 
     async def answer(self, caller: Caller, request: CustodianRequest) -> Answer:
         """Check that the caller may make this request, and handle it. Raises Rejected, Unavailable or StoreError."""
+        if isinstance(request, DiscoveryRequest):
+            return await self._handle_discovery(caller, request)
         is_for_readers = isinstance(request, _Listing | ListCosigned | CheckCard | KeepSlip | KeepStaffNames)
         if caller.gateway not in self._own and not (caller.gateway is not None and is_for_readers):
             await self._require_own(caller.key, request)
@@ -241,6 +252,19 @@ class CustodianDispatcher:
                 return HandlesReply(tuple(Bytes16(handles.of(kind, name)) for kind, name in request.names))
             case ProposeConsent() | ProposeUpstreamConsent() | ProposeEnd() | ListProposed():
                 return await self._handle_proposal(request)
+        assert_never(request)
+
+    async def _handle_discovery(self, caller: Caller, request: DiscoveryRequest) -> Answer:
+        if caller.gateway is None or isinstance(request, KeepEmergencyNote):
+            await self._require_own(caller.key, request)
+        match request:
+            case FindChart():
+                return await self._discovery.find(caller.key, request)
+            case KeepEmergencyNote():
+                await self.summaries.keep(request)
+                return Done()
+            case ReadEmergencyNote():
+                return await self.summaries.note(request.access_id, caller.key)
         assert_never(request)
 
     async def _handle_portal(self, request: PortalRequest | EffectsRequest) -> Answer:
@@ -431,7 +455,7 @@ def _patient_in(request: CustodianRequest) -> Bytes16 | None:
             return request.pid
         case ListChanged() | DescribeConsents():
             return _patient_in(request.question)
-        case ListCards() | ListSlips() | ListDetails():
+        case ListCards() | ListSlips() | ListDetails() | KeepEmergencyNote():
             return request.pid
         case ListProposed() | ProposeConsent() | ProposeEnd():
             return request.pid

@@ -16,9 +16,9 @@ import trio
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.staff import Staff
-from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected
-from p2pledger.primitives.ids import Bytes32
-from p2pledger.records.emergency import EmergencyStore, PreparedOpening
+from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, ProofError, Rejected
+from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis
+from p2pledger.records.emergency import EmergencyStore, PreparedOpening, read_capsule
 from p2pledger.vault.custodian_wire import (
     OpenSummary,
     PreparedReply,
@@ -27,6 +27,7 @@ from p2pledger.vault.custodian_wire import (
     ShowSummary,
     SummaryReply,
 )
+from p2pledger.vault.discovery_wire import EmergencyNote, KeepEmergencyNote
 from p2pledger.wallet.keyring import OrganisationWallet
 
 ANCHOR_EVERY_S = 30.0
@@ -72,12 +73,40 @@ class Summaries:
                 _log.warning("emergency_summary_opened", number=shown.entry.number)
                 return SummaryReply(shown.content)
             case ShowSummary():
-                found_access = await self.readers.access(ShowAccess(message.access_id, message.reader))
-                request = found_access.request
-                if found_access.code != Code.OK or request is None or request.purpose != "BTG":
-                    raise Rejected(Code.E_ROLE, "the chain has not let this reader break the glass")
-                return SummaryReply(await trio.to_thread.run_sync(self.store.content, request.pid))
+                pid = await self._patient_of(message.access_id, message.reader)
+                return SummaryReply(await trio.to_thread.run_sync(self.store.content, pid))
         assert_never(message)
+
+    def has_note(self, pid: bytes) -> bool:
+        """Return whether a patient has left an emergency summary. This call blocks."""
+        return self.folder.is_dir() and self.store.made_ms(pid) is not None
+
+    async def keep(self, request: KeepEmergencyNote) -> None:
+        """Store the emergency summary that a patient has sent. Raises Rejected(E_FORMAT) or Unavailable."""
+        try:
+            if read_capsule(request.capsule).pid != request.pid:
+                raise InvalidInput("the emergency summary is another patient's")
+            await self.store.keep(self.ledger(), request.capsule)
+        except (InvalidInput, ProofError) as error:
+            raise Rejected(Code.E_FORMAT, str(error)) from error
+
+    async def note(self, access_id: Bytes16, reader: AccountKey) -> EmergencyNote:
+        """Return the emergency summary that an access opens, if there is one. Raises Rejected."""
+        pid = await self._patient_of(access_id, reader)
+
+        def read() -> EmergencyNote:
+            made_ms = self.store.made_ms(pid) if self.folder.is_dir() else None
+            return EmergencyNote() if made_ms is None else EmergencyNote(self.store.content(pid), Millis(made_ms))
+
+        return await trio.to_thread.run_sync(read)
+
+    async def _patient_of(self, access_id: Bytes16, reader: AccountKey) -> bytes:
+        found = await self.readers.access(ShowAccess(access_id, reader))
+        if found.request is None:
+            raise Rejected(Code.E_NOT_FOUND, "the chain has no such access yet")
+        if found.code != Code.OK or found.request.purpose != "BTG":
+            raise Rejected(Code.E_ROLE, "the chain has not let this reader break the glass")
+        return found.request.pid
 
     async def anchor_always(self) -> None:
         """Periodically report to the chain the emergency summaries that were opened offline, until cancelled."""

@@ -6,7 +6,7 @@ the same consents, limits and logs as any other. A patient's answer is encrypted
 cannot read it.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
 import trio
@@ -27,6 +27,7 @@ from p2pledger.http.portal_wire import (
     PORTAL_PATH,
     PORTAL_REQUEST_BYTES_MAX,
     READER_TARGET,
+    SOURCES_TARGET,
     VERIFIED_CALLER,
     VERIFIED_COSIGNER,
     CosignedPortalRead,
@@ -56,6 +57,8 @@ class PortalAccess:
     config: GatewayConfig
     directory: MemberDirectory
     now_s: Callable[[], float]
+    merged: Sequence[bytes] = ()
+    """The reply to `SOURCES_TARGET`."""
     _lookups: trio.Semaphore = field(default_factory=lambda: trio.Semaphore(_LOOKUPS_MAX))
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -82,6 +85,8 @@ class PortalAccess:
                 raise Rejected(Code.E_ROLE, "only the gateway's own organisation can vouch for staff")
         if signed.read.target == PEOPLE_TARGET:
             return encode(PortalAnswer(200, self.directory.people.encode()))
+        if signed.read.target == SOURCES_TARGET:
+            return encode(PortalAnswer(200, encode(tuple(self.merged))))
         if signed.read.target == READER_TARGET:
             return encode(await self._unlimited_reader(self._caller(signed.read, None)))
         return encode(await self._get(request.scope, signed.read, self._caller(signed.read, None)))

@@ -1,12 +1,13 @@
 """Find a practitioner's patient by number or name, and read from the organisation's FHIR gateway on their behalf.
 
-Records in vaults are requested in `record_requests.py`.
+`chart_locator.py` finds the same patient at other hospitals, and `record_requests.py` requests records in vaults.
 """
 
+from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 import msgspec
 import trio
@@ -23,6 +24,7 @@ from p2pledger.http.client import RESPONSE_BYTES_MAX
 from p2pledger.http.portal_wire import (
     PEOPLE_TARGET,
     READER_TARGET,
+    SOURCES_TARGET,
     CosignedPortalRead,
     PortalAnswer,
     PortalColleague,
@@ -31,7 +33,7 @@ from p2pledger.http.portal_wire import (
     SignedPortalRead,
     Target,
 )
-from p2pledger.portal.gateway_client import PortalGateway
+from p2pledger.portal.gateway_client import PortalGateway, UnknownRequest
 from p2pledger.portal.staff.confirmations import Confirmation, require_patient
 from p2pledger.portal.staff.cosigners import Cosigners
 from p2pledger.portal.staff.patient_names import PatientNames, search_words
@@ -48,6 +50,7 @@ MATCHES_MAX = 20
 _CANDIDATES_MAX = 200
 """The most patients whose consents are checked in one search."""
 _SEARCH_LETTERS_MIN = 2
+_MEMBERS_S = 2.0
 _SIGNED_FOR_MS = 5 * 60_000
 
 
@@ -77,6 +80,30 @@ class GatewayCall(ChartCall, frozen=True):
     target: Target
 
 
+class ChartPlace(msgspec.Struct, rename="camel"):
+    """Where one hospital keeps a patient's chart, or why none can be read there."""
+
+    hospital: str
+    pid: str | None = None
+    absence: Literal["none", "doubtful", "unlinked", "unconnected"] | None = None
+    """Why there is no pid. `none` and `doubtful` are the hospital's answers, as in `ChartFound`. It was not asked if
+    `unlinked`, for lack of a shared identifier, or if `unconnected`, for lack of its address."""
+    is_in_vault: bool = True
+    gateway: Literal["own", "member", "unconnected"] | None = None
+    """Set if the hospital's FHIR server may have records. It is `unconnected` if this server cannot ask for them."""
+    fhir_id: str | None = None
+    """The patient's id at our own gateway."""
+    merged: list[str] = msgspec.field(default_factory=list)
+    """The other members whose records our own gateway adds."""
+    coverage: dict[str, Coverage] = msgspec.field(default_factory=dict)
+    need: object = None
+    """For a gateway: the `SignatureNeed`, if the reader needs a second signature."""
+    number: str | None = None
+    patient: dict[str, Any] | None = None
+    has_offline_note: bool = False
+    """In an emergency: whether our organisation has an emergency summary of this patient."""
+
+
 @dataclass(frozen=True, slots=True)
 class ChartLookup:
     """Finds patients and reads from the gateway. Its methods raise InvalidInput, Unavailable and StoreError."""
@@ -84,6 +111,8 @@ class ChartLookup:
     requests: RecordRequests
     names: PatientNames
     gateway: PortalGateway | None
+    member_gateways: Mapping[bytes, PortalGateway] = field(default_factory=dict)
+    """The gateways of other members, by their ids."""
 
     async def prepare(self) -> None:
         """Build the name index before the first search needs it."""
@@ -103,14 +132,39 @@ class ChartLookup:
             await self._log_search(person, call, [bytes.fromhex(one["key"]) for one in found["matches"]])
             return {"exact": None, "gatewaySystem": system, **found}
         await self._log_search(person, call, [patient.did])
-        confirmation = self._confirmation(person, call)
+        return {
+            "exact": msgspec.to_builtins(await self.locate(person, call, patient)),
+            "hospitals": await self._hospitals(patient.organisation),
+            "gatewaySystem": system,
+            "matches": [],
+            "isComplete": True,
+        }
+
+    async def locate(self, person: SignedIn, call: ChartCall, patient: Identity) -> ChartPlace:
+        """Return what this server knows by itself about where a patient's chart is.
+
+        For our own patients that is everything, including the name if the reader may see any of the chart.
+        """
+        pid, employer, confirmation = patient.did, self.requests.employer, self._confirmation(person, call)
         if confirmation is not None:
-            require_patient(confirmation, patient.did)
-        exact = await self._locate(patient, call, system, None if confirmation is None else confirmation.signer)
-        if exact["fhirId"] is not None:
-            exact["need"] = None if confirmation else await self._need(person, call, patient.did)
-            exact["coverage"] = await self._coverage_at_gateway(person, call, patient.did, exact["coverage"])
-        return {"exact": exact, "gatewaySystem": system, "matches": [], "isComplete": True}
+            require_patient(confirmation, pid)
+        place = ChartPlace(patient.organisation.hex(), pid.hex())
+        place.has_offline_note = call.purpose == "BTG" and await self.requests.notes.has(pid)
+        if patient.organisation != employer.wallet().organisation:
+            return place
+        place.coverage = await self.query(call, None if confirmation is None else confirmation.signer).of(pid)
+        if covers_any(place.coverage):
+            place.number, place.patient = await self._identifier(employer.people, pid), await self.names.describe(pid)
+        system = await self._gateway_system(person, call)
+        place.fhir_id = None if system is None else await self._identifier(system, pid)
+        if place.fhir_id is not None:
+            merged = await self._merged_members(person, call)
+            place.merged = [one.hex() for one in merged if one != patient.organisation]
+            has_more = patient.organisation not in merged and await self.names.has_records(pid)
+            place.gateway, place.is_in_vault = "own", has_more or place.has_offline_note
+            place.need = None if confirmation else await self._need(person, call, pid)
+            place.coverage = await self._coverage_at_gateway(person, call, pid, place.coverage)
+        return place
 
     async def read(self, person: SignedIn, call: GatewayCall) -> bytes:
         """Return the gateway's encoded `PortalAnswer`. The gateway applies the consents and logs the access."""
@@ -140,7 +194,7 @@ class ChartLookup:
 
     async def _need(self, person: SignedIn, call: ChartCall, pid: bytes) -> object:
         cosigners = Cosigners(self.requests.employer, self.requests.devices)
-        return msgspec.to_builtins(await cosigners.need(person, pid, partial(self._query(call).cosigners, pid)))
+        return msgspec.to_builtins(await cosigners.need(person, pid, partial(self.query(call).cosigners, pid)))
 
     async def _log_search(self, person: SignedIn, call: FindCall, pids: list[bytes]) -> None:
         await SearchLog(self.requests.employer).add(person, call.text, pids, is_emergency=call.purpose == "BTG")
@@ -152,29 +206,33 @@ class ChartLookup:
         if "full" not in device_coverage.values():
             return device_coverage
         answer = decode(PortalAnswer, await self._send(person, call, READER_TARGET), RESPONSE_BYTES_MAX)
-        there = await self._query(replace(call, account=answer.body.hex())).of(pid) if answer.status == 200 else {}
+        there = await self.query(replace(call, account=answer.body.hex())).of(pid) if answer.status == 200 else {}
         return {
             name: "limited" if level == "full" and there.get(name) != "full" else level
             for name, level in device_coverage.items()
         }
 
-    async def _locate(
-        self, patient: Identity, call: FindCall, system: str | None, colleague: AccountKey | None
-    ) -> dict[str, Any]:
-        """Return where a patient's chart is.
+    async def _merged_members(self, person: SignedIn, call: ChartCall) -> tuple[bytes, ...]:
+        """Return the members whose records our gateway adds to a chart."""
+        try:
+            answer = decode(PortalAnswer, await self._send(person, call, SOURCES_TARGET), RESPONSE_BYTES_MAX)
+        except UnknownRequest:
+            return ()
+        return decode(tuple[bytes, ...], answer.body, RESPONSE_BYTES_MAX)
 
-        For our own patients, add the name if the reader may see any of the chart.
-        """
-        pid = patient.did
-        found: dict[str, Any] = {"pid": pid.hex(), "number": None, "patient": None, "fhirId": None, "coverage": {}}
-        found["hospital"] = await self._name_of(patient.organisation)
-        if patient.organisation == self.requests.employer.wallet().organisation:
-            found["coverage"] = await self._query(call, colleague).of(pid)
-            found["fhirId"] = None if system is None else await self._identifier(system, pid)
-            if _covers_any(found["coverage"]):
-                found["number"] = await self._identifier(self.requests.employer.people, pid)
-                found["patient"] = await self.names.describe(pid)
-        return found
+    async def _hospitals(self, custodian: bytes) -> list[dict[str, str]]:
+        """Return every organisation that may keep records, whether or not this server can reach it."""
+        ledger = self.requests.employer.ledger()
+        known: dict[bytes, tuple[str, str]] = {
+            one: (name, "hospital") for one, name in ledger.epochs.later_names.items()
+        }
+        known |= {card.organisation: (card.name, card.kind) for card in ledger.founding.genesis.cards}
+        with trio.move_on_after(_MEMBERS_S):  # Nodes that hang must not delay an emergency.
+            known = await ledger.organisations()
+        known.setdefault(custodian, (custodian.hex(), "hospital"))
+        connected = {custodian, *self.requests.vaults, *self.member_gateways}
+        chosen = [(name, one) for one, (name, kind) in known.items() if kind == "hospital" or one in connected]
+        return [{"id": one.hex(), "name": name} for name, one in sorted(chosen)]
 
     async def _by_name(self, call: FindCall) -> dict[str, Any]:
         """Search by name. List only patients whose chart the reader could open, so that no others are revealed."""
@@ -185,7 +243,7 @@ class ChartLookup:
         for pid in candidates.pids[:_CANDIDATES_MAX]:
             if len(matches) == MATCHES_MAX:
                 return {"matches": matches, "isComplete": False}
-            if _covers_any(await self._query(call).of(pid)) and (patient := await self.names.describe(pid, wanted)):
+            if covers_any(await self.query(call).of(pid)) and (patient := await self.names.describe(pid, wanted)):
                 number = await self._identifier(self.requests.employer.people, pid)
                 matches.append({"key": pid.hex(), "number": number, "patient": patient})
         return {"matches": matches, "isComplete": candidates.is_complete and len(candidates.pids) <= _CANDIDATES_MAX}
@@ -194,7 +252,8 @@ class ChartLookup:
         data = await self.requests.employer.ledger().current(state_keys.organisation(organisation))
         return organisation.hex() if data is None else decode(Organisation, data, STATE_VALUE_BYTES_MAX).name
 
-    def _query(self, call: ChartCall, colleague: AccountKey | None = None) -> CoverageQuery:
+    def query(self, call: ChartCall, colleague: AccountKey | None = None) -> CoverageQuery:
+        """Return what computes the reader's coverage of our own charts."""
         employer = self.requests.employer
         wallet, cards = employer.wallet(), Cards(employer.tables, employer.ledger)
         return CoverageQuery(
@@ -228,5 +287,6 @@ class ChartLookup:
         return await self.gateway.send(SignedPortalRead(read, AccountKey(wallet.account.public), signature))
 
 
-def _covers_any(coverage: dict[str, Coverage]) -> bool:
+def covers_any(coverage: Mapping[str, Coverage]) -> bool:
+    """Return whether a reader may see the records of at least one class."""
     return any(level != "none" for level in coverage.values())

@@ -128,6 +128,7 @@ class ConfirmationCalls:
             "isConfirmed": is_here,
             "endsMs": int(confirmation.ends_s * 1000),
             "unsigned": [[one.body_bytes.hex(), one.operations_bytes.hex()] for one in drafts],
+            "questions": [one.hex() for one in confirmation.questions if is_here],
         }
 
     async def _confirm(self, person: SignedIn, request: Request) -> None:

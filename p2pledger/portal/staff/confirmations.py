@@ -1,8 +1,8 @@
 """Let a colleague confirm a practitioner's access to one chart, for policies that demand a second signature.
 
 The rule is the gateway's: the colleague agrees within five minutes of their second factor, and the agreement ends with
-those five minutes. Whoever holds the colleague's key then signs each access request. For records in a vault that is
-the colleague's browser, and for records behind the gateway it is the gateway, to which this server vouches for them.
+those five minutes. Whoever holds the colleague's key then signs each access request. For records behind our own
+gateway that is the gateway, to which this server vouches for them. For all others it is the colleague's browser.
 
 Confirmations are kept only in memory, like sessions. `confirmation_calls` has the calls that browsers make.
 """
@@ -18,9 +18,11 @@ import trio
 from p2pledger.client.drafts import Draft
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.http.auth.tokens import SECOND_FACTOR_MAX_AGE_S
+from p2pledger.portal.staff.errors import Outage
 from p2pledger.portal.staff.sign_in import SignedIn
-from p2pledger.primitives.errors import Code, Rejected, Unavailable
-from p2pledger.primitives.ids import AccountKey, Signature
+from p2pledger.primitives.crypto import Domain, signed_bytes, verify
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.primitives.ids import AccountKey, ChainId, Signature
 
 WAITING_S = 600.0
 """How long a colleague has to answer."""
@@ -28,6 +30,7 @@ SIGNING_S = 20.0
 """How long the colleague's browser has to sign one access request."""
 PER_READER_MAX = 8
 """The most confirmations that one reader has at a time. A further one ends the oldest."""
+_NOT_SIGNED = "your colleague's browser has not signed; ask them to keep the page 'Second signature' open"
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +51,13 @@ class _Unsigned:
 
 
 @dataclass(slots=True)
+class _UnsignedQuestion:
+    signed_bytes: bytes
+    signature: Signature | None = None
+    is_signed: trio.Event = field(default_factory=trio.Event)
+
+
+@dataclass(slots=True)
 class Confirmation:
     """One request to a colleague, and their answer."""
 
@@ -62,6 +72,8 @@ class Confirmation:
     second_factor_s: float = 0.0
     unsigned: dict[bytes, _Unsigned] = field(default_factory=dict)
     """The reader's transactions that await the colleague's signature, by their bodies."""
+    questions: dict[bytes, _UnsignedQuestion] = field(default_factory=dict)
+    """The reader's requests to another member's gateway that await it, by their encoding."""
 
 
 class Confirmations:
@@ -143,11 +155,31 @@ class Confirmations:
                 return waiting.draft
         finally:
             confirmation.unsigned.pop(draft.body_bytes, None)
-        raise Unavailable("your colleague's browser has not signed; ask them to keep the page 'Second signature' open")
+        raise Outage(_NOT_SIGNED)
+
+    async def cosigned_question(self, confirmation: Confirmation, chain: ChainId, question: bytes) -> bytes:
+        """Return a request to another member's gateway with the colleague's signature in front. Raise Unavailable."""
+        waiting = _UnsignedQuestion(signed_bytes(Domain.HOUSE_QUESTION, chain, question))
+        confirmation.questions[question] = waiting
+        self._announce()
+        try:
+            with trio.move_on_after(SIGNING_S):
+                await waiting.is_signed.wait()
+        finally:
+            confirmation.questions.pop(question, None)
+        if waiting.signature is None:
+            raise Outage(_NOT_SIGNED)
+        return waiting.signature + question
 
     def sign(self, colleague: SignedIn, identifier: str, body: bytes, signature: Signature) -> None:
-        """Add the colleague's signature to a transaction that still awaits it. Raise InvalidInput if it is wrong."""
+        """Add the colleague's signature to a request that still awaits it. Raise InvalidInput if it is wrong."""
         found = self._require_asked_of(colleague, identifier)
+        if found.signer is not None and (question := found.questions.get(body)) is not None:
+            if not verify(found.signer, question.signed_bytes, signature):
+                raise InvalidInput("this is not the colleague's signature")
+            del found.questions[body]
+            question.signature = signature
+            question.is_signed.set()
         if found.signer is not None and (waiting := found.unsigned.get(body)) is not None:
             signatures = {**waiting.draft.signatures, found.signer: signature}
             waiting.draft = Draft.load(Draft(body, waiting.draft.operations_bytes, signatures).dump())  # This verifies.

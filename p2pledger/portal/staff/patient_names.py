@@ -80,6 +80,10 @@ class PatientNames:
 
         return await trio.to_thread.run_sync(read)
 
+    async def has_records(self, pid: bytes) -> bool:
+        """Return whether the vault has any record of a patient."""
+        return await trio.to_thread.run_sync(lambda: next(self._vault.chart(pid), None) is not None)
+
     def _index(self, batches: list[bytes]) -> None:
         for batch_id in batches:
             try:

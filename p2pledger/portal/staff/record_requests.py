@@ -8,60 +8,74 @@
 3. The server forwards the encrypted records that were allowed. The browser gets the key shares from the validators, so
    this server never decrypts a record.
 4. If a policy closes records to the reader alone, the server says whose second signature would open them.
+
+To refresh an open chart, the browser first has the windows listed, which needs no access, and then asks only for the
+records that it lacks.
 """
 
 import dataclasses
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
+from functools import partial
 from secrets import token_bytes
-from typing import Annotated, Literal, Protocol, TypeVar
+from typing import Annotated, Protocol, TypeVar
 
 import structlog
 import trio
+from cachetools import TTLCache
 from msgspec import Meta
 from msgspec.structs import replace
 
-from p2pledger.audit import words
 from p2pledger.audit.disclosures import AccessStatement
-from p2pledger.client.drafts import Draft
 from p2pledger.custodian.client import RequestableRecords
 from p2pledger.custodian.service.chart_pages import page_of
-from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
-from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity.directory import Identity
+from p2pledger.health.records.commitments import RecordRef
 from p2pledger.moved import names_of
 from p2pledger.network.api import Hello
 from p2pledger.portal.gateway_client import CANNOT_COSIGN
-from p2pledger.portal.registration_requests import BrowserTransaction
+from p2pledger.portal.staff.browser_signing import BrowserConnection, BrowserSigner
 from p2pledger.portal.staff.confirmations import Confirmation, Confirmations, require_patient
 from p2pledger.portal.staff.cosigners import Cosigners
 from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
+from p2pledger.portal.staff.errors import FactorNeeded, Outage
 from p2pledger.portal.staff.organisation import Employer, console_key
+from p2pledger.portal.staff.own_notes import OwnNotes
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.portal.staff.vault_client import VaultSession, open_vault_session
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import BoxKey, SigningKey
-from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected, Unavailable
-from p2pledger.primitives.ids import AccountKey, Bytes16, Signature
+from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected, Unavailable
+from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.reader import ask_for
 from p2pledger.records.staff_access import SESSION_MS, unknown_record
 from p2pledger.records.tickets import Ticket
 from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.custodian_wire import IDENTIFIER_MAX, AllowedReply, KeepSlip, ListAllowed, ListCosigned, PageReply
+from p2pledger.vault.custodian_wire import (
+    IDENTIFIER_MAX,
+    AllowedPart,
+    AllowedReply,
+    KeepSlip,
+    ListAllowed,
+    ListCosigned,
+    PageReply,
+)
+from p2pledger.vault.discovery_wire import EmergencyNote, ReadEmergencyNote
 from p2pledger.vault.summary_wire import CosignersReply, FindCosigners, ListPage, Windows
 from p2pledger.vault.wire import Answer, Done, FetchRecords, Question, RecordsReply
-from p2pledger.wallet.consents import decision_of
 from p2pledger.wallet.keyring import PersonKeys
 
-T = TypeVar("T")
 R = TypeVar("R", bound=Answer)
 NO_RECORD = b"p2pl/no-record/1"
 """The only compartment of a request that found no records, so that log viewers can recognise such a request."""
 REASON_CHARACTERS_MAX = 1_000
+_WATCHING_S = 8 * 3600
+"""How long an emergency chart can be checked for new records: as long as a session lasts."""
+_EMERGENCIES_MAX = 10_000
 _PAUSES_S = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
 """The pauses between retries, because the custodian's node may be a block behind ours."""
 
@@ -78,18 +92,19 @@ class RecordRequestForm(Record, frozen=True):
     reason: Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)] | None
     confirmation: str | None = None
     """The id of a colleague's confirmation."""
+    only: tuple[RecordRef, ...] | None = None
+    """When an open chart is refreshed: the records that the browser lacks. With none, the windows are only listed."""
 
 
-class BrowserConnection(Protocol):
-    """The WebSocket connection to the practitioner's browser."""
+class ReaderForm(Protocol):
+    """The fields with which a form names its reader's device, purpose and confirmation."""
 
-    async def send(
-        self, kind: Literal["hello", "listed", "sign", "decided", "sealed", "need"], *fields: object
-    ) -> None:
-        """Send one message to the browser."""
-
-    async def receive(self, kind: type[T]) -> T:
-        """Receive and decode the browser's next message. Raises InvalidInput."""
+    @property
+    def account(self) -> AccountKey: ...
+    @property
+    def purpose(self) -> Purpose: ...
+    @property
+    def confirmation(self) -> str | None: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,36 +116,49 @@ class RecordRequests:
     vaults: Mapping[bytes, VaultAddress]
     """The address of each custodian's vault service, by the custodian's id."""
     confirmations: Confirmations = dataclasses.field(default_factory=Confirmations)
+    notes: OwnNotes = dataclasses.field(default_factory=OwnNotes)
+    _emergencies: TTLCache[tuple[str, bytes, str], bool] = dataclasses.field(
+        default_factory=lambda: TTLCache(_EMERGENCIES_MAX, _WATCHING_S)
+    )
+    """Who has broken the glass, on which device and for whom. They may list that chart without a new second factor."""
 
     async def serve(self, person: SignedIn, browser: BrowserConnection) -> None:
         """Handle one request from start to end. Raises InvalidInput, Refused, Unavailable, PeerFault and StoreError."""
         form = await browser.receive(RecordRequestForm)
-        device = await self.require_entitled(person, form.account, form.purpose, form.reason)
+        emergency = (person.subject, form.account, form.patient)
+        is_watching = form.only == () and emergency in self._emergencies
+        await self.require_entitled(person, form.account, form.purpose, form.reason, needs_factor=not is_watching)
         patient = await self.employer.patient(form.patient)
-        confirmation = None
-        if form.confirmation is not None:
-            confirmation = self.confirmations.require_confirmed(form.confirmation, person, form.account, form.purpose)
-            require_patient(confirmation, patient.did)
+        confirmation = self.confirmation_for(person, form, patient.did)
+        signer = BrowserSigner(self.employer, self.confirmations, browser, form.account, confirmation)
         # A vault of release 0.2.0 hangs up when it is asked for a page, so its whole list needs a new session.
         for list_records in (_RequestInProgress.page, _RequestInProgress.page_of_whole_list):
-            async with self._connect_to_vault(patient.organisation) as vault:
-                multiplexer = vault.multiplexer
-                await browser.send("hello", multiplexer.server, multiplexer.challenge.nonce, multiplexer.nonce)
-                hello = Hello(device.account, multiplexer.nonce, await browser.receive(Signature))
-                in_progress = _RequestInProgress(self, browser, vault, hello, form, patient, confirmation)
+            async with self.connect_to_vault(patient.organisation) as vault:
+                in_progress = _RequestInProgress(self, signer, vault, await signer.hello(vault), form, patient)
                 if (page := await list_records(in_progress)) is not None:
                     await in_progress.run(page)
+                    if form.purpose == "BTG" and form.only is None:
+                        self._emergencies[emergency] = True
                     await in_progress.report_need(person)
                     return
 
-    def _connect_to_vault(self, custodian: bytes) -> AbstractAsyncContextManager[VaultSession]:
+    def confirmation_for(self, person: SignedIn, form: ReaderForm, pid: bytes) -> Confirmation | None:
+        """Return the colleague's confirmation that a form names. Raise Rejected unless it holds for this patient."""
+        if form.confirmation is None:
+            return None
+        confirmation = self.confirmations.require_confirmed(form.confirmation, person, form.account, form.purpose)
+        require_patient(confirmation, pid)
+        return confirmation
+
+    def connect_to_vault(self, custodian: bytes) -> AbstractAsyncContextManager[VaultSession]:
+        """Open a session with a custodian's vault service. Raises Unavailable."""
         if custodian not in self.vaults:
-            raise Unavailable("this server knows no vault of the patient's hospital; your operator names it in --vault")
+            raise Outage("this server knows no vault of the patient's hospital; your operator names it in --vault")
         key, chain = console_key(self.employer.wallet().custodian), self.employer.ledger().founding.chain
         return open_vault_session(self.vaults[custodian], key, chain)
 
     async def require_entitled(
-        self, person: SignedIn, account: AccountKey, purpose: Purpose, reason: str | None
+        self, person: SignedIn, account: AccountKey, purpose: Purpose, reason: str | None, *, needs_factor: bool = True
     ) -> StaffDevice:
         """Return the person's device. Raise InvalidInput unless they may use it to request records for this purpose."""
         employee = await self.employer.employee(person.subject)
@@ -141,8 +169,8 @@ class RecordRequests:
                 raise Rejected(Code.E_ROLE, "the staff list does not let you open records in an emergency")
             if not (reason or "").strip():
                 raise InvalidInput("an emergency needs a written reason")
-            if not person.has_fresh_factor(time.time()):
-                raise Rejected(Code.E_COSIGNERS, "sign in again with your second factor first")
+            if needs_factor and not person.has_fresh_factor(time.time()):
+                raise FactorNeeded
         elif reason is not None:
             raise InvalidInput("only an emergency has a written reason")
         return await self.devices.require_approved(person.subject, account, employee.role)
@@ -153,12 +181,19 @@ class _RequestInProgress:
     """One request in progress, with its connections to the browser and to the vault."""
 
     requests: RecordRequests
-    browser: BrowserConnection
+    signer: BrowserSigner
     vault: VaultSession
     reader: Hello
     form: RecordRequestForm
     patient: Identity
-    confirmation: Confirmation | None
+
+    @property
+    def browser(self) -> BrowserConnection:
+        return self.signer.browser
+
+    @property
+    def confirmation(self) -> Confirmation | None:
+        return self.signer.confirmation
 
     @property
     def employer(self) -> Employer:
@@ -188,14 +223,18 @@ class _RequestInProgress:
     async def run(self, page: PageReply) -> None:
         """Request the page's records, and forward those that the chain allows."""
         await self.browser.send("listed", page.windows)
-        if not page.parts:
-            await self._request_access(self._placeholder())
-        for part in page.parts:
+        tickets = []
+        if not page.parts and self.form.only is None:
+            tickets.append(await self._request_access(self._placeholder()))
+        for part in _limited_to(self.form.only, page.parts):
             ticket = await self._request_access(
                 RequestableRecords.of(self.patient.did, self.patient.organisation, part)
             )
             if ticket is not None:
                 await self._forward_records(ticket)
+            tickets.append(ticket)
+        if self.form.purpose == "BTG" and (allowed := next(filter(None, tickets), None)) is not None:
+            await self._send_notes(allowed)
 
     async def report_need(self, person: SignedIn) -> None:
         """Tell the browser if the reader needs a second signature. This comes last, as an old vault may hang up."""
@@ -232,29 +271,27 @@ class _RequestInProgress:
             declared=part.declared,
             by_name=part.by_name,
         )
-        statement = (
-            None
-            if form.reason is None
-            else AccessStatement(ticket.access_id, ticket.salt, ticket.scope, form.reason).dump()
-        )
-        colleague = None if self.confirmation is None else self.confirmation.signer
-        cosigners = [*filter(None, [colleague if statement is None else wallet.account.public])]
-        await self.browser.send("sign", request, cosigners, ticket.salt, ticket.scope, ticket.custodian)
-        draft = signed_request(await self.browser.receive(BrowserTransaction), request, self.reader.account)
-        if statement is not None:
-            await EmergencyReasons(self.employer.tables).keep(statement, request)
-            draft = draft.signed(wallet.account)
-        elif self.confirmation is not None:
-            draft = await self.requests.confirmations.cosigned(self.confirmation, draft)
-        receipt = await ledger.send(draft.transaction().data)
-        if receipt.code != Code.OK:
-            raise Refused(Code(receipt.code))
-        decided = decision_of(receipt.executed)
-        why = words.decision(decided.decision).rpartition(": ")[2]
-        await self.browser.send("decided", decided.decision, why, Code(decided.decision).name)
-        if statement is not None and self.patient.organisation != wallet.organisation:
-            await self._send_reason(KeepSlip(ticket.access_id, statement))
-        return ticket if decided.is_allowed else None
+        statement = AccessStatement(ticket.access_id, ticket.salt, ticket.scope, form.reason)
+        is_allowed = await self.signer.request_access(request, statement, ticket.custodian)
+        if form.reason is not None and self.patient.organisation != wallet.organisation:
+            await self._send_reason(KeepSlip(ticket.access_id, statement.dump()))
+        return ticket if is_allowed else None
+
+    async def _send_notes(self, ticket: Ticket) -> None:
+        """Send the emergency summaries that the patient has left with her custodian, and with our organisation.
+
+        One that cannot be read is sent without content, because that must neither cost the chart nor go unnoticed.
+        """
+        theirs = partial(self._ask_with_retry, ReadEmergencyNote(Bytes16(ticket.access_id)), EmergencyNote)
+        for read in (theirs, partial(self.requests.notes.read, self.patient.did)):
+            try:
+                note = await read()
+            except P2PLedgerError as error:
+                if not (isinstance(error, Rejected) and error.code is Code.E_FORMAT):  # Release 0.3.0 sends none.
+                    await self.browser.send("note", b"", 0)
+            else:
+                if note.content:
+                    await self.browser.send("note", note.content, note.made_ms)
 
     async def _send_reason(self, message: KeepSlip) -> None:
         """Send the emergency's reason to the custodian, for its patient and privacy officer.
@@ -289,19 +326,12 @@ class _RequestInProgress:
         return await self.vault.ask(request, kind, self.reader)
 
 
-def signed_request(transaction: BrowserTransaction, drafted: AccessRequest, reader: AccountKey) -> Draft:
-    """Return the reader's transaction if it is the drafted request, apart from the reader's own key for the shares.
-
-    Raises InvalidInput otherwise.
-    """
-    draft = Draft.load(
-        Draft(transaction.body, transaction.operations, {reader: transaction.signature}).dump()
-    )  # Loading verifies it.
-    match draft.operations:
-        case [AccessRequest() as signed] if draft.body.sender == reader:
-            if replace(signed, reader_eph_x25519=drafted.reader_eph_x25519, pop=drafted.pop) == drafted:
-                return draft
-    raise InvalidInput("the browser has signed something other than this request")
+def _limited_to(refs: Collection[RecordRef] | None, parts: Sequence[AllowedPart]) -> Sequence[AllowedPart]:
+    if refs is None:
+        return parts
+    wanted = set(refs)
+    limited = (replace(part, records=tuple(one for one in part.records if one.ref in wanted)) for part in parts)
+    return [part for part in limited if part.records]
 
 
 __getattr__ = names_of(__name__)

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Annotated, TypeVar
+from typing import Annotated, TypeAlias, TypeVar
 
 import msgspec
 import structlog
@@ -22,16 +22,23 @@ from starlette.routing import BaseRoute, Route, WebSocketRoute
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
 from p2pledger.audit.csv_table import separator_for
+from p2pledger.custodian.service.shared_identities import SharedIdentities
 from p2pledger.moved import names_of
 from p2pledger.portal.gateway_client import PortalGateway
 from p2pledger.portal.staff.bodies import BODY_BYTES_MAX, read_body
+from p2pledger.portal.staff.browser_signing import BrowserConnection
+from p2pledger.portal.staff.chart_locator import ChartLocator
 from p2pledger.portal.staff.chart_lookup import ChartLookup, FindCall, GatewayCall
 from p2pledger.portal.staff.confirmation_calls import ConfirmationCalls
 from p2pledger.portal.staff.desk import DeskConsole
 from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
+from p2pledger.portal.staff.errors import FactorNeeded, Outage
+from p2pledger.portal.staff.member_searches import MemberSearches
 from p2pledger.portal.staff.officer.calls import require_officer
 from p2pledger.portal.staff.officer_documents import DocumentFormat, OfficerDocuments
+from p2pledger.portal.staff.offline_notes import OfflineNotes
 from p2pledger.portal.staff.organisation import Employer
+from p2pledger.portal.staff.own_notes import OwnNotes
 from p2pledger.portal.staff.patient_calls import PatientCalls
 from p2pledger.portal.staff.patient_names import PatientNames
 from p2pledger.portal.staff.record_requests import RecordRequests
@@ -39,7 +46,16 @@ from p2pledger.portal.staff.sessions import SignedOut, StaffSessions
 from p2pledger.portal.staff.sign_in import CodeFlow, SignedIn
 from p2pledger.portal.staff.visits import Visits
 from p2pledger.primitives.codec import decode, encode
-from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Refused, Rejected, StoreError
+from p2pledger.primitives.errors import (
+    Code,
+    InvalidInput,
+    P2PLedgerError,
+    PeerFault,
+    Refused,
+    Rejected,
+    StoreError,
+    Unavailable,
+)
 from p2pledger.records.vault import Vault
 from p2pledger.vault.connection import VaultAddress
 
@@ -49,6 +65,7 @@ REQUEST_S_MAX = 120.0
 _NO_STORE = {"cache-control": "no-store"}
 _Key = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
 _Id = Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")]
+_Conversation: TypeAlias = Callable[[SignedIn, BrowserConnection], Awaitable[None]]
 
 log = structlog.get_logger()
 
@@ -86,6 +103,7 @@ class StaffRoutes:
     devices: StaffDevices
     requests: RecordRequests
     charts: ChartLookup
+    locator: ChartLocator
     documents: OfficerDocuments
     examine: Callable[[], Mapping[str, object]]
     """Blocks, and returns what `p2pledger doctor --output json` prints."""
@@ -118,7 +136,16 @@ class StaffRoutes:
             **(further or {}),
         }
         posts = [Route(f"/staff/{name}", partial(self._answer, one), methods=["POST"]) for name, one in calls.items()]
-        return [*self.sessions.routes(), *posts, WebSocketRoute("/staff/ask", self._request_records)]
+        conversations: dict[str, _Conversation] = {
+            "ask": self.requests.serve,
+            "locate": self.locator.serve,
+            "member-search": MemberSearches(self.requests, self.charts.member_gateways).serve,
+            "offline-note": OfflineNotes(self.charts).serve,
+        }
+        sockets = [
+            WebSocketRoute(f"/staff/{name}", partial(self._converse, one)) for name, one in conversations.items()
+        ]
+        return [*self.sessions.routes(), *posts, *sockets]
 
     async def _answer(self, call: Callable[[SignedIn, Request], Awaitable[object]], request: Request) -> Response:
         try:
@@ -177,20 +204,23 @@ class StaffRoutes:
         await self.devices.admit_for_shift(person, bytes.fromhex((await read_body(request, _OwnDevice)).account))
 
     async def _find_patient(self, person: SignedIn, request: Request) -> object:
-        return await self.charts.find(person, await read_body(request, FindCall))
+        try:
+            return await self.charts.find(person, await read_body(request, FindCall))
+        except Unavailable as error:
+            raise _for_practitioners(error) from error
 
     async def _gateway(self, person: SignedIn, request: Request) -> bytes:
         return await self.charts.read(person, await read_body(request, GatewayCall))
 
-    async def _request_records(self, socket: WebSocket) -> None:
+    async def _converse(self, serve: _Conversation, socket: WebSocket) -> None:
         await socket.accept()
         browser = _Socket(socket)
         with suppress(WebSocketDisconnect):
             try:
                 with trio.fail_after(REQUEST_S_MAX):
-                    await self.requests.serve(await self.sessions.active_person(socket), browser)
+                    await serve(await self.sessions.active_person(socket), browser)
             except (SignedOut, P2PLedgerError, trio.TooSlowError) as error:
-                await browser.send("failed", *_error_response(error))
+                await browser.send("failed", *_error_response(_for_practitioners(error)))
             else:
                 await browser.send("done")
             await browser.close_gracefully()
@@ -245,6 +275,17 @@ class StaffRoutes:
         self.requests.confirmations.end_given_by(device.subject)
 
 
+@dataclass(frozen=True, slots=True)
+class ChartNetwork:
+    """What a staff server needs, besides vaults and its own gateway, to put a patient's whole chart together."""
+
+    gateways: Mapping[bytes, PortalGateway] = field(default_factory=dict)
+    """The gateways of other members, by their ids."""
+    shared_systems: Collection[str] = ()
+    """The identifier systems by which other members are asked for a patient."""
+    notes: OwnNotes = field(default_factory=OwnNotes)
+
+
 def staff_routes(
     employer: Employer,
     flow: CodeFlow,
@@ -255,12 +296,18 @@ def staff_routes(
     portal: str | None = None,
     gateway: PortalGateway | None = None,
     font: Path | None = None,
+    network: ChartNetwork | None = None,
 ) -> StaffRoutes:
     """Build a staff server's routes. `vaults` are the custodians' services by organisation, and `own` is our vault."""
     devices = StaffDevices(employer)
-    requests, documents = RecordRequests(employer, devices, vaults), OfficerDocuments(employer, devices, own, font)
-    charts = ChartLookup(requests, PatientNames(own), gateway)
-    return StaffRoutes(StaffSessions(flow, employer, operators), devices, requests, charts, documents, examine, portal)
+    network, sessions = network or ChartNetwork(), StaffSessions(flow, employer, operators)
+    requests = RecordRequests(employer, devices, vaults, notes=network.notes)
+    charts = ChartLookup(requests, PatientNames(own), gateway, network.gateways)
+    identities = SharedIdentities(employer.tables, own, employer.wallet().organisation, network.shared_systems)
+    documents = OfficerDocuments(employer, devices, own, font)
+    return StaffRoutes(
+        sessions, devices, requests, charts, ChartLocator(charts, identities), documents, examine, portal
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -292,11 +339,21 @@ def _device_json(device: StaffDevice) -> dict[str, object]:
     return {**who, "account": device.account.hex(), "id": device.did.hex(), "askedMs": device.asked_ms}
 
 
+def _for_practitioners(error: Exception) -> Exception:
+    """Log the failure of a vault or a node, whose message has internal addresses, and return a plain one instead."""
+    if isinstance(error, Outage) or not isinstance(error, Unavailable | PeerFault | trio.TooSlowError):
+        return error
+    log.warning("chart_source_failed", error=str(error) or type(error).__name__)
+    return Outage("its vault service or the ledger is unavailable; try again, or tell your operator")
+
+
 def _error_response(error: Exception) -> tuple[int, str]:
     """Return the HTTP status and the message for an error."""
     match error:
         case SignedOut():
             return 401, "you are not signed in"
+        case FactorNeeded():
+            return 428, error.detail
         case Rejected():
             return 403 if error.code is Code.E_ROLE else 400, error.detail
         case InvalidInput() | Refused():

@@ -33,6 +33,7 @@ class VisitConsent(msgspec.Struct, frozen=True, rename="camel"):
 
     pid: str
     hospital: str
+    hospital_id: str
     problem: str | None
     """Why the chart cannot be opened yet, or None if it can."""
 
@@ -67,7 +68,8 @@ class Visits:
             data = pid and await ledger.current(state_keys.consent(pid, consent_id))
             reader = actor_commit(ActorOpening(salt, "group", handle))
             if pid and data and reader in decode_consent(data).terms.actor_commits:
-                found.append(VisitConsent(pid.hex(), name, await self._problem(custodian, CheckCard(pid, consent_id))))
+                problem = await self._problem(custodian, CheckCard(pid, consent_id))
+                found.append(VisitConsent(pid.hex(), name, custodian.hex(), problem))
         return found
 
     async def _problem(self, custodian: bytes, check: CheckCard) -> str | None:
@@ -82,6 +84,6 @@ class Visits:
             with trio.fail_after(_VAULT_S):
                 async with open_vault_session(self.vaults[custodian], key, chain) as vault:
                     is_kept = (await vault.ask(check, CardCheckReply)).is_kept
-        except (P2PLedgerError, trio.TooSlowError) as error:
-            return str(error) or "its vault does not answer"
+        except (P2PLedgerError, trio.TooSlowError):
+            return "its vault service does not answer"
         return None if is_kept else "waiting for the patient's phone to deliver the permission"

@@ -20,8 +20,9 @@ from p2pledger.demo.sign_in import PasswordlessProvider
 from p2pledger.health.identity import credentials, directory
 from p2pledger.http.client import client
 from p2pledger.portal.registration_requests import BrowserTransaction
+from p2pledger.portal.staff.browser_signing import signed_request
 from p2pledger.portal.staff.organisation import Employer
-from p2pledger.portal.staff.record_requests import RecordRequestForm, signed_request
+from p2pledger.portal.staff.record_requests import RecordRequestForm
 from p2pledger.portal.staff.routes import BODY_BYTES_MAX, StaffRoutes, staff_routes
 from p2pledger.portal.staff.sign_in import (
     RETURN_PATH,

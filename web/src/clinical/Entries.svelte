@@ -3,6 +3,7 @@
   import Table from '../parts/Table.svelte'
   import { words } from '../words'
   import Badges from './Badges.svelte'
+  import { getSummary } from './context'
   import { type Entry } from './entries'
   import EntryName from './EntryName.svelte'
   import When from './When.svelte'
@@ -10,12 +11,13 @@
   const told = words.chart
   const { entries, label, detail = told.columns.details, step = Infinity }: { entries: readonly Entry[]; label: string; detail?: string; step?: number } = $props()
   const hasDetails = $derived(entries.some((one) => one.detail))
+  const summary = getSummary()
   let added = $state(0)
 </script>
 
 {#if entries.length}
   <Table {label} columns={[told.columns.name, ...(hasDetails ? [detail] : []), told.columns.date]}>
-    {#each entries.slice(0, step + added) as entry (entry.record)}
+    {#each entries.slice(0, summary.isPrinting ? Infinity : step + added) as entry (entry.record)}
       <tr>
         <th scope="row"><EntryName {entry} /><Badges badges={entry.badges} /></th>
         {#if hasDetails}<td class="detail">{entry.detail}</td>{/if}

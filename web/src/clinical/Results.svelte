@@ -3,6 +3,7 @@
   import Table from '../parts/Table.svelte'
   import { words } from '../words'
   import Badges from './Badges.svelte'
+  import { getSummary } from './context'
   import Curve from './Curve.svelte'
   import { isDangerous } from './entries'
   import EntryName from './EntryName.svelte'
@@ -13,8 +14,9 @@
   const told = words.chart
   const ARROWS = { up: '↑', down: '↓', same: '=' }
   const ROWS = 12
+  const summary = getSummary()
   let showsAll = $state(false)
-  const visible = $derived(all.filter((series, at) => showsAll || at < ROWS || series[0]!.badges.some((one) => one.tone)))
+  const visible = $derived(all.filter((series, at) => showsAll || summary.isPrinting || at < ROWS || series[0]!.badges.some((one) => one.tone)))
 </script>
 
 <Table label={told.sections.results} columns={[told.columns.name, told.columns.value, told.columns.range, told.columns.trend, told.columns.date]}>

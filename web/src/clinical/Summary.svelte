@@ -4,14 +4,17 @@
   import Trouble from '../parts/Trouble.svelte'
   import { shown, words } from '../words'
   import { type Chart } from './chart.svelte'
+  import ChartBar from './ChartBar.svelte'
   import { setSummary } from './context'
   import { type Entry, isDangerous } from './entries'
   import EntryDialog from './EntryDialog.svelte'
   import EntryName from './EntryName.svelte'
   import { type Json, dateText, identityOf, joinTexts } from './fhir'
   import { seriesOf } from './measurements'
+  import { Printing } from './printing.svelte'
   import SectionCard from './SectionCard.svelte'
   import { SECTIONS, type Section } from './sections'
+  import { sourceWords } from './source-words'
   import Timeline from './Timeline.svelte'
 
   interface Props {
@@ -20,11 +23,14 @@
     known?: { patient?: Json; number?: string | null; id?: string }
     /** Further controls in an entry's dialog. */
     actions?: Snippet<[Entry]>
-    /** Shows an error, if `Trouble` does not know all that can occur. */
-    explain?: Snippet<[unknown]>
+    /** Shows an error and the hospital that it is about, if `Trouble` does not know all that can occur. */
+    explain?: Snippet<[unknown, string]>
+    /** Further warnings for the top. */
+    notes?: Snippet
+    printedBy?: string
   }
 
-  const { chart, known = {}, actions, explain }: Props = $props()
+  const { chart, known = {}, actions, explain, notes, printedBy }: Props = $props()
   const told = words.chart
   const ROWS: Record<'summary' | 'more', Section[][]> = {
     summary: [['allergies', 'medicines'], ['problems', 'letters'], ['results'], ['vitals']],
@@ -34,7 +40,9 @@
   let view = $state<keyof typeof told.views>('summary')
   let opened = $state.raw<Entry>()
 
-  setSummary({ get chart() { return chart }, open: (entry) => (opened = entry) })
+  const printing = new Printing()
+
+  setSummary({ get chart() { return chart }, get isPrinting() { return printing.isActive }, open: (entry) => (opened = entry) })
 
   const identities = $derived(chart.of('patient').filter((one) => one.resource).map((one) => ({ ...identityOf(one.resource), hospital: one.source.name })))
   const who = $derived(identities[0] ?? identityOf(known.patient ?? {}))
@@ -47,12 +55,16 @@
   const allergens = $derived([...new Set(allergies.map((one) => one.title))])
   const critical = $derived([chart.of('results'), chart.of('vitals')].flatMap((entries) => seriesOf(entries).map((series) => series[0]!)).filter(isDangerous))
   const uncovered = $derived(SECTIONS.filter((one) => one !== 'drugs' && chart.status(one).isUncovered))
-  const failures = $derived(Map.groupBy(chart.feeds.filter((one) => one.trouble), (one) => one.source.name))
-  const silent = $derived(chart.hospitals.filter((one) => chart.feeds.every((feed) => feed.source.name !== one || (!feed.entries.length && !feed.trouble))))
+  const stale = $derived(new Map(chart.feeds.filter((one) => one.staleTrouble).map((one) => [one.source.name, one.staleTrouble])))
+  const explained = $derived([...chart.failures.keys(), ...chart.unreached, ...chart.feeds.filter((one) => one.unopened('some').length).map((one) => one.source.name)])
+  const patchy = $derived(chart.incomplete.filter((one) => !explained.includes(one)))
+  const silent = $derived(chart.hospitals.filter((name) => !chart.failures.has(name) && !chart.entries.some((one) => one.source.name === name)))
 </script>
 
-{#snippet trouble(error: unknown, about = '')}
-  {#if explain}{@render explain(error)}{:else}<Trouble {error} {about} />{/if}
+<svelte:window onbeforeprint={() => printing.begin(joinTexts([name, born, number && told.number(number)], ' · '))} onafterprint={() => printing.end()} />
+
+{#snippet trouble(error: unknown, hospital = '')}
+  {#if explain}{@render explain(error, hospital)}{:else}<Trouble {error} about={hospital && `${hospital}: `} />{/if}
 {/snippet}
 
 <section class="banner" aria-label={told.patient}>
@@ -65,14 +77,21 @@
   {/if}
 </section>
 
+<ChartBar {chart} {printedBy} />
 {#if birthDates.length > 1}<p class="note alarm" role="alert">{told.mismatch(shown.list(birthDates.map(dateText)))}</p>{/if}
 {#if critical.length}
   <div class="note alarm">
     {#each critical as entry (entry.record)}<p>{told.critical} <EntryName {entry} /> <strong>{entry.detail}</strong> · {dateText(entry.date)}</p>{/each}
   </div>
 {/if}
-{#each failures as [hospital, [feed]] (hospital)}{@render trouble(feed!.trouble, `${hospital}: `)}{/each}
-{#if failures.size}<p class="actions"><button onclick={chart.retry}>{words.errors.again}</button></p>{/if}
+{#each chart.failures as [hospital, error] (hospital)}{@render trouble(error, hospital)}{/each}
+{#if chart.failures.size}<p class="actions"><button onclick={chart.retry}>{words.errors.again}</button></p>{/if}
+{#each stale as [hospital, error] (hospital)}
+  <p class="note warning" role="status">{sourceWords.stale(hospital)}</p>
+  {@render trouble(error)}
+{/each}
+{#if patchy.length}<p class="note warning" role="status">{sourceWords.patchy(shown.list(patchy))}</p>{/if}
+{@render notes?.()}
 {#if uncovered.length || chart.isLimited}
   <p class="note info small">
     {#if uncovered.length}{told.uncovered(uncovered.map((one) => told.sections[one]).join('; '))}{/if}
@@ -86,10 +105,10 @@
   {#each Object.entries(told.views) as [key, label] (key)}<button class="quiet" aria-pressed={view === key} onclick={() => (view = key as typeof view)}>{label}</button>{/each}
   <span class="soft small" role="status">{chart.isLoading ? told.empty.loading : ''}</span>
 </div>
-{#if view === 'timeline'}
+{#if view === 'timeline' && !printing.isActive}
   <Timeline />
 {:else}
-  {#each ROWS[view] as sections (sections)}
+  {#each printing.isActive || view === 'timeline' ? Object.values(ROWS).flat() : ROWS[view] as sections (sections)}
     <div class="grid">{#each sections as section (section)}<SectionCard {section} />{/each}</div>
   {/each}
 {/if}
@@ -111,5 +130,13 @@
   }
   @media (max-height: 24rem), print {
     .banner { position: static; }
+  }
+  @media print {
+    .banner { box-shadow: none; }
+    .allergens { white-space: normal; }
+    .grid { display: block; }
+    /* A curve is not drawn again for the page, and must not lose its newest values at the edge. */
+    .grid :global([role='img'] :is(div, canvas)) { width: 100% !important; height: 100% !important; object-fit: contain; }
+    .grid > :global(.card) { margin-top: 0.5rem; }
   }
 </style>

@@ -1,10 +1,14 @@
 /** An open chart: the entries loaded so far from all sources, and what is known about the rest. It is never stored. */
 
+import { equal } from '../core/bytes'
 import { type Entry, type Loaded, entryOf, newestFirst, resourceOf } from './entries'
 import { OLDER_COUNT, SECTIONS, SELECTORS, type Section } from './sections'
-import { type Coverage, type Page, type Source, type Wanted } from './source'
+import { type Coverage, type Page, type Source, type SourceRecord, type Wanted } from './source'
 
-interface Progress { state: 'idle' | 'loading' | 'failed'; coverage?: Coverage; hasMore: boolean; hasGaps?: boolean }
+interface Progress { state: 'idle' | 'loading' | 'failed'; coverage?: Coverage; hasMore: boolean; hasGaps?: boolean; missing?: readonly string[]; unopened?: Page['unopened'] }
+
+/** `watch` is the periodic check, `asked` the reader's button, and `emergency` a further emergency access. */
+export type RefreshKind = 'watch' | 'asked' | 'emergency'
 
 export interface SectionStatus {
   isLoading: boolean
@@ -22,6 +26,15 @@ class Feed {
   entries = $state.raw<Entry[]>([])
   progress = $state.raw(Object.fromEntries(SECTIONS.map((one) => [one, { state: 'idle', hasMore: true }])) as Record<Section, Progress>)
   trouble = $state.raw<unknown>(null)
+  /** Why the last refresh has failed. The entries stay, and so does their time. */
+  staleTrouble = $state.raw<unknown>(null)
+  /** When the load began on which everything that is shown was last current. */
+  loadedMs = $state<number>()
+  isRefreshing = $state(false)
+  /** For each section: how many records were wanted so far, and the keys of those that came. */
+  private readonly pages = new Map<Section, { count: number; keys: Set<string> }>()
+  private readonly relayed = new Map<string, Source>()
+  private isRemoved = false
   private readonly drugs = new Map<string, unknown>()
   private queue = Promise.resolve()
 
@@ -31,14 +44,91 @@ class Feed {
   load(asked: Wanted): Promise<void> {
     const wanted = asked.filter(({ section }) => this.progress[section].hasMore && this.progress[section].state !== 'loading')
     for (const { section } of wanted) this.update(section, { state: 'loading' })
-    return (this.queue = this.queue.then(() => (wanted.length && !this.closed.aborted ? this.read(wanted) : undefined)))
+    return (this.queue = this.queue.then(() => (wanted.length && !this.isClosed ? this.read(wanted) : undefined)))
+  }
+
+  /** Load again what was loaded. The entries stay in view meanwhile. */
+  renew(kind: RefreshKind): Promise<void> {
+    const isDue = kind === 'watch' ? this.source.isWatched : kind === 'asked' || this.isBehind
+    if (!isDue || !this.source.renew || !this.pages.size || (kind === 'watch' && this.isRefreshing)) return this.queue
+    if (kind !== 'watch') this.isRefreshing = true
+    return (this.queue = this.queue.then(() => this.reread(kind)))
+  }
+
+  /** The sections that a refresh has left behind, because only a further emergency access could complete them. */
+  unopened(which: string): Section[] {
+    return SECTIONS.filter((one) => this.progress[one].unopened === which)
+  }
+
+  remove(): void {
+    this.isRemoved = true
+  }
+
+  private get isBehind(): boolean {
+    return this.unopened('some').length + this.unopened('unknown').length > 0
+  }
+
+  private get isClosed(): boolean {
+    return this.closed.aborted || this.isRemoved
+  }
+
+  private async reread(kind: RefreshKind): Promise<void> {
+    // A second press of the button must not break the glass once more.
+    const isDue = !this.isClosed && (kind !== 'emergency' || this.isBehind)
+    const beganMs = Date.now()
+    const isShown = (section: Section) => this.pages.get(section)!.keys.size > 0 || !this.progress[section].hasMore
+    const wanted = [...this.pages].filter(([section]) => isShown(section)).map(([section, { count }]) => ({ section, count }))
+    try {
+      for await (const page of isDue ? this.source.renew!(wanted, kind === 'emergency') : []) {
+        if (this.isClosed) return
+        this.replace(page)
+      }
+      if (isDue && !this.isBehind) this.loadedMs = beganMs
+      if (isDue) this.staleTrouble = null
+    } catch (error) {
+      this.staleTrouble = error
+    }
+    if (kind !== 'watch') this.isRefreshing = false
+  }
+
+  /** Put a section's new page in place of its old ones. Records that have not changed keep their entries. */
+  private replace(page: Page): void {
+    const { section, records, unopened } = page
+    const before = this.progress[section]
+    if (!unopened) this.pages.get(section)?.keys.clear()
+    this.note(page, 0)
+    const [current, data] = [[...this.pages.values()], new Map(records.map((one) => [one.key, one.data]))]
+    this.keepOnly(({ record }) => current.some(({ keys }) => keys.has(record.key)) && equal(data.get(record.key) ?? record.data, record.data))
+    this.add(page)
+    this.update(section, unopened ? { ...before, unopened } : { state: before.state, hasGaps: page.hasGaps, missing: page.missing, unopened })
+  }
+
+  private keepOnly(isKept: (entry: Entry) => boolean): void {
+    for (const entry of this.entries) if (entry.section === 'drugs' && !isKept(entry)) this.drugs.delete(entry.resource?.id)
+    this.entries = this.entries.filter(isKept)
+  }
+
+  private note({ section, records }: Page, count: number): void {
+    const earlier = this.pages.get(section) ?? { count: 0, keys: new Set<string>() }
+    for (const { key } of records) earlier.keys.add(key)
+    this.pages.set(section, { ...earlier, count: earlier.count + count })
+  }
+
+  /** Return this source under the name of the hospital that keeps a record. */
+  private sourceOf({ hospital: name }: SourceRecord): Source {
+    const { source, relayed } = this
+    if (name && !relayed.has(name)) relayed.set(name, { name, load: (wanted) => source.load(wanted), binary: (id) => source.binary(id) })
+    return relayed.get(name ?? '') ?? source
   }
 
   private async read(wanted: Wanted): Promise<void> {
     const waiting = new Set(wanted.map((one) => one.section))
+    const beganMs = Date.now()
     try {
       for await (const page of this.source.load(wanted)) {
-        if (this.closed.aborted) return
+        if (this.isClosed) return
+        this.loadedMs ??= beganMs
+        this.note(page, wanted.find((one) => one.section === page.section)?.count ?? 0)
         this.add(page)
         waiting.delete(page.section)
       }
@@ -49,11 +139,11 @@ class Feed {
     if (SECTIONS.every((one) => this.progress[one].state !== 'failed')) this.trouble = null
   }
 
-  private add({ section, records, coverage, hasMore, hasGaps }: Page): void {
+  private add({ section, records, coverage, hasMore, hasGaps, missing = [] }: Page): void {
     const known = new Set(this.entries.map((one) => one.record.key))
     const added = records.filter(({ key }) => !known.has(key) && known.add(key)).map((record): Loaded => {
       const resource = resourceOf(record)
-      return { record, resource, source: this.source, section: resource?.resourceType === 'Medication' ? 'drugs' : section }
+      return { record, resource, source: this.sourceOf(record), section: resource?.resourceType === 'Medication' ? 'drugs' : section }
     })
     const drugs = added.filter((one) => one.section === 'drugs' && one.resource)
     for (const { resource } of drugs) {
@@ -64,7 +154,7 @@ class Feed {
     const describe = (one: Loaded) => entryOf(one, (id) => this.drugs.get(id))
     const earlier = this.entries.map((one) => (drugs.length && one.resource?.medicationReference ? describe(one) : one))
     this.entries = [...earlier, ...added.map(describe)]
-    this.update(section, { state: 'idle', coverage, hasMore, hasGaps: hasGaps || this.progress[section].hasGaps })
+    this.update(section, { state: 'idle', coverage, hasMore, hasGaps: hasGaps || this.progress[section].hasGaps, missing: [...(this.progress[section].missing ?? []), ...missing] })
   }
 
   private update(section: Section, change: Partial<Progress>): void {
@@ -72,13 +162,27 @@ class Feed {
   }
 }
 
+/** Leave out the records that a gateway has relayed from a hospital which has also sent them itself. */
+function withoutCopies(entries: Entry[]): Entry[] {
+  if (!entries.some((one) => one.record.hospital)) return entries
+  const nameOf = ({ source, resource }: Entry) => `${source.name}/${resource?.resourceType}/${String(resource?.id).replace(/^at-[^.]+\./, '')}`
+  const direct = new Set(entries.filter((one) => !one.record.hospital).map(nameOf))
+  return entries.filter((one) => !one.record.hospital || !direct.has(nameOf(one)))
+}
+
 export class Chart {
   feeds = $state.raw<readonly Feed[]>([])
   /** Whether a hospital that may have records could not be asked. */
   lacksSources = $state(false)
+  /** The hospitals that are still being asked whether they know the patient, and those that have not answered that. */
+  pending = $state.raw<readonly string[]>([])
+  unreached = $state.raw<readonly string[]>([])
+  /** Asks those again that are not among the sources. */
+  retryOthers?: () => Promise<void>
   /** Newest first. */
-  readonly entries = $derived(this.feeds.flatMap((one) => one.entries).sort(newestFirst))
+  readonly entries = $derived(withoutCopies(this.feeds.flatMap((one) => one.entries)).sort(newestFirst))
   private readonly bySection = $derived(Map.groupBy(this.entries, (one) => one.section))
+  readonly hospitals = $derived([...new Set([...this.feeds, ...this.entries].map((one) => one.source.name))])
   private readonly closing = new AbortController()
 
   /** Add a source, and load the newest records of each section from it. */
@@ -86,6 +190,17 @@ export class Chart {
     const feed = new Feed(source, this.closing.signal)
     this.feeds = [...this.feeds, feed]
     return feed.load(SECTIONS.map((section) => ({ section, count: SELECTORS[section].first })).filter((one) => one.count))
+  }
+
+  remove(source: Source): void {
+    this.feeds.find((one) => one.source === source)?.remove()
+    this.feeds = this.feeds.filter((one) => one.source !== source)
+  }
+
+  /** Bring the chart up to date. If the reader has asked for that, also try again whatever has failed. */
+  async refresh(kind: RefreshKind): Promise<void> {
+    if (kind === 'asked' && this.isRefreshing) return
+    await Promise.all([...this.feeds.map((feed) => feed.renew(kind)), kind === 'asked' && this.retry()])
   }
 
   async loadOlder(sections: readonly Section[]): Promise<void> {
@@ -96,7 +211,8 @@ export class Chart {
 
   retry = async (): Promise<void> => {
     const failedOf = (feed: Feed) => SECTIONS.filter((one) => feed.progress[one].state === 'failed')
-    await Promise.all(this.feeds.map((feed) => feed.load(failedOf(feed).map((section) => ({ section, count: SELECTORS[section].first || OLDER_COUNT })))))
+    const loads = this.feeds.map((feed) => feed.load(failedOf(feed).map((section) => ({ section, count: SELECTORS[section].first || OLDER_COUNT }))))
+    await Promise.all([...loads, this.retryOthers?.()])
   }
 
   /** Stop loading, so that nothing more is requested for a chart that nobody looks at. */
@@ -104,8 +220,31 @@ export class Chart {
     this.closing.abort()
   }
 
-  get hospitals(): string[] {
-    return [...new Set(this.feeds.map((one) => one.source.name))]
+  /** The time of the source that was read longest ago. */
+  get loadedMs(): number | undefined {
+    const times = this.feeds.flatMap((one) => one.loadedMs ?? [])
+    return times.length ? Math.min(...times) : undefined
+  }
+
+  get isRefreshing(): boolean {
+    return this.feeds.some((one) => one.isRefreshing)
+  }
+
+  /** The hospitals whose first answer is not complete yet. */
+  get awaited(): string[] {
+    const isFirst = ({ state, coverage }: Progress) => state === 'loading' && !coverage
+    const slow = this.feeds.filter((feed) => SECTIONS.some((one) => SELECTORS[one].first && isFirst(feed.progress[one])))
+    return [...new Set([...this.pending, ...slow.map((one) => one.source.name)])]
+  }
+
+  /** The error of each hospital whose records could not be loaded. */
+  get failures(): Map<string, unknown> {
+    return new Map(this.feeds.filter((one) => one.trouble).map((one) => [one.source.name, one.trouble]))
+  }
+
+  /** The hospitals from which any section lacks records, because something has failed. */
+  get incomplete(): string[] {
+    return [...new Set(SECTIONS.flatMap((one) => this.status(one).failed))]
   }
 
   get isLoading(): boolean {
@@ -123,8 +262,9 @@ export class Chart {
 
   status(section: Section): SectionStatus {
     const all = this.feeds.map((feed) => ({ ...feed.progress[section], name: feed.source.name }))
-    const failed = [...new Set(all.filter((one) => one.state === 'failed' || one.hasGaps).map((one) => one.name))]
-    const isLoading = !all.length || all.some((one) => one.state === 'loading')
+    const broken = all.filter((one) => one.state === 'failed' || one.hasGaps || one.unopened === 'some').map((one) => one.name)
+    const failed = [...new Set([...broken, ...all.flatMap((one) => one.missing ?? []), ...this.unreached])]
+    const isLoading = (!all.length && !this.lacksSources) || this.pending.length > 0 || all.some((one) => one.state === 'loading')
     const hasMore = all.some((one) => one.hasMore && one.state === 'idle')
     const isUncovered = all.some((one) => one.coverage === 'none')
     // A hospital that sends not even a Patient resource keeps the chart somewhere else.

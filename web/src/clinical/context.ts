@@ -4,4 +4,4 @@ import { createContext } from 'svelte'
 import { type Chart } from './chart.svelte'
 import { type Entry } from './entries'
 
-export const [getSummary, setSummary] = createContext<{ readonly chart: Chart; open(entry: Entry): void }>()
+export const [getSummary, setSummary] = createContext<{ readonly chart: Chart; readonly isPrinting: boolean; open(entry: Entry): void }>()

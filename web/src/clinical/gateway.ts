@@ -79,6 +79,7 @@ export class GatewaySource implements Source {
   /** For each section and resource type, the searches that are left, newest first. */
   private readonly left = new Map<Section, Search[][]>()
   private readonly delivered = new Set<string>()
+  private readonly searched = new Set<Section>()
 
   /** `patient` is the FHIR id, or null if patients read their own chart. */
   constructor(readonly name: string, private readonly get: Get, private readonly patient: string | null, readonly coverage: (section: Section) => Coverage) {}
@@ -91,6 +92,14 @@ export class GatewaySource implements Source {
       if (page) yield page
     }
     if (failures.length) throw failures[0]
+  }
+
+  /** Sections that were never searched are left out. */
+  renew(wanted: Wanted): AsyncGenerator<Page> {
+    const again = wanted.filter((one) => this.searched.has(one.section))
+    for (const { section } of again) this.left.delete(section)
+    this.delivered.clear()
+    return this.load(again)
   }
 
   async binary(id: string): Promise<SourceRecord | null> {
@@ -108,6 +117,7 @@ export class GatewaySource implements Source {
       for (let found = 0; queue.length && found < count; ) found += await this.step(queue, count, page)
     }
     this.left.set(section, queues.map((queue) => queue.map((one) => ({ ...one, isRestarted: false }))))
+    this.searched.add(section)
     for (const { key } of page.records) this.delivered.add(key)
     return { ...page, hasMore: queues.some((queue) => queue.length) }
   }
@@ -161,11 +171,13 @@ export class GatewaySource implements Source {
 
 /**
  * Open a chart in an emergency with three searches, because each search is an access that a privacy officer must review.
- * One search has the essential sections, two have the results and vital signs, and the rest loads only on request.
+ * One search has the essential sections, two have the results and vital signs, and the rest loads only on request,
+ * apart from the sections in `further`.
  */
-export function withFewSearches(source: GatewaySource, get: Get, patient: string): Source {
+export function withFewSearches(source: GatewaySource, get: Get, patient: string, further: readonly Section[] = []): Source & Pick<GatewaySource, 'renew'> {
   const typesOf = (section: Section) => (section === 'drugs' ? ['Medication'] : SEARCHES[section].map((one) => one.type))
   let isOpen = false
+  let together: Wanted = []
   let server: string | undefined
 
   /** Null if the gateway cannot give all of these sections at once. */
@@ -180,22 +192,32 @@ export function withFewSearches(source: GatewaySource, get: Get, patient: string
       query = nextOf(body)
     }
     // The banner names the first Patient, and the chart may also have merged duplicates.
-    return found.filter((one) => one.resourceType !== 'Patient' || one.id === patient)
+    return found.filter((one) => one.resourceType !== 'Patient' || one.id === patient || patient.startsWith('$'))
   }
 
   async function* open(wanted: Wanted): AsyncGenerator<Page> {
     const essential = wanted.filter((one) => SELECTORS[one.section].isEssential)
     const found = await everything(essential)
-    const searched = wanted.filter((one) => ['results', 'vitals'].includes(one.section) || (!found && essential.includes(one)))
+    const searched = wanted.filter((one) => ['results', 'vitals', ...further].includes(one.section) || (!found && essential.includes(one)))
     isOpen = true
-    for (const { section } of wanted.filter((one) => !searched.includes(one))) {
-      const records = (found ?? []).filter((one) => typesOf(section).includes(one.resourceType)).map((one) => recordOf(one, server))
-      yield { section, records, coverage: source.coverage(section) === 'full' ? 'full' : 'limited', hasMore: !SELECTORS[section].isEssential }
-    }
+    together = found ? essential : []
+    yield* wanted.filter((one) => !searched.includes(one)).map(({ section }) => pageOf(section, found ?? []))
     yield* source.load(searched)
   }
 
-  return { name: source.name, binary: (id) => source.binary(id), load: (wanted) => (isOpen ? source.load(wanted) : open(wanted)) }
+  async function* renew(wanted: Wanted): AsyncGenerator<Page> {
+    const found = together.length ? await everything(together) : []
+    yield* found ? together.map(({ section }) => pageOf(section, found)) : source.load(together)
+    yield* source.renew(wanted.filter((one) => found || !SELECTORS[one.section].isEssential))
+    if (!found) together = []
+  }
+
+  function pageOf(section: Section, found: Json[]): Page {
+    const records = found.filter((one) => typesOf(section).includes(one.resourceType)).map((one) => recordOf(one, server))
+    return { section, records, coverage: source.coverage(section) === 'full' ? 'full' : 'limited', hasMore: !SELECTORS[section].isEssential }
+  }
+
+  return { name: source.name, renew, binary: (id) => source.binary(id), load: (wanted) => (isOpen ? source.load(wanted) : open(wanted)) }
 }
 
 /** Return the weakest coverage among a section's classes. */

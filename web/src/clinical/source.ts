@@ -16,6 +16,8 @@ export interface SourceRecord {
   stored?: OwnRecord
   /** The base URL of the gateway that found the record. */
   server?: string
+  /** The hospital that keeps the record, if the source has it from another one. */
+  hospital?: string
 }
 
 export interface Page {
@@ -25,6 +27,10 @@ export interface Page {
   hasMore: boolean
   /** Whether records that the reader may see are missing, for example because a server failed. */
   hasGaps?: boolean
+  /** The other hospitals that the source has asked in vain. */
+  missing?: readonly string[]
+  /** Set if a renewed page only adds to what is loaded: whether new records remain that need an emergency access. */
+  unopened?: 'none' | 'some' | 'unknown'
 }
 
 export type Wanted = readonly { section: Section; count: number }[]
@@ -34,6 +40,10 @@ export interface Source {
   readonly name: string
   /** Yield the next records of each section, newest first. A source remembers how far it has read. */
   load(wanted: Wanted): AsyncIterable<Page>
+  /** Yield the sections again from their newest records. `mayBreakGlass` allows an access that must be reviewed. */
+  renew?(wanted: Wanted, mayBreakGlass: boolean): AsyncIterable<Page>
+  /** Whether renewing leaves nothing in the patient's log unless there are new records, so that it can be done unasked. */
+  readonly isWatched?: boolean
   /** Fetch the Binary resource that a document points to. Null if it is missing or not allowed. */
   binary(id: string): Promise<SourceRecord | null>
 }

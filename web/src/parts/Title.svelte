@@ -1,10 +1,11 @@
 <!-- A screen's heading takes the focus, so that keyboards and screen readers begin there. -->
 <script lang="ts">
-  const { text, lead }: { text: string; lead?: string } = $props()
+  const { text, lead, tabTitle }: { text: string; lead?: string; tabTitle?: string } = $props()
   let heading: HTMLElement
 
+  $effect(() => void (document.title = tabTitle ?? text))
   $effect(() => {
-    document.title = text
+    void text
     heading.focus({ preventScroll: true })
     scrollTo(0, 0)
   })

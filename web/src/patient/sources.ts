@@ -38,6 +38,11 @@ class VaultSource implements Source {
     }
   }
 
+  renew(wanted: Wanted): AsyncGenerator<Page> {
+    this.opened = undefined
+    return this.load(wanted)
+  }
+
   async binary(id: string): Promise<SourceRecord | null> {
     const { chart } = await this.contents()
     const listed = chart.listed.filter((one) => one.type === 'Binary' && one.id === id)
@@ -92,6 +97,9 @@ export function onlineSources(patient: Patient, wallet: Wallet, onClosed: () => 
   return (['vault', 'gateway'] as const).map((kind) => ({
     name: patient.house.name,
     binary: (id) => sources[kind].binary(id),
+    async *renew(wanted) {
+      if ((await patient.ledger.recordSources(patient.persona.organisation))[kind]) yield* sources[kind].renew!(wanted, false)
+    },
     async *load(wanted) {
       const offered = await patient.ledger.recordSources(patient.persona.organisation)
       if (offered[kind]) yield* sources[kind].load(wanted)

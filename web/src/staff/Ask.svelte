@@ -1,10 +1,7 @@
 <!-- A practitioner finds a patient and reads the chart. Records are open only while this screen shows them. -->
 <script lang="ts">
-  import { onDestroy, onMount } from 'svelte'
-  import { Chart } from '../clinical/chart.svelte'
+  import { onDestroy, onMount, untrack } from 'svelte'
   import { dateText, identityOf } from '../clinical/fhir'
-  import Summary from '../clinical/Summary.svelte'
-  import { type Value } from '../core/codec'
   import { type Persona } from '../core/keyring'
   import { type Ledger } from '../ledger'
   import Table from '../parts/Table.svelte'
@@ -12,32 +9,30 @@
   import Title from '../parts/Title.svelte'
   import Trouble from '../parts/Trouble.svelte'
   import { words } from '../words'
-  import SecondSignature from './SecondSignature.svelte'
-  import { Declined, type Me, SIGNED_OUT } from './server'
-  import { type Found, type Located, findPatient, sourceOf } from './sources'
+  import PatientChart from './PatientChart.svelte'
+  import { Declined, FACTOR_NEEDED, type Me, SIGNED_OUT, signInAgain } from './server'
+  import { type Found, findPatient } from './sources'
+  import { type Link, WholeChart } from './whole-chart.svelte'
   import { told } from './words'
 
-  /** With `patient`, a number or id, that chart opens at once. */
-  const { me, ledger, persona, isEmergency, patient, onclose }: { me: Me; ledger: Ledger; persona: Persona; isEmergency: boolean; patient?: string; onclose?: () => void } = $props()
+  /** With `patient`, a number or id, that chart opens at once. `links` are her ids at other hospitals. */
+  const { me, ledger, persona, isEmergency, patient, links = [], onclose }: { me: Me; ledger: Ledger; persona: Persona; isEmergency: boolean; patient?: string; links?: readonly Link[]; onclose?: () => void } = $props()
   const PURPOSES = Object.entries(told.charts.purposes)
   const task = new Task()
-  const signInAgain = $derived(`./staff/sign-in?again&as=${encodeURIComponent(me.subject)}`)
 
   let text = $state('')
   let purpose = $state('TREAT')
   let reason = $state('')
   let found = $state.raw<Found>()
-  let opened = $state.raw<{ chart: Chart; who: Located; id: string; wanted: string }>()
-  let need = $state.raw<Value>(null)
+  let opened = $state.raw<{ whole: WholeChart; id: string }>()
+  let isDestroyed = false
 
-  const find = (wanted: string, confirmation?: string) => task.run(async () => {
-    const reader = { ledger, persona, confirmation, ...(isEmergency ? { purpose: 'BTG', reason } : { purpose, reason: null }) }
+  const find = (wanted: string) => task.run(async () => {
+    const reader = { ledger, persona, ...(isEmergency ? { purpose: 'BTG', reason } : { purpose, reason: null }) }
     found = undefined
     found = await findPatient(reader, wanted)
-    if (!found.exact) return
-    opened?.chart.close()
-    const { chart } = (opened = { chart: new Chart(), who: found.exact, id: wanted.split('|').at(-1)!, wanted })
-    void chart.add(sourceOf(reader, found.exact, (said) => opened?.chart === chart && (need = said ?? need)))
+    if (!found.exact || isDestroyed) return
+    opened = { whole: new WholeChart(reader, found.exact, found.hospitals!, found.links ?? links), id: wanted.split(/[|,]/).at(-1)! }
   })
 
   function onsubmit(event: Event) {
@@ -47,22 +42,28 @@
 
   /** The next patient must not inherit this one's emergency reason. */
   function close() {
-    opened?.chart.close()
+    opened?.whole.close()
     opened = found = undefined
-    need = null
     text = reason = ''
     onclose?.()
   }
 
   onMount(() => void (patient && find(patient)))
-  onDestroy(() => opened?.chart.close())
+  onDestroy(() => {
+    isDestroyed = true
+    opened?.whole.close()
+  })
+  $effect(() => {
+    const [whole, all] = [opened?.whole, links]
+    untrack(() => whole?.follow(all))
+  })
 </script>
 
 {#snippet explain(error: unknown)}
   {#if error instanceof Declined}
     <p class="note error" role="alert">
       {error.message}
-      {#if error.status === SIGNED_OUT}<a href="./staff/sign-in">{told.session.signIn}</a>{:else if isEmergency && opened}<a href={signInAgain} target="_blank">{told.charts.againInTab}</a>{/if}
+      {#if error.status === SIGNED_OUT}<a href="./staff/sign-in">{told.session.signIn}</a>{:else if error.status === FACTOR_NEEDED}<a href={signInAgain(me)} target="_blank">{told.charts.againInTab}</a>{/if}
     </p>
   {:else}
     <Trouble {error} />
@@ -70,31 +71,11 @@
 {/snippet}
 
 {#if opened}
-  {@const { chart, who, id, wanted } = opened}
-  {@const failure = !chart.entries.length && !chart.isLoading && chart.feeds[0]?.trouble}
-  <div class="row">
-    <Title text={told.charts.at(who.hospital)} />
-    {#if isEmergency}<span class="badge danger">{told.fields.emergency}</span>{/if}
-    <button class="close" onclick={close}>{told.charts.close}</button>
-  </div>
-  {#if need}
-    <SecondSignature {need} {persona} {purpose} pid={who.pid} number={who.number} onconfirmed={(confirmation) => find(wanted, confirmation)} />
-    {#if task.trouble}{@render explain(task.trouble)}{/if}
-  {/if}
-  {#if failure}
-    {@render explain(failure)}
-    <p class="lead">{told.charts.nothing}</p>
-    <p class="actions"><button onclick={chart.retry}>{words.errors.again}</button></p>
-  {:else}
-    {#if !who.patient && !chart.of('patient').length && !chart.status('patient').isLoading}
-      <p class="note warning">{told.charts.nameless}</p>
-    {/if}
-    {#key chart}<Summary {chart} known={{ patient: who.patient, number: who.number, id }} {explain} />{/key}
-  {/if}
+  {#key opened}<PatientChart {me} whole={opened.whole} id={opened.id} onclose={close} />{/key}
 {:else}
   {#if isEmergency}
     <Title text={told.nav.emergency} lead={told.charts.emergencyLead} />
-    <p class="note {me.hasFreshFactor ? 'info' : 'warning'} narrow">{told.charts.factor} <a href={signInAgain}>{told.charts.again}</a></p>
+    <p class="note {me.hasFreshFactor ? 'info' : 'warning'} narrow">{told.charts.factor} <a href={signInAgain(me)}>{told.charts.again}</a></p>
   {:else}
     <Title text={told.charts.title} lead={told.charts.lead} />
   {/if}
@@ -138,6 +119,5 @@
 {/if}
 
 <style>
-  .close { margin-left: auto; }
   .narrow { max-width: 44.5rem; }
 </style>

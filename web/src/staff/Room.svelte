@@ -9,24 +9,27 @@
   import { repeat } from '../parts/repeat'
   import Title from '../parts/Title.svelte'
   import Trouble from '../parts/Trouble.svelte'
-  import { words } from '../words'
   import Ask from './Ask.svelte'
   import { Declined, type Me, ask } from './server'
   import { told } from './words'
 
-  interface Consent { pid: string; hospital: string; problem: string | null }
+  interface Consent { pid: string; hospital: string; hospitalId: string; problem: string | null }
 
   const { me, ledger, persona }: { me: Me; ledger: Ledger; persona: Persona } = $props()
-  /** How long after the first chart the consents of the patient's other hospitals are awaited. */
+  /** How long after the first chart the consents of the patient's other hospitals are expected. Then the server is asked less often. */
   const OTHERS_MS = 60_000
+  const LATER_MS = 20_000
   let visit = $state.raw<{ secret: string; code: string }>()
   let consents = $state.raw<Consent[]>([])
   let opened = $state<string>()
   let trouble = $state.raw<unknown>(null)
   let openedMs = Infinity
+  let lookedMs = 0
 
   async function look() {
-    if (!me.portal || (Date.now() > openedMs + OTHERS_MS && !consents.some((one) => one.problem))) return
+    const isSettled = Date.now() > openedMs + OTHERS_MS && !consents.some((one) => one.problem)
+    if (!me.portal || (isSettled && Date.now() < lookedMs + LATER_MS)) return
+    lookedMs = Date.now()
     const account = hex(persona.account)
     const current = (visit ??= await ask<{ secret: string; code: string }>('visit/begin', { account }))
     const found = await ask<Consent[]>('visit/consents', { account, secret: current.secret })
@@ -46,20 +49,16 @@
 </script>
 
 {#if consents.length}
-  <div class="row">
+  <div class="row screen-only">
     <span class="badge success">{told.room.given}</span>
-    {#each consents.filter((one) => !one.problem) as one (one.pid)}
-      <button class="quiet" aria-pressed={one.pid === opened} onclick={() => (opened = one.pid)}>{words.hospitals.at(one.hospital)}</button>
-    {/each}
     <button class="quiet" onclick={nextPatient}>{told.room.next}</button>
   </div>
-  {#if consents.length > 1}<p class="note warning">{told.room.several(consents.length)}</p>{/if}
 {/if}
-{#each consents.filter((one) => one.problem) as one (one.pid)}<p class="note warning" role="status">{one.hospital}: {one.problem}.</p>{/each}
+{#each opened ? [] : consents as one (one.pid)}<p class="note warning" role="status">{one.hospital}: {one.problem}.</p>{/each}
 {#if trouble instanceof Declined}<p class="note error" role="alert">{trouble.message}</p>{:else if trouble}<Trouble error={trouble} />{/if}
 
 {#if opened}
-  {#key opened}<Ask {me} {ledger} {persona} isEmergency={false} patient={opened} onclose={nextPatient} />{/key}
+  {#key opened}<Ask {me} {ledger} {persona} isEmergency={false} patient={opened} links={consents} onclose={nextPatient} />{/key}
 {:else}
   <Title text={told.nav.room} lead={told.room.lead} />
   {#if !me.portal}

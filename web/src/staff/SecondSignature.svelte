@@ -12,7 +12,7 @@
 
   type State = 'waiting' | 'confirmed' | 'declined' | 'ended'
 
-  const { need, persona, pid, number, purpose, onconfirmed }: { need: Value; persona: Persona; pid: string; number: string | null; purpose: string; onconfirmed: (id: string) => unknown } = $props()
+  const { need, persona, pid, number, purpose, hospital, onconfirmed }: { need: Value; persona: Persona; pid: string; number: string | null; purpose: string; hospital: string; onconfirmed: (id: string) => unknown } = $props()
   const said = told.second
   const closed = $derived(text(row(need)[0]) as keyof typeof said.closed)
   const colleagues = $derived(row(row(need)[1]).map((one) => row(one).map(text) as [subject: string, name: string, role: string]))
@@ -45,7 +45,8 @@
   onDestroy(withdraw)
 </script>
 
-<section class="note {asked?.state === 'confirmed' ? 'success' : 'warning'}" aria-label={told.nav.confirm}>
+<section class="note {asked?.state === 'confirmed' ? 'success' : 'warning'}" aria-label="{told.nav.confirm}, {hospital}">
+  <p class="small">{hospital}</p>
   {#if asked?.state === 'confirmed'}
     <p role="status">{said.confirmed(asked.name)}</p>
   {:else if !colleagues.length}

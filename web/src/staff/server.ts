@@ -27,6 +27,8 @@ export interface Me {
 }
 
 export const SIGNED_OUT = 401
+export const FACTOR_NEEDED = 428
+export const signInAgain = (me: Me): string => `./staff/sign-in?again&as=${encodeURIComponent(me.subject)}`
 
 /** The server says no, in a sentence for staff. */
 export class Declined extends Error {

@@ -1,0 +1,92 @@
+"""Tell another hospital's staff server where a patient's chart is, so that its reader gets one summary.
+
+Nothing on the chain links a patient's ids at two custodians. As between gateways, the custodian reveals the patient
+only if her chart is open to that reader, so one who has not consented looks like one who was never there.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import trio
+
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.service.chart_lists import ChartLists
+from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.service.coverage import CoverageQuery
+from p2pledger.custodian.service.emergency_summaries import Summaries
+from p2pledger.custodian.service.enrolment_rows import COPIED
+from p2pledger.custodian.service.shared_identities import SharedIdentities
+from p2pledger.health import state_keys
+from p2pledger.health.identity.directory import Identity
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import decode
+from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.records.vault import Vault
+from p2pledger.vault.custodian_wire import ListAllowed
+from p2pledger.vault.discovery_wire import ChartFound, FindChart, SharedIdentity
+from p2pledger.vault.summary_wire import Coverage
+from p2pledger.wallet.keyring import Custodian
+
+_NOBODY = bytes(16)
+"""A pid that no patient has."""
+
+
+@dataclass(frozen=True, slots=True)
+class ChartDiscovery:
+    """The handler for `FindChart`."""
+
+    ledger: Callable[[], LedgerClient]
+    custodian: Custodian
+    vault: Vault
+    cards: Cards
+    lists: ChartLists
+    summaries: Summaries
+    identities: SharedIdentities
+
+    async def find(self, reader: AccountKey, request: FindChart) -> ChartFound:
+        """Find the chart by its pid, or else by shared identifiers. Raises Unavailable or StoreError."""
+        identifiers = self.identities.shared(request.identity.identifiers)
+        if request.pid is None and not identifiers:
+            return ChartFound("unsupported")
+        pids = await self.identities.holders(identifiers) if request.pid is None else [request.pid]
+        # Without a match, ask the node as for a closed chart, so that the answer takes about as long.
+        for pid in pids or [_NOBODY]:
+            coverage = await self._coverage_if_open(reader, request, Bytes16(pid))
+            if coverage is None:
+                continue
+            if request.pid is None and not await self.identities.is_one_person(pids, request.identity.birth_date):
+                return ChartFound("doubtful")
+            return await self._describe(Bytes16(pid), coverage)
+        return ChartFound("none")
+
+    async def _coverage_if_open(
+        self, reader: AccountKey, request: FindChart, pid: Bytes16
+    ) -> dict[str, Coverage] | None:
+        """Return the reader's coverage of a chart, or None if not even a second signature would open any of it."""
+        ledger, organisation, purpose = self.ledger(), request.organisation, request.purpose
+        query = CoverageQuery(ledger, self.custodian, self.cards, reader, organisation, purpose)
+        coverage = await query.of(pid)
+        is_open = (
+            any(level != "none" for level in coverage.values())
+            # A permission for particular records or periods has no coverage.
+            or (await self.lists.allowed(reader, ListAllowed(organisation, pid, purpose))).parts
+            or (await query.cosigners(pid, ())).closed != "nothing"
+        )
+        return coverage if await self._is_ours(pid) and is_open else None
+
+    async def _is_ours(self, pid: bytes) -> bool:
+        data = await self.ledger().current(state_keys.identity(pid))
+        identity = None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
+        return identity is not None and (identity.kind, identity.organisation) == (
+            "patient",
+            self.custodian.organisation,
+        )
+
+    async def _describe(self, pid: Bytes16, coverage: dict[str, Coverage]) -> ChartFound:
+        def places() -> tuple[bool, bool]:
+            is_in_vault = next(self.vault.chart(pid), None) is not None or self.summaries.has_note(pid)
+            return is_in_vault, self.cards.tables.get(COPIED, pid) is not None
+
+        is_in_vault, is_on_server = await trio.to_thread.run_sync(places)
+        identity = SharedIdentity() if coverage["demographics"] == "none" else await self.identities.of(pid)
+        return ChartFound("found", pid, is_in_vault, is_on_server, tuple(coverage.items()), identity)

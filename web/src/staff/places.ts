@@ -1,0 +1,43 @@
+/** Where each hospital keeps a patient's chart (p2pledger/portal/staff/chart_locator.py). */
+
+import { type Coverage } from '../clinical/source'
+import { fail, unhex } from '../core/bytes'
+import { type Value } from '../core/codec'
+import { text } from '../core/rows'
+import { type Reader, converse } from './conversation'
+
+/** An organisation that may keep records. */
+export interface Member {
+  id: string
+  name: string
+}
+
+export type Absence = 'none' | 'doubtful' | 'unlinked' | 'unconnected'
+
+/** A ChartPlace of p2pledger/portal/staff/chart_lookup.py, which explains the fields. */
+export interface Place {
+  hospital: string
+  pid: string | null
+  absence: Absence | null
+  isInVault: boolean
+  gateway: 'own' | 'member' | 'unconnected' | null
+  fhirId: string | null
+  merged: string[]
+  coverage: Record<string, Coverage>
+  need: Value
+  number: string | null
+  patient: object | null
+  hasOfflineNote: boolean
+}
+
+/** Find a patient's chart at a hospital. `pid` is her id there, or else the id by which she was found. */
+export async function locate(reader: Reader, hospital: string, pid: string): Promise<Place> {
+  const { persona, purpose, reason, confirmation = null } = reader
+  const form = [persona.account, unhex(hospital), unhex(pid), purpose, reason, confirmation]
+  let place: Place | undefined
+  for await (const { fields } of converse(reader, 'locate', form)) place = JSON.parse(text(fields[0])) as Place
+  return place ?? fail('no answer about the hospital')
+}
+
+/** The same practitioner without the emergency: what they read needs a permission, and no review. */
+export const ordinary = (reader: Reader): Reader => ({ ...reader, purpose: 'TREAT', reason: null })

@@ -1,0 +1,115 @@
+/** A practitioner's source for the records in one hospital's vault. */
+
+import { OLDER_COUNT, SELECTORS, type Section } from '../clinical/sections'
+import { type Page, type Source, type SourceRecord, type Wanted, fromVault, recordKey } from '../clinical/source'
+import { type Value } from '../core/codec'
+import { bytes, number, row } from '../core/rows'
+import { type Reader } from './conversation'
+import { type EmergencyNote } from './emergency-notes'
+import { ordinary } from './places'
+import { type Access, askFor } from './reading'
+import { Declined } from './server'
+import { openRecords } from './shares'
+import { told } from './words'
+
+/** What a vault reports besides records. `need` is a SignatureNeed of p2pledger/portal/staff/cosigners.py. */
+export interface VaultListener {
+  need(need: Value): void
+  note(note: EmergencyNote): void
+}
+
+/** WINDOW_RECORDS_MAX of p2pledger/vault/summary_wire.py. */
+const WINDOW_MAX = 1024
+
+const keyOf = (ref: Value | undefined) => recordKey(bytes(row(ref)[0]), number(row(ref)[1]))
+
+function windowOf(section: Section, skip: number, count: number, isWhole = false): Value {
+  const { classes, types = [], isEssential = false } = SELECTORS[section]
+  return [classes, types, skip, count, null, isEssential || isWhole]
+}
+
+export class VaultSource implements Source {
+  readonly isWatched = true
+  private readonly progress = new Map<Section, { count: number; hasMore: boolean }>()
+  private readonly opened = new Map<string, SourceRecord>()
+  /** The records that were allowed but could not be decrypted. Asking for them again would not help. */
+  private readonly unreadable = new Set<string>()
+
+  constructor(
+    readonly name: string,
+    private readonly reader: Reader,
+    private readonly pid: string,
+    private readonly listener: VaultListener,
+  ) {}
+
+  /** All sections are requested together, so that opening a chart is usually one line in the patient's log. */
+  async *load(wanted: Wanted): AsyncGenerator<Page> {
+    const loaded = (section: Section) => this.progress.get(section)?.count ?? 0
+    const asked = wanted.map(({ section, count }) => windowOf(section, loaded(section), count))
+    const { windows, accesses } = await this.request(this.reader, asked)
+    const denial = accesses.find((one) => one.denial)?.denial
+    const isClosed = windows.every((one) => one.coverage === 'none' && !one.refs.length)
+    if (denial && isClosed && !this.progress.size) throw new Declined(403, told.charts.refused(denial))
+    for (const [at, { section }] of wanted.entries()) {
+      const { refs, hasMore, coverage } = windows[at]!
+      const records = await this.open(accesses, refs)
+      this.progress.set(section, { count: loaded(section) + refs.length, hasMore })
+      yield { section, records, coverage, hasMore, hasGaps: records.length < refs.length }
+    }
+  }
+
+  /**
+   * List the sections again, which needs no access, and request only the records that are new. In an emergency, they
+   * are requested under the reader's ordinary permission unless `mayBreakGlass`, so that no further review is due.
+   */
+  async *renew(wanted: Wanted, mayBreakGlass: boolean): AsyncGenerator<Page> {
+    const sections = wanted.map((one) => one.section).filter((one) => this.countToRenew(one) > 0)
+    const asked = sections.map((one) => windowOf(one, 0, this.countToRenew(one), true))
+    const { windows } = await this.request(this.reader, asked, [])
+    const isNew = (ref: Value) => !this.opened.has(keyOf(ref)) && !this.unreadable.has(keyOf(ref))
+    const lacking = windows.flatMap((one) => one.refs).filter(isNew)
+    const reader = this.reader.purpose === 'BTG' && !mayBreakGlass ? ordinary(this.reader) : this.reader
+    const accesses = lacking.length ? (await this.request(reader, asked, lacking)).accesses : []
+    for (const [at, section] of sections.entries()) {
+      const { refs, hasMore, coverage } = windows[at]!
+      const records = await this.open(accesses, refs)
+      if (reader !== this.reader && refs.some(isNew)) {
+        yield { section, records, coverage, hasMore, unopened: 'some' }
+      } else {
+        this.progress.set(section, { count: refs.length, hasMore })
+        yield { section, records, coverage, hasMore, hasGaps: records.length < refs.length }
+      }
+    }
+  }
+
+  async binary(id: string): Promise<SourceRecord | null> {
+    const { windows, accesses } = await this.request(this.reader, [[['other', 'document'], ['Binary'], 0, 1, id, true]])
+    return windows[0]!.hasMore ? null : ((await this.open(accesses, windows[0]!.refs))[0] ?? null)
+  }
+
+  /** A section that was read to its end gets room for new records. Any other would only reach further back. */
+  private countToRenew(section: Section): number {
+    const { count = 0, hasMore = true } = this.progress.get(section) ?? {}
+    return Math.min(hasMore ? count : count + OLDER_COUNT, WINDOW_MAX)
+  }
+
+  private async request(reader: Reader, windows: Value[], only?: Value[]) {
+    const answer = await askFor(reader, { patient: this.pid, windows, only })
+    if (reader === this.reader && answer.need) this.listener.need(answer.need)
+    answer.notes.forEach(this.listener.note)
+    return answer
+  }
+
+  private async open(accesses: readonly Access[], refs: readonly Value[]): Promise<SourceRecord[]> {
+    const keys = new Set(refs.map(keyOf))
+    for (const access of accesses) {
+      const sealed = access.sealed.filter(([ref]) => keys.has(keyOf(ref)) && !this.opened.has(keyOf(ref)))
+      for await (const stored of openRecords(this.reader.ledger, this.reader.persona, { ...access, sealed })) {
+        const record = fromVault(stored)
+        this.opened.set(record.key, record)
+      }
+      for (const [ref] of sealed) if (!this.opened.has(keyOf(ref))) this.unreadable.add(keyOf(ref))
+    }
+    return [...keys].flatMap((key) => this.opened.get(key) ?? [])
+  }
+}
