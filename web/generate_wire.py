@@ -78,6 +78,12 @@ MODULES = {
         "vault.privacy_wire:ScopeReply",
     ),
     "access": ("health.access.contracts:Access", "health.identity.directory:KeyOwner"),
+    "wallet": ("vault.wallet_wire:WalletCopyReply",),
+    "carers": (
+        "network.patient_api:AppointmentsReply",
+        "network.patient_api:ConsentStateReply",
+        "vault.proxy_wire:ProxyReadReply",
+    ),
 }
 """The records of each generated module. Those that they contain are added, to the first module that needs them.
 

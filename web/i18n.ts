@@ -10,12 +10,16 @@ const MODULES = new URL('src/words/', import.meta.url)
 /** Areas that are a download of their own, for the screens that need them. */
 export const LOADED_APART = ['consents', 'network', 'sources']
 /** Areas that the patient's screens do not use, or load apart. */
-const NOT_IN_PAGES = ['accounting', 'effects', 'staff', 'terms', 'wallet', ...LOADED_APART]
+const NOT_IN_PAGES = ['accounting', 'carers', 'effects', 'signin', 'staff', 'terms', 'wallet', ...LOADED_APART]
 const PLACEHOLDER = /\{(\w+)\}/g
 const NOTE = '// Written by web/i18n.ts from p2pledger/i18n. Change the sentences there.\n'
 
 const readArea = (area: string, language: string): Sentences => JSON.parse(readFileSync(new URL(`${area}/${language}.json`, CATALOGUE), 'utf8'))
 const staffSentencesIn = (language: string): Sentences => ({ ...readArea('staff', language), terms: readArea('terms', language) })
+
+/** The areas that come in the download of another, because the same screens need them. */
+const LOADED_WITH: Record<string, string[]> = { consents: ['carers', 'signin'] }
+const sentencesApart = (area: string, language: string): Sentences => ({ ...readArea(area, language), ...Object.fromEntries((LOADED_WITH[area] ?? []).map((one) => [one, readArea(one, language)])) })
 
 /** Return the patient's sentences by area, with those of `common` at the top level. */
 export function sentencesIn(language: string): Sentences {
@@ -85,5 +89,5 @@ export function writeModules(): void {
   const first = Object.fromEntries(LANGUAGES.map((language) => [language, firstOf(language)]))
   writeFileSync(new URL('index.ts', MODULES), `${NOTE}export const first = ${JSON.stringify(first, null, 2)}\n${writeLanguages('', sentencesIn)}`)
   writeFileSync(new URL('staff.ts', MODULES), NOTE + writeLanguages('staff-', staffSentencesIn))
-  for (const area of LOADED_APART) writeFileSync(new URL(`${area}.ts`, MODULES), NOTE + writeLanguages(`${area}-`, (language) => readArea(area, language)))
+  for (const area of LOADED_APART) writeFileSync(new URL(`${area}.ts`, MODULES), NOTE + writeLanguages(`${area}-`, (language) => sentencesApart(area, language)))
 }

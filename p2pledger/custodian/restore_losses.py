@@ -88,6 +88,10 @@ UNCOUNTED = (
         "patients must provide them again",
     ),
     Loss(
+        "wallet copies for passkeys, and requests to witness a proxy",
+        "a patient's browser stores its copy again at her next visit. The desk makes its requests again",
+    ),
+    Loss(
         "emergency summaries, reported deaths, captured medicine events and vital signs that were not filed",
         "have their sources send them again",
     ),

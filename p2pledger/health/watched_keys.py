@@ -52,10 +52,10 @@ def of_patient(pid: bytes, state: StateView) -> Iterator[bytes]:
 
 
 def may_read(account: AccountKey, key: bytes, state: StateView) -> bool:
-    """Extend `queries.may_read_state`: patients may also read consent details, proxy limits and emergency reviews."""
+    """Extend `queries.may_read_state`: patients may also read about their consents, proxies and emergency reviews."""
     if queries.may_read_state(account, key, state):
         return True
-    if key[:1] in (state_keys.CONSENT_DETAIL, state_keys.PROXY_LIMIT):
+    if key[:1] in (state_keys.CONSENT_DETAIL, state_keys.CONSENT_SIGNER, state_keys.PROXY_LIMIT):
         return queries.may_see_patient(account, key[1:17], state)
     used = break_glass.emergency_access_of(key[1:], state) if key[:1] == state_keys.BROKEN_GLASS else None
     return used is not None and queries.pid_owner(used.pid, state) == account

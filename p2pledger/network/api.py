@@ -46,7 +46,14 @@ from p2pledger.network.ledger_api import SubmitMany as SubmitMany
 from p2pledger.network.ledger_api import Welcome as Welcome
 from p2pledger.network.lines_api import LineAnswer, LineQuery
 from p2pledger.network.medicine_api import HoldersReply, MedicineQuery, PackContentsReply
-from p2pledger.network.patient_api import ConsentStateReply, GetConsentState, GetMergedConsents, MergedConsentsReply
+from p2pledger.network.patient_api import (
+    AppointmentsReply,
+    ConsentStateReply,
+    GetAppointments,
+    GetConsentState,
+    GetMergedConsents,
+    MergedConsentsReply,
+)
 from p2pledger.network.settings_api import Compact, CompactReply, Reload, ReloadReply
 from p2pledger.network.share_api import CountShares, ProbeShare, ShareCountsReply
 from p2pledger.network.status_api import (
@@ -194,6 +201,7 @@ Query: TypeAlias = (
     | GetConsents
     | GetMergedConsents
     | GetConsentState
+    | GetAppointments
     | GetLine
     | GetOrganisations
     | GetReviews
@@ -349,6 +357,7 @@ Reply: TypeAlias = (
     | ConsentsReply
     | MergedConsentsReply
     | ConsentStateReply
+    | AppointmentsReply
     | LineReply
     | FeedReply
     | OrganisationsReply

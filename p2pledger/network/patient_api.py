@@ -1,13 +1,17 @@
-"""Client protocol: get the consents of a patient and of all merged identities in one request. See `api`."""
+"""Client protocol: get the consents of a patient's merged identities, and the patients of a proxy. See `api`."""
 
 from typing import Annotated
 
 from msgspec import Meta
 
 from p2pledger.health.deployed.catalogue import Outage
+from p2pledger.health.vocabulary import Power, ProxyKind
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
-from p2pledger.primitives.ids import U64, Bytes16
+from p2pledger.primitives.ids import U64, Bytes16, Millis
+
+APPOINTMENTS_MAX = 256
+"""How many of a proxy's appointments, including ended ones, a node examines for one reply."""
 
 
 class GetMergedConsents(Record, frozen=True, tag=86):
@@ -71,3 +75,35 @@ class ConsentStateReply(Record, frozen=True, tag=151):
     """How many merged identities were left out, because this key may not see them."""
     is_limited: bool = False
     """Whether this key is a limited proxy's, and so sees only the consents of limited proxies."""
+
+
+class GetAppointments(Record, frozen=True, tag=152):
+    """List the patients for whom the caller is a proxy now, without a proof. Reply: AppointmentsReply.
+
+    Nodes of release 0.3.0 and earlier end the session when they receive it.
+    """
+
+    id: U64
+    start: Bytes16 | None
+    """The `rest` of the reply before, or None for the first page."""
+
+
+class Appointment(Record, frozen=True):
+    """What a proxy may do for one patient."""
+
+    pid: Bytes16
+    custodian: Bytes16
+    kind: ProxyKind
+    powers: tuple[Power, ...]
+    valid_to_ms: Millis
+    is_limited: bool
+    """Whether the powers leave out sensitive records."""
+
+
+class AppointmentsReply(Record, frozen=True, tag=153):
+    """One page of a proxy's appointments. A duplicate record that the caller has claimed is not among them."""
+
+    id: U64
+    appointments: tuple[Appointment, ...]
+    rest: Bytes16 | None
+    """Where the next page starts, or None after the last."""

@@ -5,6 +5,8 @@ Only the account keys in `vault.gateways` may send all of them. Those in `vault.
 They may only ask what their readers are allowed to see (`ListAllowed`, `discovery_wire.py`) and submit reasons for
 breaking the glass (`KeepSlip`).
 
+Partners can also witness a proxy (`proxy_wire.py`), and anybody may fetch a wallet copy by its name (`wallet_wire.py`).
+
 A *slip* is a reader's access statement: the written reason for an emergency access, with the salt of its commitment.
 """
 
@@ -26,6 +28,7 @@ from p2pledger.vault.effects_wire import EffectsAnswer, EffectsRequest
 from p2pledger.vault.enrolment_wire import EnrolmentReply, EnrolmentRequest
 from p2pledger.vault.portal_wire import PortalReply, PortalRequest
 from p2pledger.vault.privacy_wire import ExplainedReply, PrivacyRequest, ScopeReply
+from p2pledger.vault.proxy_wire import ProxyReply, ProxyRequest, WitnessRequest
 from p2pledger.vault.staff_wire import StaffReply, StaffRequest
 from p2pledger.vault.summary_wire import (
     CosignersReply,
@@ -35,6 +38,7 @@ from p2pledger.vault.summary_wire import (
     ListPage,
     PatientKeyReply,
 )
+from p2pledger.vault.wallet_wire import WalletCopyReply, WalletCopyRequest
 
 CARDS_MAX = 64
 """The most consent cards kept for one patient."""
@@ -357,7 +361,7 @@ class FindStaff(Record, frozen=True, tag=63):
     account: AccountKey
 
 
-CustodianRequest: TypeAlias = (
+GatewayOrPatientRequest: TypeAlias = (
     ListAllowed
     | ListPage
     | DiscoveryRequest
@@ -400,6 +404,7 @@ CustodianRequest: TypeAlias = (
     | EnrolmentRequest
     | PrivacyRequest
 )
+CustodianRequest: TypeAlias = GatewayOrPatientRequest | ProxyRequest | WitnessRequest | WalletCopyRequest
 
 
 class AllowedRecord(Record, frozen=True):
@@ -657,6 +662,8 @@ CustodianReply: TypeAlias = (
     | IdentifiersReply
     | DetailsReply
     | PortalReply
+    | ProxyReply
+    | WalletCopyReply
     | EffectsAnswer
     | EnrolmentReply
     | ExplainedReply

@@ -1,8 +1,8 @@
-"""A hospital with its vault, its portal and its staff consoles, on a chain of protocol version 3."""
+"""A hospital with its vault, its portal and its staff consoles."""
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
 
@@ -11,7 +11,7 @@ from anyio.from_thread import start_blocking_portal
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.keys import generate_threshold_key
-from p2pledger.demo.participants import MEMBERS, A, all_clients
+from p2pledger.demo.participants import MEMBERS, A, B, all_clients
 from p2pledger.demo.portal import PARAMETERS
 from p2pledger.demo.records import add_bundle, bundle_of
 from p2pledger.demo.service import vault_service
@@ -29,6 +29,8 @@ class Hospital:
     world: World
     sign_ins: dict[str, str]
     """A sign-in URL for each role. An operator approves every new browser at once."""
+    witness_sign_ins: dict[str, str] = field(default_factory=dict)
+    """The same for a second hospital, which is a partner of the first one's vault."""
 
     @property
     def portal(self) -> str:
@@ -52,8 +54,9 @@ class Hospital:
 
 
 @contextmanager
-def hospital_in(folder: Path) -> Iterator[Hospital]:
-    with Cluster.create(folder / "consortium", MEMBERS, params=PARAMETERS, rules=3) as cluster, ExitStack() as stack:
+def hospital_in(folder: Path, rules: int = 3, *, has_witness: bool = False) -> Iterator[Hospital]:
+    cluster = Cluster.create(folder / "consortium", MEMBERS, params=PARAMETERS, rules=rules)
+    with cluster, ExitStack() as stack:
         stage = stage_of(cluster, folder)
         hospital = Hospital(World(stage, {}), {})
 
@@ -65,11 +68,15 @@ def hospital_in(folder: Path) -> Iterator[Hospital]:
 
         run(found)
         hospital.admits()
-        vault = run(stack.enter_context(vault_service(cluster, A, key_setting(stage, A))).address)
+        partners = key_setting(stage, B).replace("consoles", "witness") if has_witness else ""
+        vault = run(stack.enter_context(vault_service(cluster, A, key_setting(stage, A), partners)).address)
         at_vault = f"--vault={vault.host}:{vault.port}={A}"
         portal = stack.enter_context(served(hospital.world, at_vault)).replace("127.0.0.1", "localhost")  # for passkeys
         hospital.world.addresses["patients"] = portal
         background = stack.enter_context(start_blocking_portal("trio"))
         consoles = open_consoles(stage, A, [at_vault, f"--portal={portal}"])
         hospital.sign_ins = stack.enter_context(background.wrap_async_context_manager(consoles))
+        if has_witness:
+            witness = background.wrap_async_context_manager(open_consoles(stage, B, [at_vault]))
+            hospital.witness_sign_ins = stack.enter_context(witness)
         yield hospital

@@ -30,6 +30,7 @@ def test_a_patient_registers_allows_and_stops(visit: Visit, tmp_path: Path, rule
             expect(patient.page.get_by_label("Your password")).to_have_attribute("type", "text")
             patient.unlocks()
             patient.enters(A)
+            patient.chooses_way_back()
             world.types("pages", "admit", typed=patient.saves("Save the file").read_text())
             patient.sees("Nobody has asked for your records.")
             patient.go("Who may look")

@@ -28,6 +28,7 @@ def test_she_leaves_out_sensitive_records_and_changes_her_mind(world: World, vis
     patient.restores(wallet.phrase)
     patient.go("Who may look")
     patient.go("Let somebody act for me")
+    patient.choose("I have their number")
     patient.type("The number on their", aunt.did.hex())
     patient.choose("Only those that are not sensitive")
     patient.misses("May ask for deletion.")

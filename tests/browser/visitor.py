@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import mkdtemp
+from urllib.parse import urlsplit
 
 from playwright.sync_api import Locator, Page, expect
 
@@ -130,6 +131,21 @@ class Visitor:
         self.unlocks()
         self.enters(A)
         self.sees("Complete up to")
+
+    def chooses_way_back(self) -> None:
+        """Take the quickest way back in that a password allows, which joining asks for."""
+        self.saves("Save the key file")
+        self.choose("I have put the file in a safe place.")
+        self.press("Continue")
+
+    def loses_site_data(self) -> None:
+        """Clear what the browser keeps for the portal, and open it again. Passkeys stay. Chromium only."""
+        address = urlsplit(self.page.url)
+        origin = f"{address.scheme}://{address.netloc}"
+        self.page.goto("about:blank")
+        debugger = self.page.context.new_cdp_session(self.page)
+        debugger.send("Storage.clearDataForOrigin", {"origin": origin, "storageTypes": "all"})
+        self.page.goto(origin)
 
     def enters(self, house: str) -> None:
         self.choose(house)

@@ -4,8 +4,11 @@ import type { Charter, Member } from './core/founding'
 import type { Card } from './core/guardians'
 import type { NewKeys } from './core/links'
 import type { Escrow } from './core/papers'
+import type { WalletCopy } from './core/wallet-copy'
 import type { DeviceKey } from './device'
 import type { Passkey } from './passkey'
+import type { CaredFor } from './patient/carers/appointments'
+import type { CarerInvitation } from './patient/carers/appointing'
 import type { Shelves } from './patient/chart'
 import type { UsableRecovery } from './patient/claiming'
 import type { VisitDays } from './patient/consent-names.svelte'
@@ -21,6 +24,16 @@ export interface Kept {
   /** The wallet's file, sealed by the password or by what the passkey gives. */
   wallet: string
   passkey: Passkey
+  /** Set if the passkey can sign in. It names and encrypts the wallet's copies in the vaults, and cannot open the wallet. */
+  copyKey: Uint8Array
+  /** What this device last knew those copies to hold. */
+  copied: WalletCopy
+  /** The id of a replaced passkey, until a copy for the new one is stored. */
+  oldPasskey: Uint8Array
+  /** She has chosen a password, so she is not reminded of passkeys. */
+  passkeyDeclined: true
+  /** Set from the making of new keys until the patient has a way to get them back. */
+  wayBackDue: true
   house: string
   /** Set until the patient has shown that she has the wallet's words on paper. */
   backupDue: true
@@ -35,6 +48,10 @@ export interface Kept {
   replaced: string[]
   /** Cards of people whom the owner helps. */
   guarded: { name: string; card: Card }[]
+  /** The people for whom the owner acts, the names of those who act for her by their ids, and her open invitations. */
+  caredFor: CaredFor[]
+  carers: Record<string, string>
+  carerInvitations: CarerInvitation[]
   officer: DeviceKey
   [house: `key/${string}`]: DeviceKey
   /** Members that said that they do not know this person. They are asked again after the next unlock. */
@@ -56,8 +73,8 @@ export interface Kept {
 const STORE = 'kept'
 let opening: Promise<IDBDatabase> | undefined
 
-/** Done when the transaction is on disk. */
-async function ask<T>(mode: IDBTransactionMode, what: (store: IDBObjectStore) => IDBRequest<T>): Promise<T> {
+/** Done when the transaction is on disk. The window's event `kept` follows each write. */
+export async function ask<T>(mode: IDBTransactionMode, what: (store: IDBObjectStore) => IDBRequest<T>): Promise<T> {
   const database = await (opening ??= new Promise((done, broken) => {
     const request = indexedDB.open('p2pledger', 1)
     request.onupgradeneeded = () => request.result.createObjectStore(STORE)
@@ -67,7 +84,10 @@ async function ask<T>(mode: IDBTransactionMode, what: (store: IDBObjectStore) =>
   return new Promise((done, broken) => {
     const transaction = database.transaction(STORE, mode, { durability: 'strict' })
     const request = what(transaction.objectStore(STORE))
-    transaction.oncomplete = () => done(request.result)
+    transaction.oncomplete = () => {
+      done(request.result)
+      if (mode === 'readwrite') dispatchEvent(new Event('kept'))
+    }
     transaction.onabort = () => broken(transaction.error)
   })
 }

@@ -25,10 +25,13 @@ from p2pledger.custodian.service.known_restrictions import RestrictedJudge
 from p2pledger.custodian.service.patient_index import PeopleTable
 from p2pledger.custodian.service.pending_consents import Proposals
 from p2pledger.custodian.service.privacy import PrivacyRequests
+from p2pledger.custodian.service.proxy_changes import ProxyChanges
+from p2pledger.custodian.service.proxy_requests import ProxyRequests
 from p2pledger.custodian.service.reader_notes import ReaderNotes
 from p2pledger.custodian.service.shared_identities import SharedIdentities
 from p2pledger.custodian.service.spare_keys import SpareKeys
 from p2pledger.custodian.service.staff import Staff
+from p2pledger.custodian.service.wallet_copies import WalletCopies
 from p2pledger.health import state_keys
 from p2pledger.health.consent import older_form
 from p2pledger.health.consent.patient_consents import PatientConsents
@@ -58,6 +61,7 @@ from p2pledger.vault.custodian_wire import (
     FindIdentifier,
     FindPerson,
     FindStaff,
+    GatewayOrPatientRequest,
     HandlesReply,
     IdentifierReply,
     IdentifiersReply,
@@ -124,10 +128,12 @@ from p2pledger.vault.privacy_wire import (
     KeepStaffNames,
     PrivacyRequest,
 )
+from p2pledger.vault.proxy_wire import ProxyRequest, WitnessRequest
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.service import Caller
 from p2pledger.vault.staff_wire import DescribeStaff, StaffRequest
 from p2pledger.vault.summary_wire import FindCosigners, IdentifyPatient, ListPage, PatientKeyReply
+from p2pledger.vault.wallet_wire import FetchWalletCopy, KeepWalletCopy, WalletCopyReply
 from p2pledger.vault.wire import Answer, Done
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import OrganisationWallet
@@ -176,6 +182,8 @@ class CustodianDispatcher:
         self._notes, self._spare_keys = ReaderNotes(tables, ledger), SpareKeys(tables, ledger, custodian)
         self._explainer = ConsentExplainer(ledger, self._cards, self._notes, vault, custodian)
         self._privacy = PrivacyRequests(tables, ledger, custodian)
+        self._proxies = ProxyRequests(ledger, custodian, self._lists, self._cards, self._notes)
+        self._proxy_changes, self._wallet_copies = ProxyChanges(tables, ledger, wallet), WalletCopies(tables)
         self.summaries = Summaries(emergency, ledger, self._wallet, self.staff, self._readers)
         self.identities = SharedIdentities(tables, vault, self._wallet.organisation, shared_systems)
         self._discovery = ChartDiscovery(
@@ -188,6 +196,26 @@ class CustodianDispatcher:
 
     async def answer(self, caller: Caller, request: CustodianRequest) -> Answer:
         """Check that the caller may make this request, and handle it. Raises Rejected, Unavailable or StoreError."""
+        if isinstance(request, FetchWalletCopy):
+            return WalletCopyReply(await trio.to_thread.run_sync(self._wallet_copies.fetch, request.name))
+        if isinstance(request, KeepWalletCopy):
+            return await self._keep_wallet_copy(caller.key, request)
+        if isinstance(request, ProxyRequest):
+            return await self._proxies.answer(caller.key, request)
+        if isinstance(request, WitnessRequest):
+            if caller.gateway is None:
+                raise Rejected(Code.E_ROLE, "only the staff servers in vault.partners may witness a proxy")
+            return await self._proxy_changes.answer(request)
+        return await self._answer_gateway_or_patient(caller, request)
+
+    async def _keep_wallet_copy(self, account: AccountKey, request: KeepWalletCopy) -> Done:
+        patient = await self._patient(request.pid)
+        if patient is None or patient.key != account or patient.is_suspended:
+            raise Rejected(Code.E_ROLE, "only a patient of this organisation may store a wallet copy, with her own key")
+        await trio.to_thread.run_sync(self._wallet_copies.keep, patient, request.name, request.sealed)
+        return Done()
+
+    async def _answer_gateway_or_patient(self, caller: Caller, request: GatewayOrPatientRequest) -> Answer:
         if isinstance(request, DiscoveryRequest):
             return await self._handle_discovery(caller, request)
         is_for_readers = isinstance(request, _Listing | ListCosigned | CheckCard | KeepSlip | KeepStaffNames)
@@ -379,12 +407,17 @@ class CustodianDispatcher:
         return tuple(card.dump() for card in await self._cards.of(pid))
 
     async def _require_own(self, account: AccountKey, request: CustodianRequest) -> None:
-        """Raise Rejected(E_ROLE) unless the caller is a patient making a permitted request about themselves."""
+        """Raise Rejected(E_ROLE) unless the caller is a patient making a permitted request about themselves.
+
+        A proxy who may consent can make the requests that giving a permission needs.
+        """
         pid = _patient_in(request)
         patient = None if pid is None else await self._patient(pid)
         if isinstance(request, ListDetails) and patient is not None and patient.key != account:
             patient = await self._owner_of_duplicate(request.pid, account)
-        if patient is None or patient.key != account or patient.is_suspended:
+        is_own = patient is not None and patient.key == account and not patient.is_suspended
+        is_for_proxies = isinstance(request, KeepCard | KeepReaderNote | NameEssentials)
+        if not is_own and not (is_for_proxies and pid and await self._proxies.acting(pid, account, "consent")):
             what = type(request).__name__
             raise Rejected(
                 Code.E_ROLE,

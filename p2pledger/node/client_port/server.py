@@ -22,6 +22,7 @@ from p2pledger.network import (
 from p2pledger.network.clients import Session
 from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.network.trace_api import TraceCommits, TraceReply
+from p2pledger.node.client_port.appointments import appointments
 from p2pledger.node.client_port.bulk_reads import BulkReadHandler
 from p2pledger.node.client_port.feed import Feed
 from p2pledger.node.client_port.lease_watch import LeaseWatch
@@ -126,6 +127,9 @@ class Server(LedgerServer):
             case patient_api.GetMergedConsents():
                 executor = self.engine.executor
                 return merged_consents(session.account, request, executor.last.time_ms, executor.state)
+            case patient_api.GetAppointments():
+                executor = self.engine.executor
+                return appointments(session.account, request, executor.last.time_ms, executor.state)
             case api.GetAlerts():
                 self._demand_right(session, request.pid)
                 return api.AlertsReply(request.id, integrity.alerts_of(request.pid, self.engine.executor.state))

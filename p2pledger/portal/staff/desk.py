@@ -20,6 +20,7 @@ from p2pledger.custodian.service.patient_index import Identifier, PeopleTable, P
 from p2pledger.custodian.service.review_desk import ReviewDesk
 from p2pledger.health import state_keys
 from p2pledger.health.enrolment.desk_recovery import RecoveryOffer
+from p2pledger.health.enrolment.status import NO_KEY
 from p2pledger.portal.registration_requests import read_registration_request
 from p2pledger.portal.staff.devices import StaffDevice
 from p2pledger.portal.staff.organisation import Employer
@@ -98,13 +99,13 @@ class DeskConsole:
 
     async def draft_claim(self, number: str, clerk: StaffDevice) -> DraftedCodes:
         """Draft a claim code for each of a patient's unclaimed identities."""
-        offers = await self._desk().prepare_codes(await self._require(number), CLAIM_CODE_MS, clerk.did)
+        offers = await self._desk().prepare_codes(await self.require(number), CLAIM_CODE_MS, clerk.did)
         draft = await self._draft([offer for offer, _ in offers], clerk)
         return DraftedCodes([str(code) for _, code in offers], offers[0][0].expires_ms, draft)
 
     async def draft_recovery(self, number: str, clerk: StaffDevice) -> DraftedCodes:
         """Draft the code that replaces a patient's lost key after the waiting time."""
-        pid, code = await self._require(number), ClaimCode.generate()
+        pid, code = await self.require(number), ClaimCode.generate()
         if await self.employer.ledger().current(state_keys.desk_recovery(pid)) is None:
             raise InvalidInput("this patient has not allowed recovery at the desk; she needs her words or guardians")
         offer = RecoveryOffer(pid, AccountKey(code.signing.public), clerk.did)
@@ -151,15 +152,28 @@ class DeskConsole:
             return await self._desk().find(bytes.fromhex(digits))
         return found
 
-    async def _require(self, number: str) -> bytes:
+    async def require(self, number: str) -> bytes:
+        """Return the pid of one of our patients. Raises Rejected(E_NOT_FOUND)."""
         pid = await self.find(number)
         if pid is None:
             raise Rejected(Code.E_NOT_FOUND, "no patient of this organisation has this number or id")
         return pid
 
+    async def send_enrolment(self, pid: bytes) -> None:
+        """Put a patient on the chain now, if her enrolment is still waiting."""
+        await self._desk().send(pid)
+
+    async def has_own_key(self, pid: bytes) -> bool:
+        """Return whether a patient has joined, and this identity signs with her key."""
+        identity = await self.employer.identity(pid)
+        return identity is not None and identity.key not in (NO_KEY, self._custodial_key(pid))
+
+    def _custodial_key(self, pid: bytes) -> AccountKey:
+        return custodial_persona(self.employer.wallet().custodian, pid).account
+
     async def _is_unclaimed(self, pid: bytes) -> bool:
         ledger, identity = self.employer.ledger(), await self.employer.identity(pid)
-        if identity is None or identity.key == custodial_persona(self.employer.wallet().custodian, pid).account:
+        if identity is None or identity.key == self._custodial_key(pid):
             return True
         status = await patient_status(ledger, pid)
         merged = [await patient_status(ledger, merge.pid) for merge in status.merged]

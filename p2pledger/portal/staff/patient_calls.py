@@ -16,6 +16,7 @@ from p2pledger.health.consent.evaluator import CLINICAL_ROLES
 from p2pledger.portal.staff.bodies import read_body
 from p2pledger.portal.staff.desk import DeskConsole
 from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
+from p2pledger.portal.staff.proxy_desk import ProxyDesk, ProxyForm, WitnessAnswer
 from p2pledger.portal.staff.search_log import SearchLog
 from p2pledger.portal.staff.sign_in import SignedIn
 from p2pledger.portal.staff.visits import Visits
@@ -56,6 +57,18 @@ class _Decision(_FromDevice, frozen=True, rename="camel"):
     """The SHA-256 of the scanned form."""
 
 
+class _ProxyRequest(_FromDevice, frozen=True):
+    form: ProxyForm
+
+
+class _ProxyWithdrawal(_FromDevice, frozen=True):
+    id: Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")]
+
+
+class _Witnessed(_FromDevice, frozen=True):
+    answer: WitnessAnswer
+
+
 class _Visit(_FromDevice, frozen=True):
     secret: Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")]
 
@@ -67,6 +80,7 @@ class PatientCalls:
     devices: StaffDevices
     desk: DeskConsole
     visits: Visits
+    proxies: ProxyDesk
 
     def all(self) -> dict[str, Callable[[SignedIn, Request], Awaitable[object]]]:
         """Return the handlers by their paths below /staff/."""
@@ -78,6 +92,11 @@ class PatientCalls:
             "desk/issue": self._issue,
             "desk/reviews": self._reviews,
             "desk/decide": self._decide,
+            "desk/proxies": self._proxies,
+            "desk/ask-witness": self._ask_witness,
+            "desk/withdraw-proxy": self._withdraw_proxy,
+            "desk/to-witness": self._to_witness,
+            "desk/witness": self._witness,
             "visit/begin": self._begin_visit,
             "visit/consents": self._visit_consents,
         }
@@ -136,6 +155,38 @@ class PatientCalls:
         except FormNeeded:
             return {"needsForm": True}
         return {"needsForm": False}
+
+    async def _proxies(self, person: SignedIn, request: Request) -> object:
+        body = await read_body(request, _AboutPatient)
+        await self._require(_CLERKS, person, body)
+        await SearchLog(self.desk.employer).add(person, body.patient, [await self.desk.require(body.patient)])
+        return msgspec.to_builtins(await self.proxies.overview(body.patient))
+
+    async def _ask_witness(self, person: SignedIn, request: Request) -> None:
+        body = await read_body(request, _ProxyRequest)
+        await self._require(_CLERKS, person, body)
+        pids = [await self.desk.require(number) for number in (body.form.patient, body.form.proxy)]
+        await SearchLog(self.desk.employer).add(person, f"proxy request ({body.form.kind})", pids)
+        await self.proxies.ask(body.form, person.name)
+
+    async def _withdraw_proxy(self, person: SignedIn, request: Request) -> None:
+        body = await read_body(request, _ProxyWithdrawal)
+        await self._require(_CLERKS, person, body)
+        await self.proxies.withdraw(bytes.fromhex(body.id))
+
+    async def _to_witness(self, person: SignedIn, request: Request) -> object:
+        await self._require(_CLERKS, person, await read_body(request, _FromDevice))
+        changes, silent = await self.proxies.to_witness()
+        if changes:
+            pids = dict.fromkeys(bytes.fromhex(one.pid) for one in changes)
+            await SearchLog(self.desk.employer).add(person, "proxy requests to witness", [*pids])
+        return {"changes": msgspec.to_builtins(changes), "silent": silent}
+
+    async def _witness(self, person: SignedIn, request: Request) -> None:
+        body = await read_body(request, _Witnessed)
+        await self._require(_CLERKS, person, body)
+        pid, verdict = await self.proxies.witness(body.answer), "signed" if body.answer.document else "declined"
+        await SearchLog(self.desk.employer).add(person, f"proxy request {verdict} as witness", [pid])
 
     async def _begin_visit(self, person: SignedIn, request: Request) -> object:
         await self._require(CLINICAL_ROLES, person, await read_body(request, _FromDevice))

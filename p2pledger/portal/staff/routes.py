@@ -41,6 +41,7 @@ from p2pledger.portal.staff.organisation import Employer
 from p2pledger.portal.staff.own_notes import OwnNotes
 from p2pledger.portal.staff.patient_calls import PatientCalls
 from p2pledger.portal.staff.patient_names import PatientNames
+from p2pledger.portal.staff.proxy_desk import ProxyDesk
 from p2pledger.portal.staff.record_requests import RecordRequests
 from p2pledger.portal.staff.sessions import SignedOut, StaffSessions
 from p2pledger.portal.staff.sign_in import CodeFlow, SignedIn
@@ -122,7 +123,7 @@ class StaffRoutes:
             "sign-out": self._sign_out,
             "device": self._device,
             "shift": self._shift,
-            **PatientCalls(self.devices, desk, visits).all(),
+            **PatientCalls(self.devices, desk, visits, ProxyDesk(desk, self.requests.vaults)).all(),
             **ConfirmationCalls(self.charts).all(),
             "find-patient": self._find_patient,
             "gateway": self._gateway,

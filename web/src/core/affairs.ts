@@ -22,6 +22,8 @@ export interface Permission {
   isDenial: boolean
   isForAnybody: boolean
   isByProxy?: boolean
+  /** From protocol version 4 on: the proxy who signed it. */
+  signer?: Bytes
   /** Like `actors`, the commitments to its readers, it is missing in a view that an earlier release has kept. */
   isBlock?: boolean
   actors?: readonly Bytes[]
@@ -86,7 +88,7 @@ export interface Affairs {
   deskRecovery?: { isAllowed: boolean; dueMs: number | null }
 }
 
-function readPermission({ terms, uses, revoked }: state.Consent, paper: readonly Bytes[]): Permission {
+export function readPermission({ terms, uses, revoked }: state.Consent, paper: readonly Bytes[]): Permission {
   const { consentId: consent, compartments, labels, classes, exceptions, actorCommits: actors, maxUses } = terms
   const isNarrower = terms.months !== null || classes !== null || [exceptions, labels ?? [], terms.records, terms.authors, terms.encounters].some((list) => list.length > 0)
   const isPart = isNarrower || compartments !== null

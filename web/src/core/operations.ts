@@ -24,6 +24,8 @@ export interface Consent {
   /** It leaves out every record that has a sensitive label. */
   isPlain?: boolean
   classes?: readonly Bytes[]
+  /** Set if somebody else signs for the patient. */
+  capacity?: 'proxy' | 'guardian'
 }
 
 export const commit = (salt: Bytes, type: string, data: Bytes): Bytes => sha256(concat(utf8('p2pl/c1'), salt, utf8(type), data))
@@ -52,7 +54,7 @@ export function grant(patient: Persona, wanted: Consent, drawn: Chance): { opera
   const actor = tagged('p2pl/actor/1', pack([drawn.actorSalt, wanted.kind, wanted.reader]))
   const handles = compartments.length ? compartments.map((one) => one.handle) : null
   const operation: Value = [
-    20, drawn.consentId, patient.did, 'patient', 'permit', [actor], wanted.purposes, handles, null,
+    20, drawn.consentId, patient.did, wanted.capacity ?? 'patient', 'permit', [actor], wanted.purposes, handles, null,
     wanted.fromMs, wanted.toMs, 0, [], 'policy',
     commit(drawn.cardSalt, 'application/json', utf8(card)), commit(drawn.cardSalt, 'application/octet-stream', EVIDENCE),
     wanted.isPlain ? [] : null, wanted.classes ?? null, [], [], [], [],

@@ -15,7 +15,7 @@ import { decodeChallenge, decodeFailed, decodeFailure } from './wire/chain'
 
 const [MESSAGE, HELLO] = [1, 3]
 const [ANSWER, WELCOME] = [2, 3]
-const QUESTIONS = { submit: 10, receipt: 11, log: 15, account: 16, organisations: 23, shares: 24, guardians: 27, passages: 40, affairs: 80, values: 81, duties: 82, heldLines: 175 }
+const QUESTIONS = { submit: 10, receipt: 11, log: 15, account: 16, organisations: 23, shares: 24, guardians: 27, passages: 40, affairs: 80, values: 81, duties: 82, consentState: 150, appointments: 152, heldLines: 175 }
 /** E_FORMAT of a node that is older than the question, E_BUSY, E_UNAVAILABLE, E_STALE: another node may answer. */
 const NOT_HERE = [1, 10, 67, 86]
 const [HELLO_MS, REPLY_MS, VAULT_MS] = [15_000, 40_000, 90_000]

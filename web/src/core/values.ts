@@ -9,7 +9,7 @@ import { type ValuesReply } from './wire/chain'
 
 const PREFIXES = {
   organisation: 0x10, keyOwner: 0x12, identity: 0x13, rules: 0x15, patientStatus: 0x17, patientHistory: 0x18, claimCode: 0x19,
-  batch: 0x20, consent: 0x30, consentCount: 0x32, consentDetail: 0x38, proxy: 0x33, proxyLimit: 0x3a, proxyRules: 0x3b, credential: 0x14, recoveryCode: 0x37, deskRecovery: 0x82,
+  batch: 0x20, consent: 0x30, consentCount: 0x32, consentDetail: 0x38, consentSigner: 0x3c, proxy: 0x33, proxyLimit: 0x3a, proxyRules: 0x3b, credential: 0x14, recoveryCode: 0x37, deskRecovery: 0x82,
   access: 0x40, brokenGlass: 0x41, logHead: 0x50, jointKey: 0x74, newestKey: 0x75, guardianship: 0x80, recovery: 0x81, erasure: 0x88,
   deployment: 0xc0, conditions: 0xc6, deployedNames: 0xc8,
 }
@@ -39,7 +39,8 @@ export class Values {
     this.provenMs = headers.at(busy < 0 ? -1 : busy - 1)!.timeMs
     for (const { key, value, proof } of values) {
       checkValue(proof, key, value, root.root)
-      this.values.set(hex(key), value && unpack(value))
+      const isBare = key[0] === PREFIXES.consentSigner // The state has this id as it is, not encoded.
+      this.values.set(hex(key), isBare ? value : value && unpack(value))
     }
   }
 

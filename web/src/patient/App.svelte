@@ -45,11 +45,13 @@
     if (!view) {
       const house = memberOf(await ledger.houses(), persona.organisation)
       if (!house) throw new Unavailable('no node lists the hospital')
+      if ((await kept('wayBackDue')) && !((await kept('copyKey')) && ledger.hasVault(house.organisation))) return { step: 'wayBack', ledger, patient: undefined } as const
       return { step: 'desk', ledger, persona, house } as const
     }
     const patient = new Patient(ledger, persona, view)
     if (last) void patient.renew()
     else await keep(`view/${patient.id}`, view)
+    if ((await kept('wayBackDue')) && (await (await import('./sign-in/way-back')).mustChooseWayBack(patient))) return { step: 'wayBack', ledger, patient } as const
     return { step: 'home', ledger, patient } as const
   }
 
@@ -79,10 +81,13 @@
         {:else if place === 'help'}
           <Later>{#snippet children({ Help })}<Help {ledger} {link} />{/snippet}</Later>
         {:else if link && !(place === 'lost' && found.step === 'recovery')}
-          <Title text={words.links.stranger} lead={words.links.strangerWhy} />
+          <Title text={words.links.stranger} lead={place === 'care' ? words.links.carerWhy : words.links.strangerWhy} />
+          {#if place === 'care' && found.step === 'start'}<p class="actions"><a class="button" href="./">{words.start.go}</a></p>{/if}
           <OtherPortals {ledger} />
         {:else if found.step === 'start' && (place === 'lost' || way === 'lost')}
           <Later>{#snippet children({ Lost })}<Lost {ledger} {next} />{/snippet}</Later>
+        {:else if found.step === 'start' && way === 'passkey'}
+          <Later>{#snippet children({ SignIn })}<SignIn {ledger} {next} />{/snippet}</Later>
         {:else if found.step === 'start'}
           <Start way={way === 'words' || way === 'file' ? way : 'fresh'} {next} />
         {:else if place === 'device'}
@@ -91,6 +96,8 @@
           <Later>{#snippet children({ Backup })}<Backup />{/snippet}</Later>
         {:else if found.step === 'recovery'}
           <Later>{#snippet children({ Recovery })}<Recovery {ledger} offered={found.offered} {link} {next} />{/snippet}</Later>
+        {:else if found.step === 'wayBack'}
+          <Later>{#snippet children({ WayBack })}<WayBack patient={found.patient} done={() => next()} />{/snippet}</Later>
         {:else if found.step === 'replacing'}
           <Title text={words.start.ways.lost} />
           <Replacing {ledger} members={found.members} {next} />

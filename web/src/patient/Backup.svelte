@@ -3,12 +3,14 @@
   import { random } from '../core/bytes'
   import { Explained } from '../core/errors'
   import { phraseOf } from '../core/phrase'
-  import { forget } from '../keep'
+  import { keepAll } from '../keep'
   import Form from '../parts/Form.svelte'
   import Title from '../parts/Title.svelte'
   import { words } from '../words'
   import Unlock from './Unlock.svelte'
 
+  /** `done` follows the check, in place of the link to the first screen. */
+  const { done }: { done?: () => unknown } = $props()
   const told = words.backup
   let phrase = $state.raw<string[]>([])
   let asked = $state<{ at: number; typed: string }[]>([])
@@ -20,14 +22,14 @@
   async function check() {
     const wrong = asked.find(({ at, typed }) => typed.trim().toLowerCase() !== phrase[at])
     if (wrong) throw new Explained(told.wrong(wrong.at + 1))
-    await forget('backupDue')
+    await keepAll({ backupDue: undefined, wayBackDue: undefined })
     isChecked = true
   }
 </script>
 
 {#if isChecked}
   <Title text={told.done} lead={words.start.why} />
-  <p class="actions"><a class="button solid" href="#looked">{words.start.go}</a></p>
+  {#if done}<Form action={words.start.go} work={done} />{:else}<p class="actions"><a class="button solid" href="#looked">{words.start.go}</a></p>{/if}
 {:else if asked.length}
   <Title text={told.check} lead={told.checkWhy} />
   <Form action={words.start.go} work={check}>

@@ -12,6 +12,7 @@
   import Title from '../parts/Title.svelte'
   import { shown, words } from '../words'
   import { type UsableClaim, type UsableRecovery, claimRecord, lookUp, reclaimRecord } from './claiming'
+  import Later from './Later.svelte'
   import OtherPortals from './OtherPortals.svelte'
   import Protect from './Protect.svelte'
 
@@ -23,6 +24,8 @@
   let allowsDesk = $state(false) // Opt-in, because it lets the hospital replace her key.
   let hasWallet = $state(false)
   let nowMs = $state(0)
+  /** The claim, while it waits for her to choose a way back in. */
+  let pending = $state.raw<() => Promise<void>>()
 
   async function check() {
     scanning.trouble = null
@@ -31,6 +34,13 @@
     const found = await lookUp(ledger, typed)
     if ('dueMs' in found && hasWallet) await keep('recoveryCode', found)
     usable = found
+  }
+
+  async function claim(found: UsableClaim, wallet: Wallet, passphrase: string) {
+    const finish = () => claimRecord(ledger, { ...found, allowsDesk }, wallet, passphrase).then(() => next())
+    const canSignIn = (await kept('copyKey')) && ledger.hasVault(found.hospital.organisation)
+    if (allowsDesk || canSignIn || !(await kept('wayBackDue'))) await finish()
+    else pending = finish
   }
 
   async function recover(recovery: UsableRecovery, wallet: Wallet, passphrase: string) {
@@ -56,13 +66,16 @@
       </label>
     </Form>
   {/if}
+{:else if pending}
+  {@const done = pending}
+  <Later>{#snippet children({ WayBack })}<WayBack {done} allowDesk={() => (allowsDesk = true)} />{/snippet}</Later>
 {:else if 'issued' in usable}
   {@const found = usable}
   <Title text={told.at(found.hospital.name)} lead={told.why} />
   {#if hasWallet}<p class="note info">{told.own}</p>{:else if link}<OtherPortals {ledger} />{/if}
   <label class="option"><input type="checkbox" aria-describedby="desk-risk" bind:checked={allowsDesk} /> {words.device.deskAllowed}</label>
   <p id="desk-risk" class="soft small">{words.device.deskRisk}</p>
-  <Protect action={told.action} use={(wallet, passphrase) => claimRecord(ledger, { ...found, allowsDesk }, wallet, passphrase).then(() => next())} />
+  <Protect action={told.action} use={(wallet, passphrase) => claim(found, wallet, passphrase)} />
 {:else}
   {@const found = usable}
   {@const isDue = nowMs >= found.dueMs}

@@ -6,11 +6,13 @@
   import Form from '../parts/Form.svelte'
   import Title from '../parts/Title.svelte'
   import { words } from '../words'
+  import { consentWords } from './consent-words'
   import KeyFile from './KeyFile.svelte'
   import Notices from './Notices.svelte'
   import { type Patient } from './patient.svelte'
   import { replaceKeys, requireInUse, successorOf } from './replacing'
   import { reseal } from './resealing'
+  import { replacePasskey } from './sign-in/way-back'
   import Unlock from './Unlock.svelte'
 
   const { patient, next }: { patient?: Patient; next: () => void } = $props()
@@ -21,7 +23,10 @@
     if (!(await kept('replacing'))) {
       await requireInUse(ledger, view.members, wallet)
       wallet = successorOf(wallet)
-      await keepAll({ wallet: await reseal(wallet, passphrase), replacing: view.members, replaced: undefined, backupDue: true })
+      const progress = { replacing: view.members, replaced: undefined, backupDue: true, wayBackDue: true } as const
+      // The lost device may have this passkey too, and could sign in with it again.
+      if (await kept('copyKey')) passphrase = await replacePasskey(wallet, progress)
+      else await keepAll({ wallet: await reseal(wallet, passphrase), ...progress })
     }
     await replaceKeys(ledger, wallet, passphrase)
     next()
@@ -31,8 +36,15 @@
 </script>
 
 <Title text={words.nav.device} lead={told.lead} />
-{#await Promise.all([kept('wallet'), kept('backupDue')]) then [wallet, isBackupDue]}
+{#await Promise.all([kept('wallet'), kept('backupDue'), kept('copyKey')]) then [wallet, isBackupDue, copyKey]}
   {#if wallet}
+    {#if patient}
+      <section class="card">
+        <h2>{consentWords.signin.section}</h2>
+        <p>{copyKey ? consentWords.signin.isOn : consentWords.signin.isOff}</p>
+        <p class="actions"><a class="button" href="#back">{consentWords.signin.choose}</a></p>
+      </section>
+    {/if}
     <section class="card">
       <h2>{told.backup}</h2>
       <p>{isBackupDue ? words.backup.due : words.backup.lead}</p>
@@ -52,6 +64,7 @@
       <section class="card">
         <h2>{told.lost}</h2>
         <p>{words.lost.effect}</p>
+        {#if copyKey}<p class="note warning">{consentWords.signin.synced}</p>{/if}
         <Unlock action={told.lockOut} tone="plain" isFolded use={lockOutOthers} />
       </section>
     {/if}

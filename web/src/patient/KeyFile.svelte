@@ -5,13 +5,14 @@
   import { saveAs } from '../files'
   import { kept } from '../keep'
   import Form from '../parts/Form.svelte'
-  import { type Passkey, passphraseOf } from '../passkey'
+  import { passphraseOf } from '../passkey'
   import { words } from '../words'
 
+  const { saved }: { saved?: () => void } = $props()
   let password = $state('')
 
-  async function save(passkey: Passkey | undefined) {
-    const file = (await kept('wallet'))!
+  async function save() {
+    const [file, passkey] = [(await kept('wallet'))!, await kept('passkey')]
     if (!passkey) return saveAs('wallet.key', file)
     const wallet = await openWallet(file, await passphraseOf(passkey))
     if (!wallet) throw new NoPasskey('it gave another secret')
@@ -21,7 +22,7 @@
 </script>
 
 {#await kept('passkey') then passkey}
-  <Form action={words.device.save} tone="plain" work={() => save(passkey)}>
+  <Form action={words.device.save} tone="plain" work={() => save().then(saved)}>
     {#if passkey}
       <label class="field">{words.start.filePassword} <input type="password" autocomplete="new-password" required minlength="10" bind:value={password} /></label>
     {/if}

@@ -42,7 +42,7 @@
   {#each line.policies ?? [] as { name, reason }}<p>{reason === null ? words.policies.agreed(name) : words.policies.refused(name, reason)}</p>{/each}
   {#if line.basis === 'paper'}<p>{words.history.basis}</p>{/if}
   <p>{reviewOf(view, line)}</p>
-  <p class="soft">{shown.moment(line.timeMs)} · {purposeOf(line.purpose)}{recordOf(view, line.pid)}</p>
+  <p class="soft">{shown.moment(line.timeMs)} · {line.basis === 'proxy' ? words.looked.onBehalf : purposeOf(line.purpose)}{recordOf(view, line.pid)}</p>
   {#if line.isUnproven}<p class="soft small">{words.looked.gap.unproven}</p>{/if}
   <ShownRecords {patient} {line} />
   {#if line.reason}<Reason commitment={line.reason} ask={fetchReason} />{/if}

@@ -6,6 +6,7 @@
   import { lineId } from './explanations.svelte'
   import History from './History.svelte'
   import Hospitals from './Hospitals.svelte'
+  import Later from './Later.svelte'
   import LogEntry from './LogEntry.svelte'
   import LogGap from './LogGap.svelte'
   import { type Person } from './person.svelte'
@@ -49,6 +50,9 @@
   {/each}
 </div>
 {#if all.length > count}<p class="actions"><button onclick={() => (count *= 2)}>{words.entry.older(all.length - count)}</button></p>{/if}
+{#if person.permissions.some(({ permission }) => permission.isByProxy && !permission.isPaper)}
+  <Later>{#snippet children({ CarerActions })}<CarerActions {person} />{/snippet}</Later>
+{/if}
 <p class="limits">{told.limits} {words.entry.source}</p>
 {#each person.patients as patient (patient.id)}
   {#if person.hasSeveral && (patient.explanations.isAvailable || patient.view.history?.length)}<h2>{patient.house.name}</h2>{/if}

@@ -1,37 +1,47 @@
-<!-- "I lost my phone": words, people or the desk. Each way ends by replacing the key. -->
+<!-- "I lost my phone": a passkey, words, people or the desk. Each way ends by replacing the key. -->
 <script lang="ts">
   import { type Member } from '../core/founding'
   import { type Wallet } from '../core/keyring'
+  import { type Kept } from '../keep'
   import { type Ledger } from '../ledger'
+  import Form from '../parts/Form.svelte'
   import Title from '../parts/Title.svelte'
   import { words } from '../words'
+  import { consentWords } from './consent-words'
   import Protect from './Protect.svelte'
   import ReadWallet from './ReadWallet.svelte'
   import { offerKeys } from './recovering'
   import { replaceKeys, requireInUse, successorOf } from './replacing'
+  import { fetchWallet } from './sign-in/signing-in'
 
   const { ledger, next }: { ledger: Ledger; next: () => void } = $props()
   const told = words.lost
   let way = $state<'words' | 'file' | 'people' | 'desk'>()
-  let successor = $state.raw<{ wallet: Wallet; members: readonly Member[] }>()
+  let successor = $state.raw<{ wallet: Wallet; members: readonly Member[]; entries: Partial<Kept> }>()
 
-  async function found(lost: Wallet) {
+  async function found(lost: Wallet, entries: Partial<Kept> = {}) {
     const members = await ledger.houses()
     await requireInUse(ledger, members, lost)
-    successor = { wallet: successorOf(lost), members }
+    successor = { wallet: successorOf(lost), members, entries }
+  }
+
+  async function findByPasskey() {
+    const { wallet, entries, passkeyId } = await fetchWallet(ledger)
+    await found(wallet, { ...entries, oldPasskey: passkeyId })
   }
 </script>
 
 {#if successor}
   <Title text={words.start.protect} lead={told.effect} />
+  {#if successor.entries.oldPasskey}<p class="note warning">{consentWords.signin.synced}</p>{/if}
   <Protect
     action={told.lockOut}
     wallet={successor.wallet}
-    alongside={{ backupDue: true, replacing: successor.members }}
+    alongside={{ ...successor.entries, backupDue: true, wayBackDue: true, replacing: successor.members }}
     use={(wallet, passphrase) => replaceKeys(ledger, wallet, passphrase).then(() => next())}
   />
 {:else if way === 'words' || way === 'file'}
-  <ReadWallet from={way} use={found} />
+  <ReadWallet from={way} use={(wallet) => found(wallet)} />
 {:else if way === 'people'}
   <Title text={words.start.protect} />
   <Protect action={words.start.go} use={(wallet) => offerKeys(ledger, wallet).then(() => next())} />
@@ -41,6 +51,7 @@
 {:else}
   <Title text={words.start.ways.lost} lead={told.lead} />
   <ul class="cards">
+    <li><Form action={consentWords.signin.use} work={findByPasskey} /><p>{consentWords.signin.useWhy}</p></li>
     <li>
       <p class="row">
         <button class="solid" onclick={() => (way = 'words')}>{words.start.ways.words}</button>
@@ -55,4 +66,5 @@
 
 <style>
   li > :last-child { margin-top: 0.5rem; }
+  li :global(form .actions) { margin-top: 0; }
 </style>

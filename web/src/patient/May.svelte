@@ -19,7 +19,7 @@
   import ProxyEntry from './ProxyEntry.svelte'
   import { loadStaffNames } from './readers'
   import { consentOf, hasRestrictions, isOpen as isOpenAt, listedAs, restricts, withSecondHalf } from './restricting'
-  import { recordOf, shortId, who } from './sentences'
+  import { carerName, recordOf, shortId, who } from './sentences'
 
   interface Entry { patient: Patient; permission: Permission }
 
@@ -33,7 +33,9 @@
   const termsOf = ({ patient, permission }: Entry) => names.terms(patient, permission)
   const isOpen = ({ patient, permission }: Entry) => isOpenAt(patient, permission)
   const endingOf = (one: Permission) => (one.isBlock ? words.block.lift : restrictionOf(one) ? consentWords.restrict.lift : one.isDenial ? told.lift : told.stop)
-  const endOf = (one: Permission) => (one.isBlock ? words.block.lifted : restrictionOf(one) ? consentWords.restrict.lifted : one.isRevoked ? told.ended : told.over)
+  /** The chain does not keep who ended a permission. */
+  const stopped = $derived(person.proxies.some(({ proxy }) => proxy.powers.includes('consent')) || person.permissions.some((one) => one.permission.isByProxy) ? consentWords.carers.stopped : told.ended)
+  const endOf = (one: Permission) => (one.isBlock ? words.block.lifted : restrictionOf(one) ? consentWords.restrict.lifted : one.isRevoked ? stopped : told.over)
   /** The restriction that a permission's own condition stands for goes without saying. */
   const setAsideBy = ({ patient, permission }: Entry) =>
     (permission.setsAside ?? []).filter((id) => {
@@ -113,6 +115,7 @@
       {#if open.length || !one.isBlock}<p>{termsOf(first)}</p>{/if}
       {#if one.condition && !one.restriction}<p>{words.policies.condition(sentenceOf(one.condition.template, one.condition.values))}</p>{/if}
       {#if open.length && one.condition?.template.status === 'retired'}<p class="note warning">{one.restriction ? consentWords.restrict.retired : words.policies.retired}</p>{/if}
+      {#if one.isByProxy && !one.isPaper}<p>{consentWords.carers.signedBy(carerName(patient.view, one.signer))}</p>{/if}
       {#if open.length && one.isByProxy && !one.isDenial && one.extent !== 'plain' && hasRestrictions(patient)}<p>{consentWords.proxy.theirPermission}</p>{/if}
       {#if one.isPaper}
         <p>{words.history.recorded}{recordOf(patient.view, one.pid)}</p>

@@ -6,7 +6,7 @@
   import { sealWallet } from '../core/wallet-file'
   import { type Kept, keepAll, kept } from '../keep'
   import Form from '../parts/Form.svelte'
-  import { type Passkey, hasBuiltInPasskey, makePasskey, mayHavePasskey } from '../passkey'
+  import { type Passkey, hasBuiltInPasskey, makePasskey, mayHavePasskey, passkeyEntries } from '../passkey'
   import { words } from '../words'
   import Unlock from './Unlock.svelte'
 
@@ -18,7 +18,7 @@
     /** Stored in one transaction with the wallet. */
     alongside?: Partial<Kept>
   }
-  const { action, use, wallet: given, alongside = { backupDue: true } }: Props = $props()
+  const { action, use, wallet: given, alongside = { backupDue: true, wayBackDue: true } }: Props = $props()
   const fresh = walletOf(random(32))
   const told = words.start
 
@@ -39,7 +39,7 @@
 
   async function chooseSecret(): Promise<[Passkey | undefined, string] | null> {
     try {
-      return usesPasskey ? await makePasskey(words.nav.records) : [undefined, password]
+      return usesPasskey ? await makePasskey() : [undefined, password]
     } catch (error) {
       if (!(error instanceof NoPasskey)) throw error
       hasFailed = true
@@ -55,7 +55,7 @@
       if (!chosen) return
       const sealed = await sealWallet(wallet, chosen[1], chosen[0] ? 'passkey' : 'password')
       if (await kept('wallet')) return location.reload() // Another tab was faster, and its keys may be in use.
-      await keepAll({ ...alongside, wallet: sealed, passkey: chosen[0] })
+      await keepAll({ ...alongside, wallet: sealed, ...(chosen[0] ? passkeyEntries(chosen[0], chosen[1]) : { passkeyDeclined: true }) })
       void navigator.storage?.persist()
       passphrase = chosen[1]
     }

@@ -1,6 +1,7 @@
 <!-- One proxy in the list of permissions: what they can do now, and whether that includes sensitive records. -->
 <script lang="ts">
   import { type Proxy } from '../core/affairs'
+  import { hex } from '../core/bytes'
   import { endProxy, limitProxy } from '../core/operations'
   import Form from '../parts/Form.svelte'
   import { shown, words } from '../words'
@@ -8,7 +9,7 @@
   import { consentWords } from './consent-words'
   import { type Patient } from './patient.svelte'
   import { type Person } from './person.svelte'
-  import { shortId } from './sentences'
+  import { carerName, shortId } from './sentences'
   import Unlock from './Unlock.svelte'
 
   const { person, patient, proxy, until }: { person: Person; patient: Patient; proxy: Proxy; until: string } = $props()
@@ -25,7 +26,7 @@
 </script>
 
 <li>
-  <h2>{words.may.proxy}</h2>
+  <h2>{patient.view.carers?.[hex(proxy.person)] ? carerName(patient.view, proxy.person) : words.may.proxy}</h2>
   <p class="row">
     {#if isLimited}<span class="badge">{told.badge}</span>{/if}
     <At {person} {patient} />

@@ -16,6 +16,7 @@
   import Title from '../parts/Title.svelte'
   import { DAY_MS, shown, words } from '../words'
   import At from './At.svelte'
+  import { consentWords } from './consent-words'
   import { type Invitations, type Invitee, cardOf, namingsOf, placesOf, saltOf, withAnswer, withInvitee } from './naming'
   import OtherWays from './OtherWays.svelte'
   import { type Patient } from './patient.svelte'
@@ -147,6 +148,8 @@
   {/await}
 </OtherWays>
 <p class="actions">
+  <a class="button" href="#proxy">{words.proxy.title}</a>
+  <a class="button" href="#care">{consentWords.carers.people}</a>
   <a class="button" href="#help">{words.help.title}</a>
   {#if list}<button onclick={() => forget('invitations').then(load)}>{told.restart}</button>{/if}
 </p>

@@ -6,7 +6,7 @@
   import { openWallet } from '../core/wallet-file'
   import { kept } from '../keep'
   import Form from '../parts/Form.svelte'
-  import { type Passkey, passphraseOf } from '../passkey'
+  import { passphraseOf } from '../passkey'
   import { words } from '../words'
 
   interface Props {
@@ -23,7 +23,8 @@
   let password = $state('')
   let isWrong = $state(false)
 
-  async function work(passkey: Passkey | undefined) {
+  async function work() {
+    const passkey = file ? undefined : await kept('passkey') // It may have been replaced since this form appeared.
     if (!passkey && !isAsking) return void (isAsking = true)
     const passphrase = passkey ? await passphraseOf(passkey) : password
     isWrong = false
@@ -38,7 +39,7 @@
 </script>
 
 {#await file ? undefined : kept('passkey') then passkey}
-  <Form {action} {tone} work={() => work(passkey)}>
+  <Form {action} {tone} {work}>
     {@render children?.()}
     {#if !passkey && isAsking}
       <label class="field">

@@ -9,21 +9,24 @@ import { type Patient } from './patient.svelte'
 const KEEP_NOTE = [180, 23] as const
 const TRIES = 3
 
+/** The patient herself, or her carer, whose `persona` then has the patient's id and hospital. */
+export type Sender = Pick<Patient, 'ledger' | 'persona'> & { view: Pick<Patient['view'], 'pid' | 'permissions'> }
+
 /** What the vault has yet to get for one consent. The card comes first, because the reader needs it. */
 export interface Undelivered { card: string | null; note: Value }
 
-export const isOnChain = ({ view }: Patient, id: string): boolean => view.permissions.some((one) => hex(one.consent) === id)
+export const isOnChain = ({ view }: Sender, id: string): boolean => view.permissions.some((one) => hex(one.consent) === id)
 
-const placeOf = ({ view }: Patient) => `undelivered/${hex(view.pid)}` as const
-export const undeliveredOf = async (patient: Patient) => (await kept(placeOf(patient))) ?? {}
+const placeOf = ({ view }: Sender) => `undelivered/${hex(view.pid)}` as const
+export const undeliveredOf = async (patient: Sender) => (await kept(placeOf(patient))) ?? {}
 
-export async function setUndelivered(patient: Patient, id: string, left: Undelivered | null): Promise<void> {
+export async function setUndelivered(patient: Sender, id: string, left: Undelivered | null): Promise<void> {
   const { [id]: _, ...others } = await undeliveredOf(patient)
   await keep(placeOf(patient), left ? { ...others, [id]: left } : others)
 }
 
 /** Deliver what is outstanding. Whatever fails stays in `undeliveredOf`, which the screens show, and is sent again later. */
-export async function deliver(patient: Patient): Promise<void> {
+export async function deliver(patient: Sender): Promise<void> {
   const { ledger, persona } = patient
   for (let tried = 0; tried < TRIES && ledger.hasVault(persona.organisation); tried++) {
     const due = Object.entries(await undeliveredOf(patient)).filter(([id]) => isOnChain(patient, id))

@@ -86,7 +86,7 @@ export const hasBlocked = ({ view }: Patient, actor: Actor, setAside: readonly B
   view.permissions.some((one) => !one.isRevoked && one.toMs > view.provenMs && blocks(one, actor) && !setAside.some((id) => equal(id, one.consent)))
 
 /** Return the name in a vault's note, if the chain and the employer's signature bear it out. */
-async function nameInNote(patient: Patient, readers: readonly ListedReader[], permission: Permission, [, opening, signed, device]: Row): Promise<string | undefined> {
+export async function nameInNote(patient: Patient, readers: readonly ListedReader[], permission: Permission, [, opening, signed, device]: Row): Promise<string | undefined> {
   const [salt, kind, handle] = row(opening)
   const actor = { kind: text(kind) as ActorKind, handle: bytes(handle) }
   if (permission.actors?.length !== 1 || !namesActor(permission.actors, bytes(salt), actor)) return undefined

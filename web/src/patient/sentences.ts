@@ -22,9 +22,17 @@ export const outcomeOf = (line: Line) => (line.decision !== 0 && line.outageMs =
 /** No visit: the custodian has given records new versions. */
 const isChange = (line: Line) => line.person !== null && equal(line.person, line.organisation)
 
+/** By the name that she gave them, or else by the number in their entry under "Who may look". */
+export function carerName(view: View, id: Bytes | null | undefined): string {
+  const name = id && view.carers?.[hex(id)]
+  return name ? told.carer(name) : id ? `${words.may.proxy} (${shortId(id)})` : words.may.proxy
+}
+
 export function who(view: View, line: Line): string {
   if (line.person && equal(line.person, view.pid)) return told.you
-  if (line.basis === 'proxy') return words.may.proxy
+  if (line.basis === 'proxy') return carerName(view, line.person)
+  const formerCarer = line.decision === Code.unknownActor && line.person && view.carers?.[hex(line.person)]
+  if (formerCarer) return formerCarer
   const house = memberOf(view.members, line.organisation)
   if (!house || line.decision === Code.unknownActor) return told.stranger // anybody can name any organisation
   if (isChange(line)) return house.name

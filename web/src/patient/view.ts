@@ -11,11 +11,12 @@ import { type Line, type LogParts, checkLog, wholeLog } from '../core/log'
 import { type Verdict } from '../core/operations'
 import { limitKeys, withLimit } from '../core/proxy-limits'
 import { RESTRICTIONS_VERSION, withDetail } from '../core/restrictions'
-import { capped, maybe } from '../core/rows'
+import { bytes, capped, maybe } from '../core/rows'
 import { type Session } from '../core/session'
 import { type Values, keyOf } from '../core/values'
 import { decodeAccountReply, decodeHeldLinesReply, decodeLogReply } from '../core/wire/chain'
 import { type LogHead, decodeEmergencyAccess, decodeLogHead } from '../core/wire/state'
+import { kept } from '../keep'
 import { KEYS_MAX, type Ledger, measured } from '../ledger'
 import { type Names, namesOf } from '../names'
 
@@ -31,6 +32,8 @@ export interface View extends Affairs {
   claimed?: readonly Bytes[]
   members: readonly Member[]
   names: Names
+  /** What she calls those who act for her, by their ids. Missing in a view that an earlier release has kept. */
+  carers?: Record<string, string>
   /** Of emergency accesses, by their ids. */
   reviews: Record<string, { dueMs: number; verdict: Verdict | null }>
 }
@@ -68,7 +71,7 @@ export function fetchView(ledger: Ledger, persona: Persona, seen: number, wanted
     for (const { accessId, dueMs, review } of emergencies.map(decodeEmergencyAccess)) reviews[hex(accessId)] = { dueMs: capped(dueMs), verdict: review && review.verdict }
     const names = await namesOf(ledger.chain, members, [...lines.filter(isStaff), ...clerks], ledger.serverFor(persona.organisation))
     const lost = { gaps: records.flatMap((one) => one.gaps), lacksReports: records.some((one) => one.lacksReports) }
-    return { ...affairs, ...lost, proxies: await withLimits(ledger, session, affairs), permissions, lines, history, claimed, members, reviews, names }
+    return { ...affairs, ...lost, proxies: await withLimits(ledger, session, affairs), permissions, lines, history, claimed, members, reviews, names, carers: await kept('carers') }
   })
 }
 
@@ -87,7 +90,7 @@ async function fetchRecord(ledger: Ledger, persona: Persona, session: Session, v
   return { ...affairs, ...lost, lines, history, permissions: await withDetails(ledger, session, affairs) }
 }
 
-/** Prove each consent's detail, or that it has none, at a checkpoint that has the consent. */
+/** Prove each consent's detail, or that it has none, and which proxy signed it, at a checkpoint that has the consent. */
 async function withDetails(ledger: Ledger, session: Session, { pid, height, version = 0, permissions }: Affairs): Promise<readonly Permission[]> {
   if (version < RESTRICTIONS_VERSION) return permissions
   const detailed: Permission[] = []
@@ -95,7 +98,10 @@ async function withDetails(ledger: Ledger, session: Session, { pid, height, vers
     const some = permissions.slice(at, at + KEYS_MAX)
     const values = await ledger.proven(session, 'values', some.map((one) => keyOf('consentDetail', pid, one.consent)))
     demand(values.height >= height, 'details that are older than their consents')
-    detailed.push(...some.map((one) => withDetail(one, values.get('consentDetail', pid, one.consent))))
+    const byProxies = some.filter((one) => one.isByProxy).map((one) => keyOf('consentSigner', pid, one.consent))
+    const signers = byProxies.length ? await ledger.proven(session, 'values', byProxies) : null
+    const signerOf = (one: Permission) => (one.isByProxy ? (maybe(bytes, signers!.get('consentSigner', pid, one.consent)) ?? undefined) : undefined)
+    detailed.push(...some.map((one) => ({ ...withDetail(one, values.get('consentDetail', pid, one.consent)), signer: signerOf(one) })))
   }
   return detailed
 }

@@ -8,6 +8,8 @@
   import { repeat } from '../parts/repeat'
   import Title from '../parts/Title.svelte'
   import DeskCodes from './DeskCodes.svelte'
+  import DeskProxies from './DeskProxies.svelte'
+  import DeskWitness from './DeskWitness.svelte'
   import Duplicates from './Duplicates.svelte'
   import Job from './Job.svelte'
   import { Declined, type Me, ask } from './server'
@@ -85,6 +87,7 @@
     <label class="field">{told.fields.patientId} <input required autocomplete="off" maxlength="512" bind:value={typed} /></label>
   </Job>
   <Duplicates {persona} />
+  <DeskWitness {persona} />
 {:else}
   {@const patient = found}
   <Title text={patient.addressee[0] ?? told.desk.patient(patient.number)} />
@@ -119,5 +122,6 @@
       {@render lostPhone(patient)}
     {/if}
   {/if}
+  {#if patient.state !== 'unknown' && !issued && !hasJoined}<DeskProxies {me} {ledger} {persona} number={patient.number} />{/if}
   <p class="actions"><button class:solid={hasJoined} onclick={clear}>{told.desk.next}</button></p>
 {/if}

@@ -9,7 +9,7 @@ import { commit } from '../core/operations'
 import { type OwnRecord } from '../core/records'
 import { type Row, bytes, number, row, text } from '../core/rows'
 import { type Ledger } from '../ledger'
-import { type Access } from './reading'
+import type { Access } from './reading'
 
 /** Of capsules that are sealed to a one-time secret, which the pages cannot open. */
 const ONE_TIME = 0

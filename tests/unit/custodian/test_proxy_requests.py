@@ -1,0 +1,76 @@
+"""A proxy in the portal gets from the vault what her powers cover, and nothing else."""
+
+import pytest
+
+from p2pledger.fhir.compartments import CLASSES
+from p2pledger.health.consent.proxies import ProxyGrant, ProxyRevoke
+from p2pledger.health.consent.proxy_limits import ProxyLimit
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.vault.connection import open_vault
+from p2pledger.vault.custodian_wire import CardsReply, ListCards
+from p2pledger.vault.portal_wire import KeepReaderNote, ReaderNote, ReaderNotesReply
+from p2pledger.vault.proxy_wire import (
+    DraftProxyRead,
+    ListNotesAsProxy,
+    ListProxyChanges,
+    ProxyChangesReply,
+    ProxyReadReply,
+)
+from p2pledger.vault.summary_wire import RecordWindow
+from p2pledger.vault.wire import Done
+from tests.unit.client.chain import Chain
+from tests.unit.client.readers import Ward
+from tests.unit.custodian.stage import STRANGER, StagedCustodian
+from tests.unit.execution.ledger import hash32, id16
+from tests.unit.health.world import DOCTOR, FOREVER_MS, PATIENT, PID, opening
+
+CARER, READ = id16("doctor"), DraftProxyRead(PID, (RecordWindow(tuple(CLASSES), (), 0, 1_024),))
+HERS, THEIRS = (ReaderNote(id16(name), opening("person", CARER), None) for name in ("hers", "theirs"))
+
+
+@pytest.mark.slow
+async def test_each_request_needs_its_power_and_a_limit_hides_records_and_names(tmp_path):
+    ward = Ward(tmp_path, Chain(4), person="Eboni_Brekke")
+    chain, normal = ward.chain, {one.ref for one in ward.chart.entries if not one.labels}
+
+    def signs(key, *operations):
+        assert chain.submit(key, *operations) == Code.OK
+        chain.tick()
+
+    def appoints(*powers):
+        signs(PATIENT, ProxyGrant(PID, CARER, "attorney", powers, 0, FOREVER_MS, hash32("deed")))
+
+    async def ask(request, kind, key=DOCTOR):
+        async with open_vault(service.address, key, chain.chain) as vault:
+            return await vault.ask(request, kind)
+
+    async def is_refused(request, kind, key=DOCTOR):
+        with pytest.raises(Rejected) as refusal:
+            await ask(request, kind, key)
+        return refusal.value.code is Code.E_ROLE
+
+    async def readable():
+        reply = await ask(READ, ProxyReadReply)
+        assert {(one.request.pid, one.request.purpose) for one in reply.accesses} == {(PID, "PWATRNY")}
+        return {ref for one in reply.accesses for ref in one.scope}, reply.windows[0][2]
+
+    signs(PATIENT, chain.consent(consent_id=HERS.consent_id))
+    async with StagedCustodian(ward, tmp_path).open() as service:
+        await ask(KeepReaderNote(PID, HERS), Done, PATIENT)
+        assert await is_refused(READ, ProxyReadReply) and await is_refused(READ, ProxyReadReply, STRANGER)
+        appoints("read")
+        assert await readable() == (set(ward.chart.refs), "full")
+        assert await is_refused(ListNotesAsProxy(PID), ReaderNotesReply)
+        assert await is_refused(KeepReaderNote(PID, HERS), Done)
+        signs(PATIENT, ProxyRevoke(PID, CARER))
+        assert await is_refused(READ, ProxyReadReply)
+
+        appoints("read", "consent")
+        signs(DOCTOR, chain.consent(consent_id=THEIRS.consent_id, capacity="proxy"))
+        await ask(KeepReaderNote(PID, THEIRS), Done)
+        assert (await ask(ListNotesAsProxy(PID), ReaderNotesReply)).notes == (HERS, THEIRS)
+        signs(PATIENT, ProxyLimit(PID, CARER, "withheld"))
+        assert await readable() == (normal, "limited") and normal < set(ward.chart.refs)
+        assert (await ask(ListNotesAsProxy(PID), ReaderNotesReply)).notes == (THEIRS,)
+        assert await is_refused(ListCards(PID), CardsReply)
+        assert await is_refused(ListProxyChanges(id16("Tal")), ProxyChangesReply)

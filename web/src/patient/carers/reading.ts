@@ -1,0 +1,122 @@
+/** Reading a vault as a carer. Each request is an access on the chain, and so a line in the patient's log. */
+
+import { SELECTORS, type Section } from '../../clinical/sections'
+import { type Page, type Source, type SourceRecord, type Wanted, fromVault, recordKey } from '../../clinical/source'
+import { demand, equal, random } from '../../core/bytes'
+import { type Value, pack, unpack } from '../../core/codec'
+import { said, x25519 } from '../../core/crypto'
+import { sourceOf } from '../../core/decoding'
+import { Code, Refused } from '../../core/errors'
+import { type Row, bytes, number, row } from '../../core/rows'
+import { type VaultLine, askVault } from '../../core/vault'
+import { type DraftedAccess, decodeProxyReadReply } from '../../core/wire/carers'
+import type { Access } from '../../staff/reading'
+import { openRecords } from '../../staff/shares'
+import { type Appointment, personaFor } from './appointments'
+
+const DRAFT = 267
+const FETCH = [1, 22] as const
+const PURPOSES = ['FAMRQT', 'PWATRNY']
+/** The place of `reader_eph_x25519` in an AccessRequest, which `pop` follows. */
+const KEY_AND_PROOF_AT = 12
+/** The vault's limits on the records of one fetch and of one window. */
+const [FETCHED_MAX, WINDOW_MAX] = [256, 1024]
+/** The pauses between tries, because the vault's node may be a block behind the one that has decided. */
+const PAUSES_MS = [200, 400, 800, 1600]
+
+const keyOf = (ref: Value | undefined) => recordKey(bytes(row(ref)[0]), number(row(ref)[1]))
+
+/** Sign and send a request that the vault has drafted, unless it is about somebody else. */
+async function requestAccess({ self, pid, hospital }: Appointment, drafted: DraftedAccess): Promise<Access> {
+  const { accessId: id, scopeCommit, purpose } = drafted.request
+  demand(equal(drafted.request.pid, pid) && PURPOSES.includes(purpose), 'another request')
+  const secret = random(32)
+  const key = x25519.getPublicKey(secret)
+  const proof = await self.persona.sign(said('p2pl/access-pop/1', self.ledger.chain, pack([key, id, scopeCommit])))
+  await self.ledger.submit(self.persona, sourceOf(drafted.request).toSpliced(KEY_AND_PROOF_AT, 2, key, proof))
+  const about = { id, pid, custodian: hospital.organisation, salt: drafted.salt, scope: drafted.scope.map(sourceOf) }
+  return { ...about, secret, key, denial: null, sealed: [] }
+}
+
+async function fetchSome(vault: VaultLine, access: Access, wanted: Row, tried = 0): Promise<Row[]> {
+  try {
+    const [records] = await vault.askVault(FETCH, access.id, access.salt, access.scope, wanted)
+    return row(records).map((one) => row(unpack(bytes(one))))
+  } catch (error) {
+    if (!(error instanceof Refused && error.code === Code.notFound && tried < PAUSES_MS.length)) throw error
+    await new Promise((done) => setTimeout(done, PAUSES_MS[tried]))
+    return fetchSome(vault, access, wanted, tried + 1)
+  }
+}
+
+async function fetchSealed(vault: VaultLine, access: Access): Promise<Row[]> {
+  const sealed: Row[] = []
+  while (sealed.length < access.scope.length) {
+    const some = await fetchSome(vault, access, access.scope.slice(sealed.length, sealed.length + FETCHED_MAX))
+    demand(some.length > 0, 'an answer without records')
+    sealed.push(...some)
+  }
+  return sealed
+}
+
+/** Request the records in these windows, and return each window with a function that opens its records. */
+async function requestWindows(appointment: Appointment, windows: readonly Value[]) {
+  const { ledger, persona } = appointment.self
+  const atVault = <T>(work: (vault: VaultLine) => Promise<T>) => ledger.atVault(personaFor(appointment), work)
+  const reply = await atVault((vault) => askVault(vault, DRAFT, decodeProxyReadReply, appointment.pid, windows))
+  demand(reply.windows.length === windows.length, 'other windows than were asked for')
+  const accesses: Access[] = []
+  for (const draft of reply.accesses) {
+    const access = await requestAccess(appointment, draft)
+    accesses.push({ ...access, sealed: await atVault((vault) => fetchSealed(vault, access)) })
+  }
+
+  async function open(refs: Row): Promise<SourceRecord[]> {
+    const [keys, records] = [new Set(refs.map(keyOf)), [] as SourceRecord[]]
+    for (const access of accesses) {
+      const sealed = access.sealed.filter(([ref]) => keys.has(keyOf(ref)))
+      for await (const record of openRecords(ledger, persona, { ...access, sealed })) records.push(fromVault(record))
+    }
+    return records
+  }
+  return reply.windows.map(([refs, hasMore, coverage]) => ({
+    count: refs.length,
+    hasMore,
+    coverage,
+    open: () => open(refs.map(sourceOf)),
+  }))
+}
+
+/** `inTurn` runs one request at a time, because the hospitals of one chart can share the carer's key and its nonces. */
+export function carerSource(appointment: Appointment, inTurn: <T>(work: () => Promise<T>) => Promise<T>): Source {
+  const loaded = new Map<Section, number>()
+  const request = (windows: readonly Value[]) => inTurn(() => requestWindows(appointment, windows))
+
+  async function* read(wanted: Wanted, skipped: (section: Section) => number): AsyncGenerator<Page> {
+    const asked = wanted.map(({ section, count }) => {
+      const { classes, types = [] } = SELECTORS[section]
+      return [classes, types, skipped(section), Math.min(count, WINDOW_MAX), null, false]
+    })
+    const windows = await request(asked)
+    for (const [at, { section }] of wanted.entries()) {
+      const { count, hasMore, coverage, open } = windows[at]!
+      const records = await open()
+      loaded.set(section, skipped(section) + count)
+      yield { section, records, coverage, hasMore, hasGaps: records.length < count }
+    }
+  }
+
+  return {
+    name: appointment.hospital.name,
+    load: (wanted) => read(wanted, (section) => loaded.get(section) ?? 0),
+    renew: (wanted) =>
+      read(
+        wanted.filter((one) => one.count > 0),
+        () => 0,
+      ),
+    async binary(id) {
+      const [found] = await request([[['other', 'document'], ['Binary'], 0, 1, id, false]])
+      return found!.hasMore ? null : ((await found!.open())[0] ?? null)
+    },
+  }
+}
